@@ -2,23 +2,140 @@
 //!
 //! | Time | Type | It decides |
 //! | --- | --- | --- |
-//! | Wall: this host's clock | `u64` | What is shown and logged |
+//! | Wall: this host's clock | [`UnixTime`] | What is shown and logged |
 //! | Agreed: the median of the hosts' clocks | [`AgreedTime`] | What all hosts must judge alike |
 //! | State: the newest time of any command | [`StateTime`] | What expires in the tables |
 //! | Queue: how long this host has run | `QueueTime` of the program | The age of a message |
 
-/// The time that the fleet agrees on. Until clocks are compared, it may be late but not early.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AgreedTime(u64);
+use std::ops::{Add, AddAssign, Sub};
+use std::time::Duration;
 
-impl AgreedTime {
-    /// From milliseconds since 1970, UTC.
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::duration::millis;
+
+/// A point in time, which is stored and sent as milliseconds since 1970, UTC.
+///
+/// Its arithmetic saturates, because times come from other hosts, and no value may stop the state
+/// machine. The difference to a later time is zero, as that of two `Instant`s is.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
+#[serde(transparent)]
+#[schemars(inline, description = "")]
+pub struct UnixTime(u64);
+
+impl UnixTime {
+    /// The beginning of 1970, which is before every event.
+    pub const EPOCH: Self = Self(0);
+    /// A time that never comes.
+    pub const MAX: Self = Self(u64::MAX);
+
+    /// From seconds since 1970.
+    pub const fn from_secs(seconds: u64) -> Self {
+        Self(seconds.saturating_mul(1000))
+    }
+
+    /// From milliseconds since 1970.
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms)
     }
 
-    /// Milliseconds since 1970, UTC.
+    /// From microseconds since 1970, rounded down.
+    pub const fn from_us(us: u64) -> Self {
+        Self(us / 1000)
+    }
+
+    /// Whole seconds since 1970.
+    pub const fn secs(self) -> u64 {
+        self.0 / 1000
+    }
+
+    /// Milliseconds since 1970.
     pub const fn ms(self) -> u64 {
+        self.0
+    }
+
+    /// Microseconds since 1970.
+    pub const fn us(self) -> u64 {
+        self.0.saturating_mul(1000)
+    }
+
+    /// The distance to an earlier or a later time.
+    pub const fn abs_diff(self, other: Self) -> Duration {
+        Duration::from_millis(self.0.abs_diff(other.0))
+    }
+
+    /// The number of whole periods since 1970. A period is at least a millisecond.
+    pub fn periods(self, period: Duration) -> u64 {
+        self.0 / millis(period).max(1)
+    }
+
+    /// The beginning of the period with this number: the inverse of [`Self::periods`].
+    pub fn from_periods(number: u64, period: Duration) -> Self {
+        Self(number.saturating_mul(millis(period)))
+    }
+
+    /// The beginning of the period that contains this time, such as that of its day.
+    pub fn truncate(self, period: Duration) -> Self {
+        Self::from_periods(self.periods(period), period)
+    }
+}
+
+impl Add<Duration> for UnixTime {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(millis(duration)))
+    }
+}
+
+impl AddAssign<Duration> for UnixTime {
+    fn add_assign(&mut self, duration: Duration) {
+        *self = *self + duration;
+    }
+}
+
+impl Sub<Duration> for UnixTime {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(millis(duration)))
+    }
+}
+
+impl Sub for UnixTime {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// The time that the fleet agrees on. Until clocks are compared, it may be late but not early.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AgreedTime(UnixTime);
+
+impl AgreedTime {
+    /// Declare that the fleet agrees on this time.
+    pub const fn new(time: UnixTime) -> Self {
+        Self(time)
+    }
+
+    /// The time, for comparisons with those in the tables.
+    pub const fn time(self) -> UnixTime {
         self.0
     }
 }
@@ -26,17 +143,17 @@ impl AgreedTime {
 /// The newest time of any command that the state has applied. It never goes back, so it may be
 /// ahead of the agreed time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StateTime(pub(crate) u64);
+pub(crate) struct StateTime(pub(crate) UnixTime);
 
 impl StateTime {
-    /// The time at which the state would apply a command now: milliseconds since 1970, UTC.
-    pub(crate) fn next_ms(self, now: AgreedTime) -> u64 {
+    /// The time at which the state would apply a command now.
+    pub(crate) fn next_time(self, now: AgreedTime) -> UnixTime {
         self.0.max(now.0)
     }
 
     /// How long ago the last command was applied.
-    pub(crate) fn age_ms(self, now: AgreedTime) -> u64 {
-        now.0.saturating_sub(self.0)
+    pub(crate) fn age(self, now: AgreedTime) -> Duration {
+        now.0 - self.0
     }
 }
 
@@ -44,7 +161,7 @@ impl StateTime {
 /// may be ahead, so the caller chooses the error that does no harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FleetClock {
-    pub(crate) wall_ms: u64,
+    pub(crate) wall_time: UnixTime,
     pub(crate) agreed: AgreedTime,
 }
 
@@ -53,13 +170,39 @@ impl FleetClock {
         self.agreed
     }
 
-    /// A time that has certainly passed: for what must not expire early. Milliseconds since 1970.
-    pub fn earliest_ms(self) -> u64 {
-        self.wall_ms.min(self.agreed.0)
+    /// A time that has certainly passed: for what must not expire early.
+    pub fn earliest(self) -> UnixTime {
+        self.wall_time.min(self.agreed.0)
     }
 
-    /// A time that is not behind: for what must not last too long. Milliseconds since 1970.
-    pub fn latest_ms(self) -> u64 {
-        self.wall_ms.max(self.agreed.0)
+    /// A time that is not behind: for what must not last too long.
+    pub fn latest(self) -> UnixTime {
+        self.wall_time.max(self.agreed.0)
+    }
+}
+
+/// Short ways for tests to write a time.
+#[cfg(test)]
+pub(crate) mod testing {
+    use super::UnixTime;
+
+    pub(crate) const EPOCH: UnixTime = UnixTime::EPOCH;
+
+    pub(crate) const fn at_ms(ms: u64) -> UnixTime {
+        UnixTime::from_ms(ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::duration::{DAY, HOUR};
+
+    #[test]
+    fn arithmetic_with_extreme_times_saturates() {
+        let noon = UnixTime::EPOCH + 12 * HOUR;
+        assert_eq!((noon + Duration::MAX, noon - DAY), (UnixTime::MAX, UnixTime::EPOCH));
+        assert_eq!((noon - UnixTime::EPOCH, noon - UnixTime::MAX), (12 * HOUR, Duration::ZERO));
+        assert_eq!((noon + DAY).truncate(DAY), UnixTime::from_secs(86_400));
     }
 }

@@ -1,54 +1,69 @@
 //! Durations as operators write them and as people read them.
 
-pub(crate) const SECOND_MS: u64 = 1000;
-const MINUTE_MS: u64 = 60 * SECOND_MS;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
-pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
+use std::time::Duration;
 
-/// Milliseconds, symbol and word.
-type Unit = (u64, &'static str, &'static str);
+pub const MILLISECOND: Duration = Duration::from_millis(1);
+pub const SECOND: Duration = Duration::from_secs(1);
+pub const MINUTE: Duration = Duration::from_mins(1);
+pub const HOUR: Duration = Duration::from_hours(1);
+pub const DAY: Duration = days(1);
 
-const SECOND: Unit = (SECOND_MS, "s", "second");
-const MILLISECOND: Unit = (1, "ms", "millisecond");
-/// The largest first.
-const UNITS: [Unit; 5] =
-    [(DAY_MS, "d", "day"), (HOUR_MS, "h", "hour"), (MINUTE_MS, "m", "minute"), SECOND, MILLISECOND];
-
-/// Reads `250ms`, `90s`, `4h` or `5d`; returns milliseconds.
-pub fn parse_duration_ms(text: &str) -> Option<u64> {
-    let (number, symbol) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-    let (unit_ms, ..) = UNITS.into_iter().find(|unit| unit.1 == symbol)?;
-    number.parse::<u64>().ok()?.checked_mul(unit_ms)
+/// Days of 24 hours, as long as `Duration::from_days` is unstable.
+pub const fn days(count: u64) -> Duration {
+    Duration::from_secs(count.saturating_mul(86_400))
 }
 
-/// The shortest exact text that [`parse_duration_ms`] reads: `90s`.
-pub fn render_duration(ms: u64) -> String {
-    let (unit_ms, symbol, _) = exact_unit(ms);
-    format!("{}{symbol}", ms / unit_ms)
+/// Length, symbol and word.
+type Unit = (Duration, &'static str, &'static str);
+
+const SECONDS: Unit = (SECOND, "s", "second");
+const MILLISECONDS: Unit = (MILLISECOND, "ms", "millisecond");
+/// The largest first.
+const UNITS: [Unit; 5] =
+    [(DAY, "d", "day"), (HOUR, "h", "hour"), (MINUTE, "m", "minute"), SECONDS, MILLISECONDS];
+
+/// Reads `250ms`, `90s`, `4h` or `5d`.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let (number, symbol) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+    let (unit, ..) = UNITS.into_iter().find(|unit| unit.1 == symbol)?;
+    number.parse::<u64>().ok()?.checked_mul(millis(unit)).map(Duration::from_millis)
+}
+
+/// The shortest exact text that [`parse_duration`] reads: `90s`.
+pub fn render_duration(duration: Duration) -> String {
+    let (unit, symbol, _) = exact_unit(duration);
+    format!("{}{symbol}", whole(duration, unit))
 }
 
 /// Exact, in words: `90 seconds`.
-pub fn spell_duration(ms: u64) -> String {
-    let (unit_ms, _, word) = exact_unit(ms);
-    counted(ms / unit_ms, word)
+pub fn spell_duration(duration: Duration) -> String {
+    let (unit, _, word) = exact_unit(duration);
+    counted(whole(duration, unit), word)
 }
 
 /// Rounded to the largest unit that fits, in words: `2 hours`. `None` below a minute.
-pub fn round_duration(ms: u64) -> Option<String> {
-    let (unit_ms, _, word) = UNITS.into_iter().find(|unit| (MINUTE_MS..=ms).contains(&unit.0))?;
-    Some(counted(ms.saturating_add(unit_ms / 2) / unit_ms, word))
+pub fn round_duration(duration: Duration) -> Option<String> {
+    let (unit, _, word) = UNITS.into_iter().find(|unit| (MINUTE..=duration).contains(&unit.0))?;
+    Some(counted(whole(duration.saturating_add(unit / 2), unit), word))
 }
 
 /// For a column of a table, rounded down to the largest unit that fits twice: `90s`, `5m`, `47h`.
 pub fn abbreviate_seconds(seconds: u64) -> String {
-    let ms = seconds.saturating_mul(SECOND_MS);
-    let unit = UNITS.into_iter().find(|unit| (SECOND_MS..=ms / 2).contains(&unit.0));
-    let (unit_ms, symbol, _) = unit.unwrap_or(SECOND);
-    format!("{}{symbol}", ms / unit_ms)
+    let duration = Duration::from_secs(seconds);
+    let unit = UNITS.into_iter().find(|unit| (SECOND..=duration / 2).contains(&unit.0));
+    let (unit, symbol, _) = unit.unwrap_or(SECONDS);
+    format!("{}{symbol}", whole(duration, unit))
 }
 
-fn exact_unit(ms: u64) -> Unit {
-    UNITS.into_iter().find(|unit| ms >= unit.0 && ms.is_multiple_of(unit.0)).unwrap_or(MILLISECOND)
+fn exact_unit(duration: Duration) -> Unit {
+    let fits =
+        |(unit, ..): &Unit| duration >= *unit && millis(duration).is_multiple_of(millis(*unit));
+    UNITS.into_iter().find(fits).unwrap_or(MILLISECONDS)
+}
+
+/// How many whole units a duration has.
+fn whole(duration: Duration, unit: Duration) -> u64 {
+    millis(duration) / millis(unit)
 }
 
 fn counted(count: u64, word: &str) -> String {
@@ -56,7 +71,7 @@ fn counted(count: u64, word: &str) -> String {
 }
 
 /// Whole milliseconds.
-pub(crate) fn millis(duration: std::time::Duration) -> u64 {
+pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -67,26 +82,26 @@ mod tests {
     #[test]
     fn durations_read_back_as_they_were_written() {
         for text in ["90s", "4h", "5d", "1ms", "7m", "0ms"] {
-            assert_eq!(render_duration(parse_duration_ms(text).unwrap()), text);
+            assert_eq!(render_duration(parse_duration(text).unwrap()), text);
         }
         for text in ["", "5", "d", "-1s", "1.5h", "5 d", "99999999999999999999d"] {
-            assert_eq!(parse_duration_ms(text), None, "{text:?}");
+            assert_eq!(parse_duration(text), None, "{text:?}");
         }
     }
 
     #[test]
     fn durations_for_people_have_one_unit() {
-        for (ms, spelled, rounded, abbreviated) in [
-            (1000, "1 second", None, "1s"),
-            (59_999, "59999 milliseconds", None, "59s"),
-            (MINUTE_MS, "1 minute", Some("1 minute"), "60s"),
-            (119 * MINUTE_MS, "119 minutes", Some("2 hours"), "119m"),
-            (25 * HOUR_MS, "25 hours", Some("1 day"), "25h"),
-            (2 * DAY_MS, "2 days", Some("2 days"), "2d"),
+        for (duration, spelled, rounded, abbreviated) in [
+            (SECOND, "1 second", None, "1s"),
+            (MINUTE - MILLISECOND, "59999 milliseconds", None, "59s"),
+            (MINUTE, "1 minute", Some("1 minute"), "60s"),
+            (119 * MINUTE, "119 minutes", Some("2 hours"), "119m"),
+            (25 * HOUR, "25 hours", Some("1 day"), "25h"),
+            (2 * DAY, "2 days", Some("2 days"), "2d"),
         ] {
-            assert_eq!(spell_duration(ms), spelled);
-            assert_eq!(round_duration(ms).as_deref(), rounded);
-            assert_eq!(abbreviate_seconds(ms / 1000), abbreviated);
+            assert_eq!(spell_duration(duration), spelled);
+            assert_eq!(round_duration(duration).as_deref(), rounded);
+            assert_eq!(abbreviate_seconds(duration.as_secs()), abbreviated);
         }
     }
 }

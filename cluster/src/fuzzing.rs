@@ -7,6 +7,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::clocks::UnixTime;
 use crate::codec::{self, Kind};
 use crate::raft::{Entry, Outcomes, Vote, snapshot};
 use crate::state::{Command, NewHost, Part, Request, State};
@@ -97,7 +98,7 @@ pub fn snapshot(data: &[u8]) {
         id: 1,
         actor: "fleet".to_owned(),
         host: None,
-        at_ms: 1_800_000_000_000,
+        at: UnixTime::from_ms(1_800_000_000_000),
         expected_version: None,
         command: Command::Tick,
     };

@@ -20,7 +20,7 @@
 mod blob;
 mod clocks;
 mod codec;
-mod duration;
+pub mod duration;
 mod events;
 mod file;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -48,10 +48,7 @@ mod state;
 mod tasks;
 mod transport;
 
-pub use clocks::{AgreedTime, FleetClock};
-pub use duration::{
-    abbreviate_seconds, parse_duration_ms, render_duration, round_duration, spell_duration,
-};
+pub use clocks::{AgreedTime, FleetClock, UnixTime};
 pub use events::{Event, Observer, Proposed};
 pub use file::replace_file;
 pub use handle::gauges::{Gauges, PeerGauges};

@@ -166,7 +166,7 @@ impl Cluster {
         first_start(&raft, &data_dir, &mut identity, endpoint.advertised().to_string()).await?;
         let node = Box::new(Node {
             data_dir,
-            certified_ms: Mutex::new(identity.certified_ms),
+            certified_at: Mutex::new(identity.certified_at),
             credentials,
             identity,
             raft,
@@ -213,13 +213,9 @@ async fn add_first_host(cluster: &Cluster) -> Result<(), StartError> {
     };
     let seed = u64::from_be_bytes(*random_id().to_be_bytes().first_chunk().unwrap_or(&[0; 8]));
     let id = node.identity.fleet_id().unwrap_or_default();
-    let now_ms = (node.config.clock)();
-    let request = Request::new(
-        id,
-        "fleet",
-        now_ms,
-        Command::Cluster(ClusterCommand::Bootstrap { host, seed }),
-    );
+    let now = (node.config.clock)();
+    let request =
+        Request::new(id, "fleet", now, Command::Cluster(ClusterCommand::Bootstrap { host, seed }));
     match cluster.propose(request).await.map_err(StartError::Create)? {
         Ok(_) => Ok(()),
         Err(refusal) => Err(StartError::Raft(refusal.to_string())),

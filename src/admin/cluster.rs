@@ -1,9 +1,11 @@
 //! Calls about the fleet: its members, join tokens, the audit log, backups.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Subcommand;
-use mxfleet_cluster::{Member, Status, parse_duration_ms};
+use mxfleet_cluster::duration::{millis, parse_duration};
+use mxfleet_cluster::{Member, Status};
 use mxfleet_reports::bounce::verp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,7 +17,7 @@ use super::protocol::{ApiError, CallOptions, Changed};
 use super::{Admin, changed, hosts};
 
 /// The longest validity of a join token.
-const TOKEN_LIFE_MS_MAX: u64 = 3_600_000;
+const TOKEN_LIFE_MAX: Duration = Duration::from_hours(1);
 
 /// Calls about the fleet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -108,7 +110,7 @@ answers! {
         admin.cluster.status().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
     Members => Vec<Member> = members(admin).await?;
     Token { name, life_ms } => TokenRow = {
-        let token = admin.cluster.token(&name, life_ms, &options.actor).await?.to_string();
+        let token = admin.cluster.token(&name, Duration::from_millis(life_ms), &options.actor).await?.to_string();
         TokenRow { name, token, life_seconds: life_ms / 1000 }
     };
     Remove { name, compromised: true, .. } => Changed =
@@ -135,12 +137,12 @@ answers! {
         }))
     };
     Backup { path, allow_stale } => BackupRow =
-        BackupRow { stale_ms: admin.cluster.backup(&path, allow_stale).await? };
+        BackupRow { stale_ms: millis(admin.cluster.backup(&path, allow_stale).await?) };
 }
 
 fn token_life(text: &str) -> Result<u64, String> {
-    match parse_duration_ms(text) {
-        Some(life) if life <= TOKEN_LIFE_MS_MAX => Ok(life),
+    match parse_duration(text) {
+        Some(life) if life <= TOKEN_LIFE_MAX => Ok(millis(life)),
         Some(_) => Err("a token is valid for at most 1h".to_owned()),
         None => Err("use a duration such as `30m` or `1h`".to_owned()),
     }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
 use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State};
 
@@ -16,7 +16,7 @@ use super::{Admin, Answer};
 /// How long an unknown secret waits for the newest state: another host may just have created it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The precision of the last use of a token, so that calls do not each cause a Raft entry.
-const USE_PRECISION_MS: u64 = 10 * 60_000;
+const USE_PRECISION: Duration = Duration::from_mins(10);
 
 /// What a request presents. A secret is represented by its SHA-256.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,11 +38,11 @@ pub fn hash_of(text: &str) -> [u8; 32] {
 
 impl Credential {
     fn operator(&self, state: &State) -> Option<Operator> {
-        let (operators, now_ms) = (state.operators(), wall_ms());
+        let (operators, now) = (state.operators(), wall_time());
         let found = match self {
-            Self::Token(hash) => return operators.find(hash, now_ms).cloned(),
-            Self::Link(hash) => operators.of_link(hash, now_ms),
-            Self::Session(hash) => operators.of_session(hash, now_ms),
+            Self::Token(hash) => return operators.find(hash, now).cloned(),
+            Self::Link(hash) => operators.of_link(hash, now),
+            Self::Session(hash) => operators.of_session(hash, now),
             Self::Identity(name) => operators.get(name),
         };
         found.filter(|operator| Permission::Read.is_granted_to(&operator.role)).cloned()
@@ -116,16 +116,16 @@ impl Admin {
 
     /// The call does not wait for this. A report that fails is repeated with a later call.
     fn report_use(&self, operator: &Operator, token: [u8; 32]) {
-        let (state, now_ms) = (self.view(), wall_ms());
-        let used_ms = state.operators().token_used_ms(&operator.name);
-        let is_due = used_ms.is_none_or(|at_ms| now_ms.abs_diff(at_ms) >= USE_PRECISION_MS);
+        let (state, now) = (self.view(), wall_time());
+        let used_at = state.operators().token_used_at(&operator.name);
+        let is_due = used_at.is_none_or(|at| now.abs_diff(at) >= USE_PRECISION);
         if !is_due || self.quotas.reports.take(token, Instant::now()).is_err() {
             return;
         }
         let (cluster, node) = (self.cluster.clone(), self.node.clone());
         tokio::spawn(async move {
             let used = OperatorCommand::TokenUsed { token };
-            if let Err(error) = cluster.change(&node, now_ms, used).await {
+            if let Err(error) = cluster.change(&node, now, used).await {
                 tracing::debug!(%error, "cannot record the use of a token");
             }
         });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Customer, CustomerCommand, CustomerStatus, State, random_id};
 use mxfleet_service::customers::portal::{PortalError, path, url};
 use mxfleet_service::mx::mta_sts;
@@ -191,7 +191,7 @@ answers! {
 /// Why a customer must not put its names into its MX records yet.
 fn names_wait(admin: &Admin, id: &str) -> Option<String> {
     let state = admin.view();
-    let what = mta_sts::waits_for(&state, state.mta_sts().wait_of_customer(id, wall_ms())?);
+    let what = mta_sts::waits_for(&state, state.mta_sts().wait_of_customer(id, wall_time())?);
     Some(format!("before {id} changes its MX records, it must wait for {what}"))
 }
 
@@ -284,12 +284,12 @@ pub(super) async fn link(
 ) -> Answer<LinkRow> {
     let secret = admin.portal.links.issue(&customer, operator, &options.actor).await?;
     let state = admin.view();
-    let (_, ends_ms) = state
+    let (_, ends_at) = state
         .links()
-        .customer(&secret.hash(), wall_ms())
+        .customer(&secret.hash(), wall_time())
         .ok_or_else(|| ApiError::unavailable("the link expired immediately; try again"))?;
     let link = url(&state, &secret).unwrap_or_else(|| path(&secret));
-    Ok(LinkRow { customer, link, ends: render(ends_ms) })
+    Ok(LinkRow { customer, link, ends: render(ends_at) })
 }
 
 impl From<PortalError> for ApiError {

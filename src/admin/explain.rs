@@ -6,7 +6,7 @@ use clap::Subcommand;
 use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::{Address, AddressError, ReversePath, command};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::OutageRecipients;
 use mxfleet_inbound::filter::{Refusal, Screening};
 use mxfleet_inbound::policy::{Decision, OUTAGE};
@@ -97,7 +97,7 @@ async fn rcpt(
             Err(reply) => return Ok(rejected("postmaster", reply.to_string())),
         },
     };
-    let found = admin.policy.explain(&sender, address, wall_ms());
+    let found = admin.policy.explain(&sender, address, wall_time());
     let (to, ok) = (&found.recipient, canned::RCPT_OK.to_string());
     let (accepted, check, reply) = match &found.decision {
         Decision::Accept => match filtered(admin, client, &sender, to.given()).await {

@@ -58,7 +58,7 @@ use self::protocol::{ApiError, CallOptions, Changed};
 use self::queue::QueueHandler;
 pub use self::server::{bind, serve};
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_delivery::client::Client;
 use mxfleet_delivery::route::{HostIdentity, Router};
 use mxfleet_delivery::worker::QueueManager;
@@ -155,7 +155,7 @@ impl Admin {
     }
 
     pub fn now(&self) -> AgreedTime {
-        self.cluster.clock(wall_ms()).agreed()
+        self.cluster.clock(wall_time()).agreed()
     }
 
     /// Change the replicated state; returns the number of changed rows.
@@ -179,7 +179,7 @@ impl Admin {
 
 fn request(command: Command, options: &CallOptions) -> Request {
     let id = options.request_id.unwrap_or_else(random_id);
-    let request = Request::new(id, &options.actor, wall_ms(), command);
+    let request = Request::new(id, &options.actor, wall_time(), command);
     Request { expected_version: options.expected_version, ..request }
 }
 

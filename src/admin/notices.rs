@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, State};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Notice, NoticeCommand, NoticeStatus, NoticeUpdate, State, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -35,10 +35,12 @@ pub enum NoticeCall {
         component: Option<String>,
         /// Start of planned work; now by default
         #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
-        starts_ms: Option<u64>,
+        #[serde(rename = "starts_ms")]
+        starts_at: Option<UnixTime>,
         /// Expected end, at which the notice is resolved automatically
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
-        ends_ms: Option<u64>,
+        #[serde(rename = "ends_ms")]
+        ends_at: Option<UnixTime>,
     },
     /// Add an update to a notice, or change its times
     Update {
@@ -49,10 +51,12 @@ pub enum NoticeCall {
         text: String,
         /// New start
         #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
-        starts_ms: Option<u64>,
+        #[serde(rename = "starts_ms")]
+        starts_at: Option<UnixTime>,
         /// New expected end
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
-        ends_ms: Option<u64>,
+        #[serde(rename = "ends_ms")]
+        ends_at: Option<UnixTime>,
     },
     /// Mark a notice as resolved
     Resolve {
@@ -100,15 +104,15 @@ pub struct NoticeUpdateRow {
 answers! {
     NoticeCall(admin: &Admin, options: &CallOptions);
     List => Vec<NoticeRow> = admin.view().notices().iter().map(notice_row).collect();
-    Open { title, text, component, starts_ms, ends_ms } => Changed = {
+    Open { title, text, component, starts_at, ends_at } => Changed = {
         if let Some(component) = &component {
             check_component(&admin.view(), component).map_err(|error| error.about("component"))?;
         }
-        let open = NoticeCommand::Open { title, text, component, starts_ms, ends_ms };
+        let open = NoticeCommand::Open { title, text, component, starts_at, ends_at };
         change(admin, open, options).await?
     };
-    Update { id, text, starts_ms, ends_ms } => Changed =
-        change(admin, NoticeCommand::Update { id, text, starts_ms, ends_ms }, options).await?;
+    Update { id, text, starts_at, ends_at } => Changed =
+        change(admin, NoticeCommand::Update { id, text, starts_at, ends_at }, options).await?;
     Resolve { id, text } => Changed =
         change(admin, NoticeCommand::Resolve { id, text }, options).await?;
 }
@@ -120,18 +124,18 @@ async fn change(admin: &Admin, command: NoticeCommand, options: &CallOptions) ->
 
 /// The fields of a command that the fleet refuses, with its reasons.
 fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
-    let open = |title: &str, text: &str, component, (starts_ms, ends_ms)| {
+    let open = |title: &str, text: &str, component, (starts_at, ends_at)| {
         let (title, text) = (title.to_owned(), text.to_owned());
-        NoticeCommand::Open { title, text, component, starts_ms, ends_ms }
+        NoticeCommand::Open { title, text, component, starts_at, ends_at }
     };
     let (title, text, component, times) = match command {
-        NoticeCommand::Open { title, text, component, starts_ms, ends_ms } => {
-            (title, text, component, (starts_ms, ends_ms))
+        NoticeCommand::Open { title, text, component, starts_at, ends_at } => {
+            (title, text, component, (starts_at, ends_at))
         }
-        NoticeCommand::Update { id, text, starts_ms, ends_ms } => {
+        NoticeCommand::Update { id, text, starts_at, ends_at } => {
             let old = state.notices().iter().find(|notice| notice.id == id);
-            let starts_ms = starts_ms.or(old.map(|old| old.starts_ms));
-            ("-".to_owned(), text, None, (starts_ms, ends_ms.or(old.and_then(|old| old.ends_ms))))
+            let starts_at = starts_at.or(old.map(|old| old.starts_at));
+            ("-".to_owned(), text, None, (starts_at, ends_at.or(old.and_then(|old| old.ends_at))))
         }
         NoticeCommand::Resolve { text, .. } => {
             ("-".to_owned(), text.unwrap_or_default(), None, (None, None))
@@ -164,18 +168,18 @@ fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
 /// A notice as the API and the status page return it.
 pub fn notice_row(notice: &Notice) -> NoticeRow {
     let update = |update: &NoticeUpdate| NoticeUpdateRow {
-        at: render(update.at_ms),
+        at: render(update.at),
         text: update.text.clone(),
     };
     NoticeRow {
         id: notice.id,
-        state: notice.status(wall_ms()),
+        state: notice.status(wall_time()),
         title: notice.title.clone(),
         text: notice.text.clone(),
         component: notice.component.clone(),
-        starts: render(notice.starts_ms),
-        ends: notice.ends_ms.map(render),
-        resolved: notice.resolved_ms.map(render),
+        starts: render(notice.starts_at),
+        ends: notice.ends_at.map(render),
+        resolved: notice.resolved_at.map(render),
         updates: notice.updates.iter().map(update).collect(),
     }
 }

@@ -1,9 +1,12 @@
 //! Calls about the operators of the web console, and the tokens of the HTTP API.
 
+use std::time::Duration;
+
 use clap::Subcommand;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
-use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State, settings};
+use mxfleet_cluster::duration::days;
+use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State, UnixTime, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,9 +16,9 @@ use super::time::{parse, render};
 use super::{Admin, Answer};
 
 /// The lifetime of a token by default, so that one that was forgotten ends by itself.
-const TOKEN_LIFE_MS: u64 = 90 * 86_400_000;
+const TOKEN_LIFE: Duration = days(90);
 /// The time that `never` stands for.
-const NEVER_MS: u64 = u64::MAX;
+const NEVER: UnixTime = UnixTime::MAX;
 
 /// Calls about operators.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -42,7 +45,8 @@ pub enum OperatorCall {
         ///
         /// The default is 90 days from now. With `never`, it does not expire.
         #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
-        expires_ms: Option<u64>,
+        #[serde(rename = "expires_ms")]
+        expires_at: Option<UnixTime>,
     },
     /// List all operators, with their roles and the last use of their tokens
     List,
@@ -61,7 +65,8 @@ pub enum OperatorCall {
         ///
         /// The default is 90 days from now. With `never`, it does not expire.
         #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
-        expires_ms: Option<u64>,
+        #[serde(rename = "expires_ms")]
+        expires_at: Option<UnixTime>,
     },
     /// End all sessions and links of an operator, also to customer pages. The token stays valid
     Logout {
@@ -147,15 +152,15 @@ answers! {
     Logout { name } => Changed =
         admin.change(OperatorCommand::EndSessions { name }, options).await?;
     Link { name } => LoginLinkRow = link(admin, name, options).await?;
-    Token { name, expires_ms } => ApiTokenRow = {
-        let (secret, expires_ms) = (new_secret()?, expiry(expires_ms)?);
+    Token { name, expires_at } => ApiTokenRow = {
+        let (secret, expires_at) = (new_secret()?, expiry(expires_at)?);
         let token = secret.hash();
-        let replace = OperatorCommand::ReplaceToken { name: name.clone(), token, expires_ms };
+        let replace = OperatorCommand::ReplaceToken { name: name.clone(), token, expires_at };
         issue(admin, replace, options).await?;
-        ApiTokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) }
+        ApiTokenRow { name, token: secret.reveal(), expires: expires_at.map(render) }
     };
-    Add { name, role, expires_ms } => NewOperatorRow =
-        add(admin, name, parse_role(&role)?, expiry(expires_ms)?, options).await?;
+    Add { name, role, expires_at } => NewOperatorRow =
+        add(admin, name, parse_role(&role)?, expiry(expires_at)?, options).await?;
 }
 
 /// The secret of a token, a link or a session.
@@ -175,7 +180,7 @@ async fn add(
     admin: &Admin,
     name: String,
     role: OperatorRole,
-    expires_ms: Option<u64>,
+    expires_at: Option<UnixTime>,
     options: &CallOptions,
 ) -> Answer<NewOperatorRow> {
     if admin.current().await?.operators().get(&name).is_some() {
@@ -185,7 +190,7 @@ async fn add(
         )));
     }
     let (secret, has_console) = (new_secret()?, !matches!(role, OperatorRole::Customer(_)));
-    let add = OperatorCommand::Add { name: name.clone(), role, token: secret.hash(), expires_ms };
+    let add = OperatorCommand::Add { name: name.clone(), role, token: secret.hash(), expires_at };
     issue(admin, add, options).await?;
     // The operator exists now, so its token must be shown even without a link.
     let link = if has_console { Some(link(admin, name.clone(), options).await) } else { None };
@@ -197,17 +202,17 @@ async fn add(
         }
     };
     let (link, link_ends) = link.map(|row| (row.link, row.ends)).unzip();
-    let token = ApiTokenRow { name, token: secret.reveal(), expires: expires_ms.map(render) };
+    let token = ApiTokenRow { name, token: secret.reveal(), expires: expires_at.map(render) };
     Ok(NewOperatorRow { token, link, link_ends, console: admin.console.clone(), warning })
 }
 
 async fn link(admin: &Admin, name: String, options: &CallOptions) -> Answer<LoginLinkRow> {
-    let (secret, now_ms) = (new_secret()?, wall_ms());
+    let (secret, now) = (new_secret()?, wall_time());
     let command = OperatorCommand::IssueLink { name: name.clone(), link: secret.hash() };
     issue(admin, command, options).await?;
     let state = admin.view();
     let url = state.settings().get(settings::console::URL).unwrap_or_default();
-    let ends = render(now_ms.saturating_add(state.settings().ms(settings::console::LINK_LIFETIME)));
+    let ends = render(now + state.settings().get(settings::console::LINK_LIFETIME));
     Ok(LoginLinkRow {
         name,
         link: format!("{url}/login/{}", secret.reveal()),
@@ -216,16 +221,16 @@ async fn link(admin: &Admin, name: String, options: &CallOptions) -> Answer<Logi
     })
 }
 
-fn parse_expiry(text: &str) -> Result<u64, String> {
-    if text == "never" { Ok(NEVER_MS) } else { parse(text) }
+fn parse_expiry(text: &str) -> Result<UnixTime, String> {
+    if text == "never" { Ok(NEVER) } else { parse(text) }
 }
 
 /// When a new token expires; `None` if it never does.
-fn expiry(asked_ms: Option<u64>) -> Answer<Option<u64>> {
-    match asked_ms {
-        None => Ok(Some(wall_ms().saturating_add(TOKEN_LIFE_MS))),
-        Some(NEVER_MS) => Ok(None),
-        Some(at_ms) if at_ms > wall_ms() => Ok(Some(at_ms)),
+fn expiry(asked_at: Option<UnixTime>) -> Answer<Option<UnixTime>> {
+    match asked_at {
+        None => Ok(Some(wall_time() + TOKEN_LIFE)),
+        Some(NEVER) => Ok(None),
+        Some(at) if at > wall_time() => Ok(Some(at)),
         Some(_) => Err(ApiError::invalid("the token would have expired already")),
     }
 }
@@ -243,14 +248,14 @@ fn parse_role(text: &str) -> Result<OperatorRole, ApiError> {
 }
 
 fn row(state: &State, operator: &Operator) -> OperatorRow {
-    let (name, now_ms) = (&operator.name, wall_ms());
+    let (name, now) = (&operator.name, wall_time());
     OperatorRow {
         name: name.clone(),
         role: operator.role.to_string(),
-        added: render(operator.added_ms),
-        expires: operator.expires_ms.map(render),
-        is_expired: operator.expires_ms.is_some_and(|at_ms| at_ms <= now_ms),
-        last_used: state.operators().token_used_ms(name).map(render),
-        sessions: state.operators().sessions(name, now_ms),
+        added: render(operator.added_at),
+        expires: operator.expires_at.map(render),
+        is_expired: operator.expires_at.is_some_and(|at| at <= now),
+        last_used: state.operators().token_used_at(name).map(render),
+        sessions: state.operators().sessions(name, now),
     }
 }

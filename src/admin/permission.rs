@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, Operator, OperatorRole};
 
 use super::Answer;
@@ -78,7 +78,7 @@ impl Permission {
     /// Wait until this host's state is recent enough to grant it. The caller must read the state
     /// after that.
     pub async fn await_state(self, user: User, cluster: &Cluster) -> Answer<()> {
-        let age = Duration::from_millis(wall_ms().saturating_sub(cluster.view().last_request_ms()));
+        let age = wall_time() - cluster.view().last_request_at();
         if self.survives(user, age) { Ok(()) } else { await_quorum(cluster).await }
     }
 }

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use mxfleet_base::smtp::{Address, command};
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::State;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{State, UnixTime};
 use mxfleet_inbound::filter::blocked_by_rules;
 use mxfleet_inbound::policy::Decision;
 use schemars::JsonSchema;
@@ -58,11 +58,11 @@ pub(super) fn replay(admin: &Admin, envelopes: &[Envelope]) -> Answer<Vec<Replay
     if envelopes.len() > ENVELOPES_MAX {
         return Err(ApiError::invalid(format!("a call has at most {ENVELOPES_MAX} envelopes")));
     }
-    let (state, now_ms) = (admin.view(), wall_ms());
-    Ok(envelopes.iter().map(|envelope| one(admin, &state, envelope, now_ms)).collect())
+    let (state, now) = (admin.view(), wall_time());
+    Ok(envelopes.iter().map(|envelope| one(admin, &state, envelope, now)).collect())
 }
 
-fn one(admin: &Admin, state: &State, envelope: &Envelope, now_ms: u64) -> Replayed {
+fn one(admin: &Admin, state: &State, envelope: &Envelope, now: UnixTime) -> Replayed {
     let rejected = |check: &str, reply: String| Replayed {
         rejection: Some(Rejection { check: check.to_owned(), reply }),
         ..Replayed::default()
@@ -77,7 +77,7 @@ fn one(admin: &Admin, state: &State, envelope: &Envelope, now_ms: u64) -> Replay
         Ok(None) => return Replayed::default(),
         Err(reply) => return rejected("recipient_address", reply.to_string()),
     };
-    let found = admin.policy.explain(&sender, address, now_ms);
+    let found = admin.policy.explain(&sender, address, now);
     let client = envelope.client.map(|ip| (ip, envelope.client_name.as_deref()));
     let blocked = || blocked_by_rules(state, found.recipient.given(), &sender, client);
     let replayed = match &found.decision {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use clap::Args;
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::State;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{State, UnixTime};
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,8 @@ pub struct Counts {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatsRow {
     /// Its start: milliseconds since 1970, UTC.
-    pub start_ms: u64,
+    #[serde(rename = "start_ms")]
+    pub start: UnixTime,
     /// What happened in it.
     #[serde(flatten)]
     pub counts: Counts,
@@ -75,7 +76,8 @@ pub struct FleetStats {
     pub problems: Vec<String>,
     /// Earlier mail is not counted, or only in part: milliseconds since 1970, UTC. It is the time
     /// at which a host lost its statistics, and `null` if there is none in the period.
-    pub counted_since_ms: Option<u64>,
+    #[serde(rename = "counted_since_ms")]
+    pub counted_since: Option<UnixTime>,
     /// Other counts that are missing for good, with the reason.
     pub gaps: Vec<String>,
 }
@@ -132,18 +134,18 @@ pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats>
 
 /// Ask all hosts. The call's domain is the name of a row.
 pub async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetStats {
-    let (state, now_ms) = (hosts.local().cluster.view(), wall_ms());
+    let (state, now) = (hosts.local().cluster.view(), wall_time());
     let owner = |name| state.domains().get(name).map(|row| row.owner);
     let customer = call.customer.as_deref().map(|id| state.customers().owner(id));
     let owner = call.domain.as_deref().map(|name| owner(name).unwrap_or_default());
     let subject = Subject { owner: customer.or(owner), domain: call.domain.clone() };
     let (scope, period) = (subject.scope(), call.period);
-    let mut replies = hosts.ask(&StatsQuery::Rows { subject, period, now_ms }, TIMEOUT).receiver;
+    let mut replies = hosts.ask(&StatsQuery::Rows { subject, period, now }, TIMEOUT).receiver;
     let mut answers = Vec::new();
     while let Some(reply) = replies.recv().await {
         answers.push(reply);
     }
-    let found = sum(&state, &answers, (scope, period), now_ms);
+    let found = sum(&state, &answers, (scope, period), now);
     // So that a peak that somebody has seen stays in the graph.
     let (stats, queued) = (hosts.local().stats.clone(), found.queued);
     drop(tokio::task::spawn_blocking(move || stats.sample([(scope, queued)])));
@@ -155,7 +157,7 @@ fn sum(
     state: &State,
     answers: &[NodeAnswer<StatsAnswer>],
     (scope, period): (Scope, Period),
-    now_ms: u64,
+    now: UnixTime,
 ) -> FleetStats {
     let given = || answers.iter().filter_map(|reply| reply.answer.as_ref().ok());
     let mut latest = HashMap::<(Key, u32), Values>::new();
@@ -170,22 +172,23 @@ fn sum(
         }
     }
     let queued = given().flat_map(|answer| &answer.queued).map(|(_, count)| count).sum();
-    let present = Key(period, *period.intervals(now_ms).end(), scope);
+    let present = Key(period, *period.intervals(now).end(), scope);
     sums.entry(present).or_default().add(&Values::of(Measure::Queued, queued));
+    let start_of = |interval| UnixTime::from_periods(interval, period.interval());
     let row = |interval| {
         let values = sums.get(&Key(period, interval, scope)).copied().unwrap_or_default();
         let (counts, queued) = (Counts::of(&values), values.get(Measure::Queued));
-        StatsRow { start_ms: interval * period.interval_ms(), counts, queued }
+        StatsRow { start: start_of(interval), counts, queued }
     };
-    let mut gaps = removals(state, period.intervals(now_ms).start() * period.interval_ms());
+    let mut gaps = removals(state, start_of(*period.intervals(now).start()));
     if fleet.get(Measure::Dropped) > 0 && scope != Scope::FLEET {
         gaps.push("a host has dropped counts that it could not write".to_owned());
     }
     let mut problems: Vec<_> = answers.iter().filter_map(|reply| problem(state, reply)).collect();
     problems.sort();
-    let counted_since_ms = Some(fleet.get(Measure::Began)).filter(|at_ms| *at_ms > 0);
-    let rows = period.intervals(now_ms).map(row).collect();
-    FleetStats { period, rows, queued, problems, counted_since_ms, gaps }
+    let counted_since = Some(fleet.get(Measure::Began)).filter(|at| *at > 0).map(UnixTime::from_ms);
+    let rows = period.intervals(now).map(row).collect();
+    FleetStats { period, rows, queued, problems, counted_since, gaps }
 }
 
 /// Why counts of a member are missing.
@@ -204,10 +207,10 @@ fn problem(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Option<String> {
     }
 }
 
-/// The hosts that were removed since `start_ms`, and may have had counts that no other one has.
-fn removals(state: &State, start_ms: u64) -> Vec<String> {
+/// The hosts that were removed since `start`, and may have had counts that no other one has.
+fn removals(state: &State, start: UnixTime) -> Vec<String> {
     let removed = state.trace_log().tenures().filter(|host| state.hosts().get(host.id).is_none());
-    let removed = removed.filter(|host| !host.is_drained && host.left_ms >= Some(start_ms));
+    let removed = removed.filter(|host| !host.is_drained && host.left_at >= Some(start));
     let gap = |name| format!("{name} was removed without a drain, so its last mail may be missing");
     removed.map(|host| gap(host.name)).collect()
 }

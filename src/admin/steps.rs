@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Clock, Command, Domain, DomainCommand, Edit, Request, ReturnPath, ReturnPathCommand, State,
     random_id,
@@ -230,5 +230,5 @@ impl Admin {
 }
 
 fn clock() -> Clock {
-    Arc::new(wall_ms)
+    Arc::new(wall_time)
 }

@@ -1,47 +1,48 @@
 //! Points in time, as operators write them and read them.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
-use mxfleet_base::system::clock::{timestamp, wall_ms};
-use mxfleet_cluster::parse_duration_ms;
+use mxfleet_base::system::clock::{timestamp, unix_time, wall_time};
+use mxfleet_cluster::UnixTime;
+use mxfleet_cluster::duration::{DAY, SECOND, days, parse_duration};
 
 /// A time that is further away is taken for a typing error.
-const AHEAD_MAX_MS: u64 = 2 * 365 * DAY_MS;
-const DAY_MS: u64 = 24 * 3600 * 1000;
+const AHEAD_MAX: Duration = days(730);
 
 /// A time for programs: RFC 3339, to the second. Sentences have `clock::moment`.
-pub(super) fn render(at_ms: u64) -> String {
-    timestamp(at_ms - at_ms % 1000).to_string()
+pub(super) fn render(at: UnixTime) -> String {
+    timestamp(at.truncate(SECOND)).to_string()
 }
 
 /// Parse `2010-05-31T12:00:00Z` (or with another offset), `2010-05-31` (the start of that day in
-/// UTC) or `48h` (from now), at most two years ahead. The result is in milliseconds since 1970,
-/// UTC.
-pub fn parse(text: &str) -> Result<u64, String> {
-    let now_ms = wall_ms();
-    let at_ms = match parse_duration_ms(text) {
-        Some(ms) => now_ms.saturating_add(ms),
+/// UTC) or `48h` (from now), at most two years ahead.
+pub fn parse(text: &str) -> Result<UnixTime, String> {
+    let now = wall_time();
+    let at = match parse_duration(text) {
+        Some(ahead) => now + ahead,
         None => parse_date(text)?,
     };
-    if at_ms > now_ms.saturating_add(AHEAD_MAX_MS) {
+    if at > now + AHEAD_MAX {
         return Err("it is more than two years from now".to_owned());
     }
-    Ok(at_ms)
+    Ok(at)
 }
 
 /// Parse a time in the past: `today` and `yesterday` (their start in UTC), `2h` (ago), or a date or
 /// time as in [`parse`]. A time without an offset is in UTC, as in the output of all commands.
-pub(super) fn parse_past(text: &str) -> Result<u64, String> {
-    let now_ms = wall_ms();
-    let today_ms = now_ms - now_ms % DAY_MS;
+pub(super) fn parse_past(text: &str) -> Result<UnixTime, String> {
+    let now = wall_time();
+    let today = now.truncate(DAY);
     match text {
-        "today" => return Ok(today_ms),
-        "yesterday" => return Ok(today_ms.saturating_sub(DAY_MS)),
+        "today" => return Ok(today),
+        "yesterday" => return Ok(today - DAY),
         _ => {}
     }
-    if let Some(ms) = parse_duration_ms(text) {
-        return Ok(now_ms.saturating_sub(ms));
+    if let Some(ago) = parse_duration(text) {
+        return Ok(now - ago);
     }
     let text = text.strip_suffix("UTC").unwrap_or(text).trim();
     let civil = || {
@@ -55,7 +56,7 @@ pub(super) fn parse_past(text: &str) -> Result<u64, String> {
     since_1970(timestamp)
 }
 
-fn parse_date(text: &str) -> Result<u64, String> {
+fn parse_date(text: &str) -> Result<UnixTime, String> {
     // Commands print `2010-05-31 12:00 UTC`.
     let printed = text.strip_suffix(" UTC").map(|time| format!("{time}Z"));
     let timestamp = match printed.as_deref().unwrap_or(text).parse::<Timestamp>() {
@@ -65,8 +66,8 @@ fn parse_date(text: &str) -> Result<u64, String> {
     since_1970(timestamp)
 }
 
-fn since_1970(timestamp: Timestamp) -> Result<u64, String> {
-    u64::try_from(timestamp.as_millisecond()).map_err(|_| "it is before 1970".to_owned())
+fn since_1970(timestamp: Timestamp) -> Result<UnixTime, String> {
+    unix_time(timestamp).ok_or_else(|| "it is before 1970".to_owned())
 }
 
 /// `Date` also parses a day with a time and ignores the time, so the length is checked.
@@ -86,17 +87,19 @@ fn parse_day(text: &str) -> Result<Timestamp, String> {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_cluster::duration::{HOUR, MINUTE};
+
     use super::*;
 
     #[test]
     fn dates_times_and_durations_are_parsed() {
-        assert_eq!(parse("1970-01-02"), Ok(86_400_000));
-        assert_eq!(parse("1970-01-01 00:01 UTC"), Ok(60_000));
-        assert_eq!(parse("1970-01-01T00:00:01Z"), Ok(1000));
-        assert_eq!(parse("1970-01-01T01:00:01+01:00"), Ok(1000));
-        assert!(parse("48h").unwrap() > wall_ms() + 47 * 3_600_000);
-        assert_eq!(parse("1970-01-01T01:00+01:00"), Ok(0));
-        assert_eq!(parse("1970-01-01T01:00+01:00[Europe/Berlin]"), Ok(0));
+        assert_eq!(parse("1970-01-02").map(UnixTime::ms), Ok(86_400_000));
+        assert_eq!(parse("1970-01-01 00:01 UTC").map(UnixTime::ms), Ok(60_000));
+        assert_eq!(parse("1970-01-01T00:00:01Z").map(UnixTime::ms), Ok(1000));
+        assert_eq!(parse("1970-01-01T01:00:01+01:00").map(UnixTime::ms), Ok(1000));
+        assert!(parse("48h").unwrap() > wall_time() + 47 * HOUR);
+        assert_eq!(parse("1970-01-01T01:00+01:00").map(UnixTime::ms), Ok(0));
+        assert_eq!(parse("1970-01-01T01:00+01:00[Europe/Berlin]").map(UnixTime::ms), Ok(0));
         for text in ["", "soon", "1969-12-31", "2010-13-01", "-1h", "20100531"] {
             assert!(parse(text).is_err(), "{text:?}");
         }
@@ -104,15 +107,15 @@ mod tests {
 
     #[test]
     fn a_past_time_is_a_day_a_date_or_a_duration() {
-        let (now_ms, today_ms) = (wall_ms(), parse_past("today").unwrap());
-        assert!(today_ms <= now_ms && today_ms.is_multiple_of(DAY_MS));
-        assert_eq!(parse_past("yesterday"), Ok(today_ms - DAY_MS));
-        assert!(parse_past("2h").unwrap() <= now_ms - 2 * 3_600_000 + 60_000);
-        assert_eq!(parse_past("1970-01-02"), Ok(DAY_MS));
+        let (now, today) = (wall_time(), parse_past("today").unwrap());
+        assert!(today <= now && today == today.truncate(DAY));
+        assert_eq!(parse_past("yesterday"), Ok(today - DAY));
+        assert!(parse_past("2h").unwrap() <= now - 2 * HOUR + MINUTE);
+        assert_eq!(parse_past("1970-01-02"), Ok(UnixTime::EPOCH + DAY));
         for text in ["1970-01-02 00:00:01 UTC", "1970-01-02T00:00:01Z", "1970-01-02 00:00:01"] {
-            assert_eq!(parse_past(text), Ok(DAY_MS + 1000), "{text}");
+            assert_eq!(parse_past(text), Ok(UnixTime::EPOCH + DAY + SECOND), "{text}");
         }
-        assert_eq!(parse_past("1970-01-02T02:00+02:00"), Ok(DAY_MS));
+        assert_eq!(parse_past("1970-01-02T02:00+02:00"), Ok(UnixTime::EPOCH + DAY));
         assert!(parse_past("2010-05-31T12:00[Europe/Berlin]").is_err());
         assert!(parse_past("last week").unwrap_err().contains("yesterday"));
     }

@@ -15,7 +15,7 @@ use std::io::{self, BufRead as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mxfleet_cluster::Clock;
+use mxfleet_cluster::{Clock, UnixTime};
 use ring::hmac;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,6 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::Limits;
-use crate::system::clock::millis;
 use crate::system::random;
 
 /// sled's cache. Its default is 1 GiB.
@@ -90,7 +89,7 @@ type Pending = (Request, oneshot::Sender<Outcome>);
 struct Request {
     table: Table,
     entries_max: usize,
-    now_ms: u64,
+    now: UnixTime,
     action: Action,
 }
 
@@ -104,8 +103,8 @@ enum Action {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Entry(
-    /// When it expires, in milliseconds since 1970.
-    u64,
+    /// When it expires.
+    UnixTime,
     Value,
 );
 
@@ -185,7 +184,7 @@ impl Store {
     }
 
     fn entry(&self, value: Value, lifetime: Duration) -> Entry {
-        Entry((self.clock)().saturating_add(millis(lifetime)), value)
+        Entry((self.clock)() + lifetime, value)
     }
 
     async fn call(&self, table: Table, action: Action) -> Result<Outcome, StoreError> {
@@ -194,7 +193,7 @@ impl Store {
             Table::Bounces => self.bounces_max,
             Table::Servers => SERVERS_MAX,
         };
-        let request = Request { table, entries_max, now_ms: (self.clock)(), action };
+        let request = Request { table, entries_max, now: (self.clock)(), action };
         let (caller, outcome) = oneshot::channel();
         self.requests.send((request, caller)).await.map_err(|_| StoreError::Unavailable)?;
         outcome.await.map_err(|_| StoreError::Unavailable)
@@ -218,7 +217,7 @@ struct Database {
     hash_key: hmac::Key,
     /// Entries of each table, also those that expired since the last sweep.
     entries: [usize; 3],
-    swept_ms: Option<u64>,
+    swept_at: Option<UnixTime>,
 }
 
 impl Database {
@@ -240,24 +239,23 @@ impl Database {
             }
         };
         let hash_key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        Ok(Self { db, hash_key, entries: [0; 3], swept_ms: None })
+        Ok(Self { db, hash_key, entries: [0; 3], swept_at: None })
     }
 
     fn apply(&mut self, request: Request) -> io::Result<Outcome> {
-        let Request { table, entries_max, now_ms, action } = request;
-        if self.swept_ms.is_none_or(|swept_ms| swept_ms.abs_diff(now_ms) >= millis(SWEEP_INTERVAL))
-        {
-            self.sweep(now_ms)?;
+        let Request { table, entries_max, now, action } = request;
+        if self.swept_at.is_none_or(|swept_at| swept_at.abs_diff(now) >= SWEEP_INTERVAL) {
+            self.sweep(now)?;
         }
         let key = match &action {
             Action::Check { key } | Action::Put { key, .. } | Action::Remove { key } => key,
-            Action::List => return self.list(table, now_ms),
+            Action::List => return self.list(table, now),
         };
         let hash = hmac::sign(&self.hash_key, key.as_bytes());
         let key = [&[table as u8], &hash.as_ref()[..Self::HASH_BYTES]].concat();
         let entries = &mut self.entries[table as usize];
         let presence = match self.db.get(&key)? {
-            Some(entry) if unexpired(&entry, now_ms)?.is_some() => Presence::Present,
+            Some(entry) if unexpired(&entry, now)?.is_some() => Presence::Present,
             None if *entries >= entries_max => Presence::Full,
             Some(_) | None => Presence::Absent,
         };
@@ -274,33 +272,33 @@ impl Database {
         Ok(Outcome { presence, values: Vec::new() })
     }
 
-    fn list(&self, table: Table, now_ms: u64) -> io::Result<Outcome> {
+    fn list(&self, table: Table, now: UnixTime) -> io::Result<Outcome> {
         let mut outcome = Outcome::default();
         for entry in self.db.scan_prefix([table as u8]).values() {
-            outcome.values.extend(unexpired(&entry?, now_ms)?);
+            outcome.values.extend(unexpired(&entry?, now)?);
         }
         Ok(outcome)
     }
 
     /// Delete the expired entries and count the others.
-    fn sweep(&mut self, now_ms: u64) -> io::Result<()> {
+    fn sweep(&mut self, now: UnixTime) -> io::Result<()> {
         for (table, entries) in (0_u8..).zip(&mut self.entries) {
             *entries = 0;
             for found in self.db.scan_prefix([table]) {
                 let (key, entry) = found?;
-                match unexpired(&entry, now_ms)? {
+                match unexpired(&entry, now)? {
                     Some(_) => *entries += 1,
                     None => _ = self.db.remove(key)?,
                 }
             }
         }
-        self.swept_ms = Some(now_ms);
+        self.swept_at = Some(now);
         Ok(())
     }
 }
 
 /// The value of a stored entry, unless it has expired.
-fn unexpired(entry: &[u8], now_ms: u64) -> io::Result<Option<Value>> {
-    let Entry(expires_ms, value) = serde_json::from_slice(entry)?;
-    Ok((now_ms < expires_ms).then_some(value))
+fn unexpired(entry: &[u8], now: UnixTime) -> io::Result<Option<Value>> {
+    let Entry(expires_at, value) = serde_json::from_slice(entry)?;
+    Ok((now < expires_at).then_some(value))
 }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_cluster::duration::MINUTE;
 use mxfleet_cluster::{
     CLUSTER_VERSION, Cluster, ClusterCommand, Command, NewHost, Request, random_id,
 };
@@ -15,7 +16,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
 use crate::smtp::{Address, BodyType, Envelope, Origin, Recipient};
-use crate::system::clock::wall_ms;
+use crate::system::clock::wall_time;
 
 /// A PEM file with a root certificate that has signed nothing. Tests trust it instead of the
 /// machine's certificates, which may be missing.
@@ -60,15 +61,15 @@ pub fn new_host(n: u8) -> NewHost {
 /// Found a fleet with this host, which is number 1. Host 2 joins it, and leaves it by these
 /// commands.
 pub async fn with_host_2(cluster: &Cluster, left: &[Command]) {
-    let (hash, expires_ms) = ([7; 32], wall_ms() + 60_000);
+    let (hash, expires_at) = ([7; 32], wall_time() + MINUTE);
     let name = "mx2".to_owned();
     let found = [
         Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
-        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_ms }),
+        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_at }),
         Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }),
     ];
     for command in found.iter().chain(left) {
-        let request = Request::new(random_id(), "test", wall_ms(), command.clone());
+        let request = Request::new(random_id(), "test", wall_time(), command.clone());
         cluster.propose(request).await.unwrap().unwrap();
     }
 }

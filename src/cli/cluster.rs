@@ -4,6 +4,7 @@ use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Subcommand;
 use mxfleet_admin::audit::{AuditCall, AuditRow, RECORDS_MAX};
@@ -12,8 +13,9 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::cluster::{BackupRow, ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{Changed, word};
 use mxfleet_base::config::Config;
+use mxfleet_cluster::duration::render_duration;
 use mxfleet_cluster::{
-    Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, render_duration, some_of,
+    Cluster, Difference, DifferingHost, Member, Status, Token, Upgrade, some_of,
 };
 
 use super::output::{brief, exactly_when, or_dash, write_json, write_out};
@@ -157,7 +159,7 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
                 0 => format!("backup written to {path}"),
                 ms => format!(
                     "backup written to {path}; it may lack the changes of the last {}",
-                    render_duration(ms.next_multiple_of(1000))
+                    render_duration(Duration::from_millis(ms))
                 ),
             };
             return output.message(&row, &message);

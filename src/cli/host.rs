@@ -9,7 +9,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow};
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::{Changed, word};
-use mxfleet_cluster::MemberState;
+use mxfleet_cluster::{MemberState, UnixTime};
 
 use super::name::warn_of_shared_hosts;
 use super::output::{clean, counted, exactly_when, or_dash, print_one, when, write_out};
@@ -41,9 +41,7 @@ pub(super) fn run(call: HostCall, client: &AdminClient, output: Output) -> anyho
             };
             output.message(&changed, &message)
         }
-        HostCall::Drain { name, deadline_ms, watch } => {
-            drain(&name, deadline_ms, watch, client, output)
-        }
+        HostCall::Drain { name, deadline, watch } => drain(&name, deadline, watch, client, output),
         HostCall::OkToStop { name, wait_ms } => {
             ok_to_stop(&name, Duration::from_millis(wait_ms.unwrap_or(0)), client, output)
         }
@@ -94,7 +92,7 @@ fn ok_to_stop(
 
 fn drain(
     name: &str,
-    deadline_ms: Option<u64>,
+    deadline: Option<UnixTime>,
     watch: bool,
     client: &AdminClient,
     output: Output,
@@ -105,7 +103,7 @@ fn drain(
     if row.drain.is_none() && !names.is_empty() {
         warn_of_tied_domains(name, client)?;
     }
-    let drain = Call::Host(HostCall::Drain { name: name.to_owned(), deadline_ms, watch });
+    let drain = Call::Host(HostCall::Drain { name: name.to_owned(), deadline, watch });
     if !watch && (output == Output::Json || !std::io::stderr().is_terminal()) {
         let changed: Changed = client.call(&drain)?;
         let message =
@@ -114,7 +112,7 @@ fn drain(
         return warn_of_shared_hosts(client);
     }
     // Without a new deadline, a repeated command only shows the progress.
-    if row.drain.is_none() || deadline_ms.is_some() {
+    if row.drain.is_none() || deadline.is_some() {
         client.call::<Changed>(&drain)?;
         warn_of_shared_hosts(client)?;
     }

@@ -35,10 +35,10 @@ pub(super) fn run(call: NameCall, client: &AdminClient, output: Output) -> anyho
             return pointed(&name, &host, &changed, client, output);
         }
         NameCall::Point { name, host: None, .. } => format!("the move of {name} is canceled"),
-        NameCall::Retire { name, at_ms: Some(_), .. } => {
+        NameCall::Retire { name, at: Some(_), .. } => {
             format!("{name} will be removed on the given date, unless customers still use it")
         }
-        NameCall::Retire { name, at_ms: None, .. } => format!("{name} will not be removed"),
+        NameCall::Retire { name, at: None, .. } => format!("{name} will not be removed"),
         NameCall::Remove { name, .. } => format!("{name} is being removed from DNS"),
     };
     let changed: Changed = client.call(&Call::Name(call))?;

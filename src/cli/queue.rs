@@ -7,7 +7,7 @@ use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::queue::{
     FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
 };
-use mxfleet_cluster::abbreviate_seconds;
+use mxfleet_cluster::duration::abbreviate_seconds;
 use mxfleet_delivery::queue::{DestinationView, EntryView};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -5,7 +5,8 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::Changed;
 use mxfleet_admin::settings::{SettingRow, SettingsCall};
-use mxfleet_cluster::{parse_duration_ms, settings};
+use mxfleet_cluster::duration::{HOUR, parse_duration};
+use mxfleet_cluster::settings;
 
 use super::Output;
 use super::confirm::ask_on_a_terminal;
@@ -51,7 +52,7 @@ pub(super) fn run(
 
 /// Outages of customers' servers often last longer.
 fn is_short(lifetime: &str) -> bool {
-    parse_duration_ms(lifetime).is_some_and(|ms| ms < 4 * 3_600_000)
+    parse_duration(lifetime).is_some_and(|lifetime| lifetime < 4 * HOUR)
 }
 
 fn list(rows: &Vec<SettingRow>, output: Output) -> anyhow::Result<()> {

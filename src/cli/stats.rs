@@ -19,7 +19,7 @@ pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyh
         };
         let rows = stats.rows.iter();
         let peak = rows.clone().map(|row| row.queued).max().unwrap_or(0);
-        rows.map(|row| cells(interval(stats.period, row.start_ms), &row.counts, row.queued))
+        rows.map(|row| cells(interval(stats.period, row.start), &row.counts, row.queued))
             .chain([cells("total".to_owned(), &stats.total(), peak)])
             .collect()
     })?;

@@ -9,7 +9,7 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::top::{FleetLoad, HostLoad};
-use mxfleet_cluster::abbreviate_seconds;
+use mxfleet_cluster::duration::abbreviate_seconds;
 use mxfleet_delivery::queue::DestinationState;
 
 use super::Output;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Destination, Failure, Stage};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Finding, ServerProblem};
 use tokio::time::timeout;
 
@@ -27,9 +27,9 @@ pub struct ServerCheck {
 impl ServerCheck {
     /// Whether a server of the domain greets this host.
     pub async fn check(&self, destination: &Destination) -> Finding {
-        let since_ms = wall_ms();
+        let since = wall_time();
         let fails = |failure: &Failure, reply| {
-            Finding::Fails(ServerProblem { kind: problem_kind(failure), since_ms, reply })
+            Finding::Fails(ServerProblem { kind: problem_kind(failure), since, reply })
         };
         let hops = match self.router.hops(destination).await {
             Ok(hops) => hops,
@@ -40,7 +40,7 @@ impl ServerCheck {
             let failure = match timeout(TIMEOUT, self.client.connect(&hop)).await {
                 Ok(Ok(connection)) => {
                     connection.quit().await;
-                    return Finding::Works { at_ms: since_ms };
+                    return Finding::Works { at: since };
                 }
                 // The servers before it are the cause, and those after it get no mail.
                 Ok(Err(failure)) if failure.cause == Cause::Loop && last.is_some() => break,

@@ -61,7 +61,7 @@ pub fn config(config: &Config) -> ClusterConfig {
         resolver: mxfleet_cluster::no_resolver(), // only a running node looks up names
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protocol_version: CLUSTER_VERSION,
-        clock: Arc::new(clock::wall_ms),
+        clock: Arc::new(clock::wall_time),
         observer: Arc::new(telemetry::cluster::observe),
         segmentation_offload: config.cluster.segmentation_offload,
         on_failure: if config.cluster.skip_failed_commands {

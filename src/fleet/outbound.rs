@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use mxfleet_base::config::Config;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::public_address::is_public;
 use mxfleet_base::system::source_address::{routed_from, source_for};
 use mxfleet_cluster::{Cluster, Command, HostCommand};
@@ -84,7 +84,7 @@ impl OutboundReporter {
         }
         let (id, hostname) = (host.id, self.hostname.clone());
         let command = Command::Host(HostCommand::ReportOutbound { id, hostname, addresses });
-        let answer = self.cluster.change(ACTOR, wall_ms(), command).await;
+        let answer = self.cluster.change(ACTOR, wall_time(), command).await;
         match &answer {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::debug!(%error, "the fleet refused the outgoing addresses"),

@@ -10,8 +10,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use mxfleet_base::system::clock::{millis, ticks, wall_ms};
-use mxfleet_cluster::{Cluster, Command, settings};
+use mxfleet_base::system::clock::{ticks, wall_time};
+use mxfleet_cluster::{Cluster, Command, UnixTime, settings};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -26,9 +26,10 @@ const ACTOR: &str = "fleet";
 pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
     let saved = path.metadata().and_then(|file| file.modified()).ok();
     // A host without the file is new, or was restored from a backup.
-    let saved = saved.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).map(millis);
-    let saved_ms = saved.unwrap_or_else(|| cluster.view().changed_ms());
-    let mut before_start = Duration::from_millis(wall_ms().saturating_sub(saved_ms));
+    let saved = saved.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let saved_at =
+        saved.map_or_else(|| cluster.view().changed_at(), |since| UnixTime::EPOCH + since);
+    let mut before_start = wall_time() - saved_at;
     let (mut confirmed, mut written) = (Instant::now(), None::<Instant>);
     let (mut checks, mut unrecorded) = (ticks(CHECK_EVERY), None);
     let mut saving: Option<JoinHandle<()>> = None;
@@ -37,22 +38,23 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
             continue;
         }
         let absence = before_start + confirmed.elapsed();
-        let (state, to_ms) = (cluster.view(), cluster.clock(wall_ms()).earliest_ms());
+        let (state, ends_at) = (cluster.view(), cluster.clock(wall_time()).earliest());
         // As for a host, a restart is no outage.
         let is_long = absence >= state.settings().get(settings::host::LOST_AFTER);
-        if is_long && cluster.is_leader() && state.availability().since_ms().is_some() {
+        if is_long && cluster.is_leader() && state.availability().since().is_some() {
             // A leader that was frozen learns of its successor at the latest with a command.
-            let tick = stop.run_until_cancelled(cluster.change(ACTOR, to_ms, Command::Tick)).await;
+            let tick =
+                stop.run_until_cancelled(cluster.change(ACTOR, ends_at, Command::Tick)).await;
             if !matches!(tick, Some(Ok(_))) || !cluster.is_leader() {
                 continue;
             }
-            let from_ms = unrecorded.map_or(to_ms.saturating_sub(millis(absence)), |(ms, _)| ms);
-            unrecorded = Some((from_ms, to_ms));
+            let starts_at = unrecorded.map_or(ends_at - absence, |(ms, _)| ms);
+            unrecorded = Some((starts_at, ends_at));
         }
         (confirmed, before_start) = (Instant::now(), Duration::ZERO);
-        if let Some((from_ms, end_ms)) = unrecorded {
-            let loss = Command::QuorumLoss { from_ms, to_ms: end_ms };
-            match stop.run_until_cancelled(cluster.change(ACTOR, to_ms, loss)).await {
+        if let Some((starts_at, end)) = unrecorded {
+            let loss = Command::QuorumLoss { starts_at, ends_at: end };
+            match stop.run_until_cancelled(cluster.change(ACTOR, ends_at, loss)).await {
                 Some(Ok(Ok(_))) => unrecorded = None,
                 Some(Ok(Err(refusal))) => tracing::debug!(%refusal, "an outage is not recorded"),
                 Some(Err(error)) => tracing::debug!(%error, "an outage is recorded later"),
@@ -72,7 +74,7 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
 fn save(path: &Path) {
     let touch = || -> io::Result<()> {
         let file = File::options().create(true).append(true).mode(0o600).open(path)?;
-        file.set_modified(UNIX_EPOCH + Duration::from_millis(wall_ms()))
+        file.set_modified(UNIX_EPOCH + (wall_time() - UnixTime::EPOCH))
     };
     if let Err(error) = touch() {
         tracing::debug!(%error, "cannot save the time of the last quorum");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
 use mxfleet_base::testing::Lines;
@@ -73,7 +73,7 @@ impl World {
             domains: domains.clone(),
             generated: Arc::clone(&generated),
         }));
-        let records = VerpRecords::open(&path("returns"), Arc::new(wall_ms));
+        let records = VerpRecords::open(&path("returns"), Arc::new(wall_time));
         let deliveries = QueueManager::new(worker::Parts {
             spool: spool.clone(),
             router: Router::new(cluster.clone(), dns, HostIdentity::default(), 25, &limits)

@@ -17,7 +17,7 @@ use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::{Config, ConsoleAccess, Limits, LogFormat};
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::store::Store;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
@@ -102,7 +102,7 @@ impl Stores {
             SpoolConfig { dir: data_dir.join("spool"), node_id, limits: Arc::clone(limits) };
         let (spool, recovered) = Spool::open(spool_config, Arc::new(OsFs))?;
         let queue_clock = QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time());
-        queue_clock.catch_up(AgreedTime::from_ms(clock()));
+        queue_clock.catch_up(AgreedTime::new(clock()));
         spool.skip_ids_to(queue_clock.now());
         let outbox = data_dir.join("outbox");
         let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
@@ -124,7 +124,7 @@ impl Node {
         let limits = Arc::new(config.limits.clone());
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
-        let clock: Clock = Arc::new(move || fleet.clock(wall_ms()).agreed().ms());
+        let clock: Clock = Arc::new(move || fleet.clock(wall_time()).agreed().time());
         let stats = stats(&config.node.data_dir, &cluster, &limits);
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, Arc::clone(&clock))?;

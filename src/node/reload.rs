@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use mxfleet_base::config::reload::changes;
 use mxfleet_base::config::{self, Config};
 use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::text_file;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Target};
 use mxfleet_base::telemetry::metrics::METRICS;
@@ -106,7 +106,7 @@ pub(super) fn certificate_files(config: &Config) -> Vec<CertificateFiles> {
 fn record(success: bool) {
     METRICS.config_last_reload_successful.set(success.into());
     if success {
-        let now = i64::try_from(wall_ms() / 1000).unwrap_or(i64::MAX);
+        let now = i64::try_from(wall_time().secs()).unwrap_or(i64::MAX);
         METRICS.config_last_reload_success_timestamp_seconds.set(now);
     }
 }

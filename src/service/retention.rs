@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use mxfleet_base::store::{Store, Table};
-use mxfleet_base::system::clock::{millis, timestamp};
+use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::{Clock, Cluster, Person, Topic, settings};
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::bounce::verp::VerpRecords;
@@ -27,7 +27,7 @@ pub struct Retention {
     pub returns: VerpRecords,
     /// Has the authors of mail to the operators who got an acknowledgement.
     pub store: Store,
-    /// The fleet's time in milliseconds since 1970, UTC, which decides which records are old.
+    /// The fleet's time, which decides which records are old.
     pub clock: Clock,
 }
 
@@ -70,10 +70,10 @@ impl Retention {
     }
 
     fn expire(&self) -> io::Result<()> {
-        let now_ms = (self.clock)();
+        let now = (self.clock)();
         let kept = self.cluster.view().settings().get(settings::trace::RETENTION);
-        let first_ms = now_ms.saturating_sub(millis(kept));
-        self.trace.expire(&timestamp(first_ms).to_string()[.."2010-05-31".len()]);
+        let first_at = now - kept;
+        self.trace.expire(&timestamp(first_at).to_string()[.."2010-05-31".len()]);
         self.returns.expire()
     }
 

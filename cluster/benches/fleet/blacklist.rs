@@ -6,7 +6,7 @@ use std::time::Instant;
 use mxfleet_cluster::{Cluster, RecipientEvent};
 
 use crate::process::{processor_time, resident_bytes};
-use crate::support::{now_ms, request};
+use crate::support::{now, request};
 use crate::writes::report;
 
 const ADDRESSES: usize = 10_000_000;
@@ -25,7 +25,7 @@ pub(crate) async fn decisions() {
     println!("{ADDRESSES} addresses: {bytes:.0} bytes each, counted in {used:.2} us each");
 
     let view = cluster.view();
-    let now_ms = now_ms();
+    let now = now();
     let addresses: Vec<String> = (0..LOOKUPS)
         .map(|n| match report(1, 0, n * 7919 % ADDRESSES, 1) {
             mxfleet_cluster::Command::Blacklist(mxfleet_cluster::BlacklistCommand::Report {
@@ -42,7 +42,7 @@ pub(crate) async fn decisions() {
     for (what, addresses) in [("tracked", &addresses), ("unknown", &unknown)] {
         let begun = Instant::now();
         let listed =
-            addresses.iter().filter(|a| black_box(view.blacklist().is_listed(a, now_ms))).count();
+            addresses.iter().filter(|a| black_box(view.blacklist().is_listed(a, now))).count();
         let each = begun.elapsed() / LOOKUPS as u32;
         println!("decisions on {what} addresses: {each:.0?} each ({listed} listed)");
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{BlacklistCommand, Cluster, Command, HostId, MessageKey, RecipientEvent};
 
-use crate::support::{Fleet, customer, now_ms, request};
+use crate::support::{Fleet, customer, now, request};
 
 const RUN: Duration = Duration::from_secs(3);
 /// Rejections per report: those of about 10 ms at full load.
@@ -56,10 +56,10 @@ async fn write(node: &Cluster, in_flight: usize) {
 
 /// A report with a rejection for each address from `first` on.
 pub(crate) fn report(node: HostId, sequence: u64, first: usize, events: usize) -> Command {
-    let at_ms = now_ms();
+    let at = now();
     let rejected = |n: usize| RecipientEvent::Rejected {
         address: format!("some.user{n}@customer-{}.example", n % 1000),
-        at_ms,
+        at,
         reply: REPLY.to_owned(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::{domain, host, releases};
 use crate::codec;
+use crate::duration::{HOUR, MILLISECOND};
 use crate::node::propose::REQUEST_BYTES_MAX;
 use crate::raft::snapshot;
 use crate::state::*;
@@ -32,8 +33,12 @@ fn history() -> Vec<Command> {
         let address = format!("192.0.2.{key}:7946");
         let host = NewHost { name: name(), address, key: hash, protocol_version, ..host() };
         [
-            ClusterCommand::IssueToken { hash, name: name(), expires_ms: releases::NOW_MS + 9 }
-                .into(),
+            ClusterCommand::IssueToken {
+                hash,
+                name: name(),
+                expires_at: releases::NOW + 9 * MILLISECOND,
+            }
+            .into(),
             ClusterCommand::Join { token: hash, host }.into(),
             LossCommand::Declare { name: name() }.into(),
         ]
@@ -63,15 +68,12 @@ fn history() -> Vec<Command> {
 
 /// What hosts find out about rules.test, whose row has this version.
 fn reports(version: u64) -> [Command; 3] {
-    let (domain, at_ms) = (|| "rules.test".to_owned(), releases::NOW_MS);
+    let (domain, at) = (|| "rules.test".to_owned(), releases::NOW);
     let (address, reply) = ("jane@rules.test".to_owned(), || "a reply".to_owned());
     let is_known = Some(true);
-    let answer =
-        RecipientObservation::Answered { address, is_known, version, at_ms, reply: reply() };
-    let all =
-        RecipientObservation::CatchAll { domain: domain(), is_catch_all: true, version, at_ms };
-    let problem =
-        ServerProblem { kind: ProblemKind::Down, since_ms: at_ms - 3_600_000, reply: reply() };
+    let answer = RecipientObservation::Answered { address, is_known, version, at, reply: reply() };
+    let all = RecipientObservation::CatchAll { domain: domain(), is_catch_all: true, version, at };
+    let problem = ServerProblem { kind: ProblemKind::Down, since: at - HOUR, reply: reply() };
     let reports = vec![ServerReport { domain: domain(), finding: Finding::Fails(problem) }];
     [
         Command::Observations { observations: vec![answer] },
@@ -84,7 +86,7 @@ fn reports(version: u64) -> [Command; 3] {
 fn apply(state: &mut State, command: &Value) -> Option<usize> {
     let command: Command = serde::Deserialize::deserialize(command).ok()?;
     let index = state.applied_index() + 1;
-    let request = Request::new(index.into(), "ops", releases::NOW_MS, command);
+    let request = Request::new(index.into(), "ops", releases::NOW, command);
     let bytes = codec::size(&request).ok().filter(|bytes| *bytes <= REQUEST_BYTES_MAX)?;
     state.apply(index, &request).ok().map(|_| bytes)
 }

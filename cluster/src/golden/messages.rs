@@ -4,7 +4,9 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::testing::log_id;
 
 use super::{check, entry, host, meta, name, requests};
+use crate::clocks::UnixTime;
 use crate::codec::Kind;
+use crate::duration::MILLISECOND;
 use crate::identity::hosts::{HostList, KnownHost};
 use crate::raft::replica::Difference;
 use crate::raft::{Outcomes, Vote};
@@ -33,7 +35,7 @@ fn messages_keep_their_format() {
         Ask::Peer { topic: Topic::COPIES, body: vec![1, 2] },
         Ask::Keys,
         Ask::Hosts,
-        Ask::Position { clock_ms: 5 },
+        Ask::Position { clock: UnixTime::from_ms(5) },
         Ask::Digest { index: 40 },
         Ask::Differs,
     ];
@@ -46,11 +48,17 @@ fn messages_keep_their_format() {
     let joined = JoinResponse { fleet: 7, node: 2, authority, keys, hosts: hosts.clone() };
     let refusal = CommandError::Conflict("it exists".to_owned());
     let difference = Some(Difference::Replaced);
-    let report = StateReport { version: name(), difference, digest: Some([6; 32]), took_ms: 7 };
+    let report =
+        StateReport { version: name(), difference, digest: Some([6; 32]), took: 7 * MILLISECOND };
     let answers = [
         Answer::Append(AppendEntriesResponse::Success),
         Answer::Proposed { index: 40, outcome: Err(refusal.clone()) },
-        Answer::Members(vec![Progress { node: 1, lag_entries: 2, silent_ms: Some(3), difference }]),
+        Answer::Members(vec![Progress {
+            node: 1,
+            lag_entries: 2,
+            silence: Some(3 * MILLISECOND),
+            difference,
+        }]),
         Answer::Done,
         Answer::Joined(joined),
         Answer::NotLeader { leader: Some(2) },
@@ -60,7 +68,7 @@ fn messages_keep_their_format() {
         Answer::Peer { body: vec![3] },
         Answer::Keys(vec!["pem".to_owned()]),
         Answer::Hosts(hosts),
-        Answer::Position { last_index: 6, acknowledged_ms: 7, time_ms: 8 },
+        Answer::Position { last_index: 6, lease_age: 7 * MILLISECOND, time: UnixTime::from_ms(8) },
         Answer::Digest(report),
         Answer::Differs { committed_index: 40 },
     ];

@@ -15,7 +15,10 @@ use openraft::testing::log_id;
 use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 
+use crate::clocks::UnixTime;
+use crate::clocks::testing::at_ms;
 use crate::codec::{self, Kind};
+use crate::duration::MILLISECOND;
 use crate::hex;
 use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 use crate::state::{
@@ -49,16 +52,16 @@ fn check<T: Serialize>(name: &str, kind: Kind, value: &T) {
 #[test]
 fn compressed_data_of_earlier_versions_is_readable() {
     let reply = "550 5.1.1 <nobody@acme.test>: Recipient address rejected: User unknown";
-    let event = |at_ms| RecipientEvent::Rejected {
-        address: format!("u{at_ms}@acme.test"),
-        at_ms,
+    let event = |n| RecipientEvent::Rejected {
+        address: format!("u{n}@acme.test"),
+        at: at_ms(n),
         reply: reply.to_owned(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };
     let events = (0..200).map(event).collect();
     let report = BlacklistCommand::Report { node: 1, incarnation: 2, sequence: 3, events };
     let report = Command::Blacklist(report);
-    let batch = codec::encode(Kind::Batch, &[Request::new(7, "mx1", 9, report)]).unwrap();
+    let batch = codec::encode(Kind::Batch, &[Request::new(7, "mx1", at_ms(9), report)]).unwrap();
     let found = codec::pack(Kind::PackedBatch, &batch).unwrap();
     let golden = hex::decode(&golden("packed_batch", &found)).unwrap();
     assert!(golden.len() * 2 < batch.len() && codec::is_of(Kind::PackedBatch, &golden));
@@ -113,7 +116,7 @@ fn commands() -> Vec<Command> {
         Command::Cluster(ClusterCommand::IssueToken {
             hash: [1; 32],
             name: name(),
-            expires_ms: 1_700_000_000_006,
+            expires_at: at_ms(1_700_000_000_006),
         }),
         Command::Cluster(ClusterCommand::Join { token: [2; 32], host: host() }),
         Command::Cluster(ClusterCommand::Announce {
@@ -138,7 +141,7 @@ fn blacklist_and_lists() -> Vec<Command> {
     let address = || "someone@acme.test".to_owned();
     let rejected = RecipientEvent::Rejected {
         address: address(),
-        at_ms: 1_700_000_000_000,
+        at: at_ms(1_700_000_000_000),
         reply: "550 5.1.1 User unknown".to_owned(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };
@@ -154,7 +157,7 @@ fn blacklist_and_lists() -> Vec<Command> {
         Command::Blacklist(BlacklistCommand::Allow {
             address: address(),
             reason: name(),
-            until_ms: Some(5),
+            until: Some(at_ms(5)),
         }),
         Command::Blacklist(BlacklistCommand::Freeze { domain: name() }),
         Command::Cluster(ClusterCommand::RaiseVersion { to: 1 }),
@@ -196,13 +199,13 @@ fn blacklist_and_lists() -> Vec<Command> {
 }
 
 /// A migration from its plan to its end.
-fn migrations(at_ms: u64) -> Vec<MigrationCommand> {
+fn migrations(at: UnixTime) -> Vec<MigrationCommand> {
     let (host, title) = (|| "mx2".to_owned(), || "Names change".to_owned());
     vec![
         MigrationCommand::Plan {
             retire: Vec::new(),
             introduce: vec![("mx-b.relay.test".to_owned(), host())],
-            ends_ms: at_ms,
+            ends_at: at,
             text: "why".to_owned(),
         },
         MigrationCommand::Announce { title: title(), text: title() },
@@ -216,7 +219,7 @@ fn migrations(at_ms: u64) -> Vec<MigrationCommand> {
             migration: 1,
             rows: vec![SurveyRow {
                 customer: "acme".to_owned(),
-                survey: Survey::Moved { at_ms },
+                survey: Survey::Moved { at },
                 adopted: vec!["mx-c.relay.test".to_owned()],
                 disallowed_by: vec!["acme.test".to_owned()],
             }],
@@ -231,21 +234,21 @@ fn migrations(at_ms: u64) -> Vec<MigrationCommand> {
 /// The newer commands, in an order in which they take effect.
 fn rotation() -> Vec<Command> {
     let name = || "mx-a.relay.test".to_owned();
-    let (host, at_ms) = (|| "mx2".to_owned(), 1_800_000_000_000);
-    let at = || vec!["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
+    let (host, at) = (|| "mx2".to_owned(), at_ms(1_800_000_000_000));
+    let addresses = || vec!["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
     let service = |command| Command::Host(command);
     let moves = || vec![(name(), host())];
     let zone = Some("relay.test".to_owned());
     let counts =
         vec![TrafficCount { customer: "acme".to_owned(), name: Some(name()), messages: 9 }];
     let title = || "Names change".to_owned();
-    let (starts_ms, ends_ms) = (Some(at_ms), Some(at_ms + 1));
+    let (starts_at, ends_at) = (Some(at), Some(at + MILLISECOND));
     let names = vec![
-        NameCommand::Add { name: name(), host: host(), from_ms: None },
-        NameCommand::Observed { name: name(), host: Some(1), ttl_s: 60, addresses: at() },
-        NameCommand::Point { moves: moves(), from_ms: Some(at_ms), rehome: true },
+        NameCommand::Add { name: name(), host: host(), starts_at: None },
+        NameCommand::Observed { name: name(), host: Some(1), ttl_s: 60, addresses: addresses() },
+        NameCommand::Point { moves: moves(), starts_at: Some(at), rehome: true },
         NameCommand::CancelMove { name: name() },
-        NameCommand::Retire { name: name(), at_ms },
+        NameCommand::Retire { name: name(), at },
         NameCommand::CancelRetire { name: name() },
         NameCommand::Remove { name: name(), force: false },
         NameCommand::DnsFaults { all: Some(title()), names: vec![(name(), title())] },
@@ -253,12 +256,12 @@ fn rotation() -> Vec<Command> {
     ];
     let (text, component) = (title(), None);
     let notices = vec![
-        NoticeCommand::Open { title: title(), text, component, starts_ms, ends_ms },
-        NoticeCommand::Update { id: 1, text: title(), starts_ms: None, ends_ms: None },
+        NoticeCommand::Open { title: title(), text, component, starts_at, ends_at },
+        NoticeCommand::Update { id: 1, text: title(), starts_at: None, ends_at: None },
         NoticeCommand::Resolve { id: 1, text: None },
     ];
     let zone = Command::Setting(SettingCommand::Set { name: "mx.zone".to_owned(), value: zone });
-    [zone, service(HostCommand::Set { name: host(), addresses: at() })]
+    [zone, service(HostCommand::Set { name: host(), addresses: addresses() })]
         .into_iter()
         .chain(names.into_iter().map(Command::Name))
         .chain([
@@ -269,13 +272,17 @@ fn rotation() -> Vec<Command> {
             Command::Traffic { counts },
             Command::Connections { host: 1, reports: vec![connections()] },
         ])
-        .chain(migrations(at_ms).into_iter().map(Command::Migration))
+        .chain(migrations(at).into_iter().map(Command::Migration))
         .chain(notices.into_iter().map(Command::Notice))
         .chain(certificates())
         .chain([
-            service(HostCommand::SetOutbound { name: host(), addresses: at() }),
-            service(HostCommand::ReportOutbound { id: 2, hostname: name(), addresses: at() }),
-            service(HostCommand::Drain { name: host(), deadline_ms: None, moves: moves() }),
+            service(HostCommand::SetOutbound { name: host(), addresses: addresses() }),
+            service(HostCommand::ReportOutbound {
+                id: 2,
+                hostname: name(),
+                addresses: addresses(),
+            }),
+            service(HostCommand::Drain { name: host(), deadline: None, moves: moves() }),
             service(HostCommand::QueueRemaining { id: 1, messages: 5, applied: 9 }),
             service(HostCommand::Resume { name: host() }),
             service(HostCommand::SetZone { name: host(), zone: Some(name()) }),
@@ -294,10 +301,10 @@ fn certificates() -> Vec<Command> {
             chain_pem: "chain".to_owned(),
             sealed_key: vec![7],
             key_hash: [key; 32],
-            ends_ms: 1_800_000_000_000,
+            ends_at: at_ms(1_800_000_000_000),
         }))
     };
-    let (host, at) = ("mx2".to_owned(), || vec!["192.0.2.1".parse().unwrap()]);
+    let (host, addresses) = ("mx2".to_owned(), || vec!["192.0.2.1".parse().unwrap()]);
     let (tlsa, publish) = ("mx.tlsa".to_owned(), Some("publish".to_owned()));
     let (key_hash, text) = ([2; 32], Some("denied".to_owned()));
     let certificates = [
@@ -308,12 +315,12 @@ fn certificates() -> Vec<Command> {
         CertificateCommand::Fault { name: name(), text },
     ];
     let before = [
-        Command::Name(NameCommand::Add { name: name(), host, from_ms: None }),
+        Command::Name(NameCommand::Add { name: name(), host, starts_at: None }),
         Command::Name(NameCommand::Observed {
             name: name(),
             host: Some(1),
             ttl_s: 60,
-            addresses: at(),
+            addresses: addresses(),
         }),
         put(vec![name()], 1),
         put(vec![other(), name()], 1),
@@ -326,12 +333,15 @@ fn certificates() -> Vec<Command> {
 fn incidents() -> Vec<Command> {
     let (domain, customer) = ("acme.test".to_owned(), "acme".to_owned());
     let reply = "connection refused".to_owned();
-    let problem = ServerProblem { kind: ProblemKind::Down, since_ms: 1_700_000_000_000, reply };
+    let problem = ServerProblem { kind: ProblemKind::Down, since: at_ms(1_700_000_000_000), reply };
     let reports = vec![
         ServerReport { domain: domain.clone(), finding: Finding::Fails(problem) },
-        ServerReport { domain: "else.test".to_owned(), finding: Finding::Works { at_ms: 7 } },
+        ServerReport { domain: "else.test".to_owned(), finding: Finding::Works { at: at_ms(7) } },
     ];
-    let window = MaintenanceWindow { starts_ms: 1_700_000_000_000, ends_ms: 1_700_003_600_000 };
+    let window = MaintenanceWindow {
+        starts_at: at_ms(1_700_000_000_000),
+        ends_at: at_ms(1_700_003_600_000),
+    };
     let maintenance =
         |window| IncidentCommand::SetMaintenance { domains: vec![domain.clone()], window };
     let commands = vec![
@@ -343,16 +353,16 @@ fn incidents() -> Vec<Command> {
 }
 
 fn operators() -> Vec<Command> {
-    let add = |name: &str, role, expires_ms| {
+    let add = |name: &str, role, expires_at| {
         Command::Operator(OperatorCommand::Add {
             name: name.to_owned(),
             role,
             token: [7; 32],
-            expires_ms,
+            expires_at,
         })
     };
     vec![
-        add("jane", OperatorRole::Support, Some(1_800_000_000_000)),
+        add("jane", OperatorRole::Support, Some(at_ms(1_800_000_000_000))),
         add("billing", OperatorRole::Customer("acme".to_owned()), None),
         add("joe", OperatorRole::Admin, None),
         Command::Operator(OperatorCommand::Remove { name: "joe".to_owned() }),
@@ -388,25 +398,25 @@ fn links() -> [Command; 7] {
 fn observations() -> Vec<RecipientObservation> {
     let address = || "someone@acme.test".to_owned();
     vec![
-        RecipientObservation::Accepted { address: address(), at_ms: 7 },
+        RecipientObservation::Accepted { address: address(), at: at_ms(7) },
         RecipientObservation::Answered {
             address: address(),
             is_known: Some(true),
             version: 5,
-            at_ms: 7,
+            at: at_ms(7),
             reply: "250 2.1.5 Ok".to_owned(),
         },
         RecipientObservation::CatchAll {
             domain: "acme.test".to_owned(),
             is_catch_all: false,
             version: 5,
-            at_ms: 7,
+            at: at_ms(7),
         },
     ]
 }
 
 fn requests() -> Vec<Request> {
-    let request = |(id, command)| Request::new(id, "ops", 1_700_000_000_000, command);
+    let request = |(id, command)| Request::new(id, "ops", at_ms(1_700_000_000_000), command);
     let mut all: Vec<_> = (1..).zip(commands()).map(request).collect();
     all[0].expected_version = Some(0);
     all

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{commands, customer, domain, host, name};
+use crate::clocks::UnixTime;
 use crate::codec::{self, Kind};
+use crate::duration::{DAY, MINUTE};
 use crate::hex;
 use crate::raft::snapshot;
 use crate::state::settings::{SETTINGS, Setting};
@@ -14,8 +16,7 @@ use crate::state::{
     SenderRule, SettingCommand, State, TraceLogCommand, UsedNames,
 };
 
-pub(super) const NOW_MS: u64 = 1_700_000_000_000;
-const DAY_MS: u64 = 86_400_000;
+pub(super) const NOW: UnixTime = UnixTime::from_ms(1_700_000_000_000);
 
 /// Values at the edge of what settings accept. A parser that grows accepts more of them.
 const SAMPLES: &str = "|0|1|-1|+1|1.5|1k|1e3|500ms|30s|2m|1h|2H|5d|1w|1y|1h30m|1.5h|5 d|off|on|\
@@ -47,9 +48,9 @@ pub(super) fn history() -> impl Iterator<Item = Command> {
 
 /// The history, after which everything expires.
 fn log() -> Vec<Request> {
-    let days = [1, 6, 31, 100, 400].map(|days| (NOW_MS + days * DAY_MS, Command::Tick));
-    let request = |(id, (at_ms, command))| Request::new(id, "ops", at_ms, command);
-    (1..).zip(history().map(|command| (NOW_MS, command)).chain(days)).map(request).collect()
+    let days = [1, 6, 31, 100, 400].map(|days| (NOW + days * DAY, Command::Tick));
+    let request = |(id, (at, command))| Request::new(id, "ops", at, command);
+    (1..).zip(history().map(|command| (NOW, command)).chain(days)).map(request).collect()
 }
 
 fn later_commands() -> Vec<Command> {
@@ -84,11 +85,11 @@ fn later_commands() -> Vec<Command> {
         OperatorCommand::IssueLink { name: jane(), link: [1; 32] }.into(),
         OperatorCommand::LogIn { link: [1; 32], session: [2; 32] }.into(),
         OperatorCommand::TokenUsed { token: [7; 32] }.into(),
-        Command::QuorumLoss { from_ms: NOW_MS - 60_000, to_ms: NOW_MS },
+        Command::QuorumLoss { starts_at: NOW - MINUTE, ends_at: NOW },
         Command::Audit(vec![AuditEvent {
             refused: None,
             kind: AuditKind::Search,
-            at_ms: NOW_MS,
+            at: NOW,
             actor: jane(),
             what,
         }]),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::clocks::{AgreedTime, FleetClock};
+use crate::clocks::{AgreedTime, FleetClock, UnixTime};
 use crate::handle::{Cluster, Mode};
 use crate::node::Node;
 use crate::node::position::leader_position;
@@ -53,11 +53,11 @@ impl Cluster {
         }
     }
 
-    /// Compare this host's clock, which shows `wall_ms`, with the fleet's. A detached state agrees
+    /// Compare this host's clock, which shows `wall_time`, with the fleet's. A detached state agrees
     /// with any clock.
-    pub fn clock(&self, wall_ms: u64) -> FleetClock {
+    pub fn clock(&self, wall_time: UnixTime) -> FleetClock {
         let agreed = self.node().map(|_| self.shared.view.time.now());
-        FleetClock { wall_ms, agreed: agreed.unwrap_or(AgreedTime::from_ms(wall_ms)) }
+        FleetClock { wall_time, agreed: agreed.unwrap_or(AgreedTime::new(wall_time)) }
     }
 }
 
@@ -77,18 +77,18 @@ pub(crate) async fn check(cluster: &Cluster) {
 
 /// The end of the leader's log, and the time since a quorum acknowledged the leader.
 async fn ask(node: &Node, deadline: Instant) -> Option<(u64, Duration)> {
-    let local_ms = (node.config.clock)();
+    let local = (node.config.clock)();
     let time = &node.forwarder.view.time;
     let leader = node.forwarder.proposer.leader()?;
     let answer = if leader == node.id() {
-        leader_position(&node.forwarder.proposer, time, local_ms)
+        leader_position(&node.forwarder.proposer, time, local)
     } else {
-        let ask = node.forwarder.ask(leader, Ask::Position { clock_ms: local_ms });
+        let ask = node.forwarder.ask(leader, Ask::Position { clock: local });
         timeout_at(deadline, ask).await.ok()?.ok()?
     };
-    let Answer::Position { last_index, acknowledged_ms, time_ms } = answer else { return None };
+    let Answer::Position { last_index, lease_age, time: agreed } = answer else { return None };
     if leader != node.id() {
-        time.update_from_leader(time_ms, local_ms);
+        time.update_from_leader(agreed, local);
     }
-    Some((last_index, Duration::from_millis(acknowledged_ms)))
+    Some((last_index, lease_age))
 }

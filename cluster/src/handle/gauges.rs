@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::clocks::UnixTime;
 use crate::events::{Event, Observer};
 use crate::handle::status::{DifferingHost, differing};
 use crate::handle::{Cluster, Detached};
-use crate::identity::authority::NODE_LIFE_MS;
+use crate::identity::authority::NODE_LIFE;
 use crate::node::network::progress;
 use crate::raft::{Metrics, Peer};
 use crate::state::HostId;
@@ -37,8 +38,8 @@ pub struct Gauges {
     pub state_age: Option<Duration>,
     /// The size of the log on disk.
     pub log_bytes: u64,
-    /// When this node's certificate expires: milliseconds since 1970, UTC.
-    pub certificate_ends_ms: Option<u64>,
+    /// When this node's certificate expires.
+    pub certificate_ends_at: Option<UnixTime>,
     /// The other members.
     pub peers: Vec<PeerGauges>,
     /// The hosts whose state differs or differed. Only the leader knows.
@@ -88,10 +89,7 @@ impl Cluster {
             learners: membership.learner_ids().count(),
             state_age: node.forwarder.view.state_age(),
             log_bytes: log_bytes(&node.data_dir.log()),
-            certificate_ends_ms: node
-                .data_dir
-                .certified_ms()
-                .map(|ms| ms.saturating_add(NODE_LIFE_MS)),
+            certificate_ends_at: node.data_dir.certified_at().map(|ms| ms + NODE_LIFE),
             peers: membership.nodes().filter(|(id, _)| **id != node.id()).map(peer).collect(),
         })
     }

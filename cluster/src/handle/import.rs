@@ -138,6 +138,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::state::{Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Route};
 
     fn domain(name: &str) -> Domain {
@@ -146,7 +147,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_repeated_upload_succeeds_and_does_not_block_others() {
-        let (cluster, clock) = (Cluster::detached(), Arc::new(|| 1_u64) as Clock);
+        let (cluster, clock) = (Cluster::detached(), Arc::new(|| UnixTime::from_ms(1)) as Clock);
         let (id, contacts) = ("acme".to_owned(), Vec::new());
         let customer = Customer { name: id.clone(), id, contacts, status: CustomerStatus::Active };
         let rows = [
@@ -155,11 +156,15 @@ mod tests {
             Command::Domain(DomainCommand::Add(domain("b.test"))),
         ];
         for (id, command) in (1..).zip(rows) {
-            cluster.propose(Request::new(id, "ops", 1, command)).await.unwrap().unwrap();
+            cluster
+                .propose(Request::new(id, "ops", UnixTime::from_ms(1), command))
+                .await
+                .unwrap()
+                .unwrap();
         }
         let entries = ["jane".to_owned(), "bob".to_owned()];
         let upload = async |domain: &str, id: u128| {
-            let request = |command| Request::new(id, "ops", 1, command);
+            let request = |command| Request::new(id, "ops", UnixTime::from_ms(1), command);
             cluster
                 .edit_atomically(Edit::of_list("acme", domain, &entries, id), &clock, request)
                 .await

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
@@ -13,7 +14,7 @@ use crate::identity::authority::{self, Authority, AuthorityError};
 use crate::identity::{DataDir, Identity};
 use crate::node::ClusterConfig;
 use crate::random::{random_id, random_secret};
-use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MS_MAX};
+use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MAX};
 use crate::transport;
 
 /// Why a node cannot create or join a fleet.
@@ -66,11 +67,11 @@ impl Cluster {
             return Err(JoinError::AlreadyInFleet(config.dir.clone()));
         }
         let io = |source| JoinError::Io { path: config.dir.clone(), source };
-        let now_ms = (config.clock)();
+        let now = (config.clock)();
         let fleet = random_id();
-        let authority = Authority::create(fleet, now_ms)?;
+        let authority = Authority::create(fleet, now)?;
         let key = authority::new_key()?;
-        let certificate = authority.sign(&authority::request(&key)?, 1, now_ms)?;
+        let certificate = authority.sign(&authority::request(&key)?, 1, now)?;
         data_dir.save_authority_keys(&[authority.key_pem()]).map_err(io)?;
         let identity = Identity {
             fleet: format!("{fleet:032x}"),
@@ -78,28 +79,33 @@ impl Cluster {
             name: name.to_owned(),
             founder: true,
             begun: false,
-            certified_ms: now_ms,
+            certified_at: now,
         };
         data_dir
             .save_identity(&identity, authority.certificate(), &certificate, &key.serialize_pem())
             .map_err(io)
     }
 
-    /// Create a token that lets one host with the name `name` join within `life_ms`, at most an
+    /// Create a token that lets one host with the name `name` join within `lifetime`, at most an
     /// hour. The host may use it again if it missed the answer.
-    pub async fn token(&self, name: &str, life_ms: u64, actor: &str) -> Result<Token, ManageError> {
+    pub async fn token(
+        &self,
+        name: &str,
+        lifetime: Duration,
+        actor: &str,
+    ) -> Result<Token, ManageError> {
         let node = self.node()?;
         let fingerprint = authority::hash(&node.keyring.current(&self.view()));
         let token = Token { fingerprint, secret: random_secret() };
-        let now_ms = self.view().time().next_ms(self.shared.view.time.now());
-        let expires_ms = now_ms + life_ms.min(TOKEN_LIFE_MS_MAX);
+        let now = self.view().time().next_time(self.shared.view.time.now());
+        let expires_at = now + lifetime.min(TOKEN_LIFE_MAX);
         let hash = authority::hash(&token.secret);
         let command = Command::Cluster(ClusterCommand::IssueToken {
             hash,
             name: name.to_owned(),
-            expires_ms,
+            expires_at,
         });
-        self.change(actor, now_ms, command).await??;
+        self.change(actor, now, command).await??;
         Ok(token)
     }
 
@@ -154,7 +160,7 @@ impl Cluster {
             name: name.to_owned(),
             founder: false,
             begun: false,
-            certified_ms: (config.clock)(),
+            certified_at: (config.clock)(),
         };
         let authority = CertificateDer::from(joined.authority);
         let key_pem = joined.keys.iter().find(|pem| authority::belongs(&authority, pem));
@@ -162,7 +168,7 @@ impl Cluster {
             JoinError::Refused("it sent no key of its certificate authority".into())
         })?;
         let ca = Authority::load(&authority, key_pem)?;
-        let certificate = ca.sign(&csr, joined.node, identity.certified_ms)?;
+        let certificate = ca.sign(&csr, joined.node, identity.certified_at)?;
         data_dir.save_authority_keys(&joined.keys).map_err(io)?;
         data_dir.save_joined_hosts(&joined.hosts).map_err(io)?;
         data_dir
@@ -193,8 +199,8 @@ impl Cluster {
     }
 
     async fn manage(&self, actor: &str, command: Command) -> Result<(), ManageError> {
-        let now_ms = (self.node()?.config.clock)();
-        self.change(actor, now_ms, command).await??;
+        let now = (self.node()?.config.clock)();
+        self.change(actor, now, command).await??;
         Ok(())
     }
 }

@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::clocks::UnixTime;
 use crate::events::{Event, Proposed};
 use crate::node::propose::ProposeError;
 use crate::node::{ClusterConfig, Node};
@@ -113,10 +114,10 @@ impl Cluster {
     pub async fn change(
         &self,
         actor: &str,
-        now_ms: u64,
+        now: UnixTime,
         command: impl Into<Command>,
     ) -> Result<Outcome, ProposeError> {
-        self.propose(Request::new(random_id(), actor, now_ms, command)).await
+        self.propose(Request::new(random_id(), actor, now, command)).await
     }
 
     /// Apply the command of a request. With `Ok`, the outcome is durable on a majority, and this

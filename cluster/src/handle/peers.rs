@@ -68,7 +68,7 @@ impl Cluster {
     /// notices it later, because a connection survives short interruptions.
     pub async fn silence(&self, node: HostId) {
         match self.node() {
-            Ok(own) => own.endpoint.silence(node).await,
+            Ok(own) => own.endpoint.wait_for_silence(node).await,
             Err(_) => std::future::pending().await, // calls fail, too
         }
     }

@@ -19,7 +19,7 @@ use crate::transport::wire::{Answer, Ask, Progress};
 /// The timeout for asking the leader about the members.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A member that answered this recently is up.
-const UP_MS: u64 = 3_000;
+const UP_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The state of the fleet as this node sees it.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -143,17 +143,17 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
     };
     let member = |id: HostId, host: Option<&Host>, peer: Option<&Peer>| {
         let known = progress.iter().flatten().find(|progress| progress.node == id);
-        let silent_ms = known.and_then(|progress| progress.silent_ms);
+        let silence = known.and_then(|progress| progress.silence);
         let role = match (host, peer, is_voter(id)) {
             (None, ..) => MemberRole::Leaving,
             (Some(_), None, _) => MemberRole::Joining,
             (Some(_), Some(_), true) => MemberRole::Voter,
             (Some(_), Some(_), false) => MemberRole::Learner,
         };
-        let state = match (&progress, silent_ms) {
+        let state = match (&progress, silence) {
             (None, _) if id == node.id() => MemberState::Up,
             (None, _) => MemberState::Unknown,
-            (Some(_), Some(ms)) if ms <= UP_MS => MemberState::Up,
+            (Some(_), Some(ms)) if ms <= UP_SILENCE_MAX => MemberState::Up,
             (Some(_), _) => MemberState::Down,
         };
         let name = host.map(|h| h.name.clone()).or_else(|| peer.map(|p| p.name.clone()));
@@ -165,7 +165,7 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
             role,
             state,
             lag_entries: known.map(|progress| progress.lag_entries),
-            last_contact_seconds: silent_ms.map(seconds),
+            last_contact_seconds: silence.map(|silence| silence.as_secs_f64()),
             version: host.map(|host| host.version.clone()).unwrap_or_default(),
             protocol_version: host.map(|host| host.protocol_version),
         }
@@ -197,9 +197,4 @@ pub(super) fn differing(state: &State, progress: &[Progress]) -> Vec<DifferingHo
         Some(DifferingHost { name, difference: member.difference? })
     };
     progress.iter().filter_map(differing).collect()
-}
-
-#[expect(clippy::cast_precision_loss, reason = "for display")]
-fn seconds(ms: u64) -> f64 {
-    ms as f64 / 1000.0
 }

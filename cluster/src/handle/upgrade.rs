@@ -57,7 +57,7 @@ impl Cluster {
             return Err(CommandError::conflict(why).into());
         }
         confirm_programs(node, state.hosts()).await?;
-        self.change(actor, node.passed_ms(), ClusterCommand::RaiseVersion { to }).await??;
+        self.change(actor, node.passed(), ClusterCommand::RaiseVersion { to }).await??;
         Ok(Some(to))
     }
 }

@@ -34,16 +34,16 @@ impl Cluster {
     /// Replace the fleet's CA. Copies of the old key become useless, and unused tokens invalid.
     pub async fn rotate_ca(&self, actor: &str) -> Result<(), ManageError> {
         let node = self.node()?;
-        let now_ms = (node.config.clock)();
+        let now = (node.config.clock)();
         let fleet = node.identity.fleet_id().unwrap_or_default();
-        let ca = Authority::create(fleet, now_ms).map_err(std::io::Error::other)?;
+        let ca = Authority::create(fleet, now).map_err(std::io::Error::other)?;
         let pem = ca.key_pem();
         node.keyring.add(std::slice::from_ref(&pem))?;
         distribute(node, &self.view(), &pem).await?;
         let command = Command::Cluster(ClusterCommand::ReplaceAuthority {
             certificate: ca.certificate().to_vec(),
         });
-        self.change(actor, now_ms, command).await??;
+        self.change(actor, now, command).await??;
         follow(self).await;
         Ok(())
     }
@@ -147,10 +147,10 @@ pub(crate) async fn reseal(cluster: &Cluster) {
     if secrets.is_empty() {
         return;
     }
-    let (count, now_ms) = (secrets.len(), (node.config.clock)());
+    let (count, now) = (secrets.len(), (node.config.clock)());
     // Without a quorum, the next round repeats this.
     if let Ok(Ok(_)) = cluster
-        .change(ACTOR, now_ms, Command::Cluster(ClusterCommand::ResealSecrets { secrets }))
+        .change(ACTOR, now, Command::Cluster(ClusterCommand::ResealSecrets { secrets }))
         .await
     {
         tracing::info!(count, "encrypted secrets with the key of the fleet's new CA");

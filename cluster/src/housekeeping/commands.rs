@@ -10,22 +10,22 @@ pub(super) async fn apply_due(cluster: &Cluster) {
     if !node.is_leader() {
         return;
     }
-    let (state, now_ms) = (cluster.view(), node.passed_ms());
+    let (state, now) = (cluster.view(), node.passed());
     let membership = node.raft.metrics().borrow().membership_config.membership().clone();
     let votes = |name: &str| {
         let host = state.hosts().named(name);
         host.is_some_and(|host| membership.voter_ids().any(|voter| voter == host.id))
     };
-    for command in state.due(now_ms) {
+    for command in state.due(now) {
         // A host gives up its vote before it is retired.
         if matches!(&command, Command::Host(HostCommand::Retire { name, .. }) if votes(name)) {
             continue;
         }
         let is_overdue = command == Command::Migration(MigrationCommand::Overdue);
         // A refusal means that somebody else was faster.
-        let applied = cluster.change(ACTOR, now_ms, command).await;
+        let applied = cluster.change(ACTOR, now, command).await;
         if is_overdue && matches!(applied, Ok(Ok(_))) {
-            let customers = state.migrations().overdue_customers(now_ms);
+            let customers = state.migrations().overdue_customers(now);
             tracing::warn!(
                 customers,
                 "the date of a migration has passed; its old names stay until all customers moved"
@@ -37,7 +37,7 @@ pub(super) async fn apply_due(cluster: &Cluster) {
 /// Update this host's address and version in the replicated state.
 pub(super) async fn announce(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
-    let (now_ms, state) = (node.passed_ms(), cluster.view());
+    let (now, state) = (node.passed(), cluster.view());
     let Some(host) = state.hosts().get(node.id()) else { return };
     let address = node.endpoint.advertised().to_string();
     let (version, protocol_version) = (node.config.version.clone(), node.config.protocol_version);
@@ -47,7 +47,7 @@ pub(super) async fn announce(cluster: &Cluster) {
         return;
     }
     let command = ClusterCommand::Announce { id: node.id(), address, version, protocol_version };
-    if let Ok(Err(refusal)) = cluster.change(ACTOR, now_ms, command).await {
+    if let Ok(Err(refusal)) = cluster.change(ACTOR, now, command).await {
         tracing::warn!(%refusal, "the fleet refused an update of this host's address or version");
     }
 }
@@ -57,7 +57,7 @@ pub(super) async fn announce(cluster: &Cluster) {
 pub(super) async fn tick(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     if node.is_leader()
-        && let Err(error) = cluster.change(ACTOR, node.passed_ms(), Command::Tick).await
+        && let Err(error) = cluster.change(ACTOR, node.passed(), Command::Tick).await
     {
         tracing::debug!(%error, "expired rows are deleted a minute later");
     }
@@ -70,12 +70,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::node::ClusterConfig;
     use crate::state::{
         CLUSTER_VERSION, Customer, CustomerCommand, CustomerStatus, RecipientsCommand,
     };
 
-    const NOW_MS: u64 = 1_800_000_000_000;
+    const NOW: UnixTime = UnixTime::from_ms(1_800_000_000_000);
 
     async fn only_host(dir: &std::path::Path) -> Cluster {
         let config = ClusterConfig {
@@ -85,7 +86,7 @@ mod tests {
             resolver: crate::no_resolver(),
             version: "test".to_owned(),
             protocol_version: CLUSTER_VERSION,
-            clock: Arc::new(|| NOW_MS),
+            clock: Arc::new(|| NOW),
             observer: Arc::new(|_| ()),
             segmentation_offload: true,
             on_failure: Default::default(),
@@ -102,7 +103,7 @@ mod tests {
     async fn an_abandoned_import_is_deleted_although_other_changes_are_made() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = only_host(dir.path()).await;
-        let change = async |command| cluster.change("ops", NOW_MS, command).await.unwrap();
+        let change = async |command| cluster.change("ops", NOW, command).await.unwrap();
         let stage = |part| {
             Command::Recipients(RecipientsCommand::Stage {
                 customer: "acme".to_owned(),

@@ -25,11 +25,11 @@ pub(super) async fn step(cluster: &Cluster, led: &AtomicU32) {
     let Ok(members) = cluster.members().await else { return };
     let up = members.iter().filter(|member| member.state == MemberState::Up);
     let up: BTreeSet<_> = up.map(|member| member.id).collect();
-    let now_ms = node.passed_ms();
-    for command in cluster.view().failovers().due(&up, now_ms) {
+    let now = node.passed();
+    for command in cluster.view().failovers().due(&up, now) {
         let summary = command.summary();
         // A step that fails is decided again in the next round.
-        match (cluster.change(ACTOR, now_ms, command).await, summary) {
+        match (cluster.change(ACTOR, now, command).await, summary) {
             (Ok(Ok(_)), Some(summary)) => tracing::warn!("failover: {summary}"),
             (Ok(Ok(_)), None) => {}
             (Ok(Err(refusal)), _) => tracing::debug!(%refusal, "a step of a failover is outdated"),

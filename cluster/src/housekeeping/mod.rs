@@ -80,8 +80,8 @@ async fn save_time(cluster: &Cluster) {
     if !cluster.is_current() {
         return;
     }
-    let (data_dir, ms) = (node.data_dir.clone(), cluster.shared.view.time.now().ms());
-    let saved = tokio::task::spawn_blocking(move || data_dir.save_time(ms)).await;
+    let (data_dir, now) = (node.data_dir.clone(), cluster.shared.view.time.now().time());
+    let saved = tokio::task::spawn_blocking(move || data_dir.save_time(now)).await;
     if let Ok(Err(error)) = saved {
         tracing::debug!(%error, "the time was not saved; an older one serves as well");
     }

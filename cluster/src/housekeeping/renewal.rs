@@ -8,18 +8,19 @@ use std::io;
 use rcgen::KeyPair;
 use rustls::pki_types::PrivateKeyDer;
 
+use crate::clocks::UnixTime;
 use crate::handle::Cluster;
 use crate::identity::Identity;
-use crate::identity::authority::{self, Authority, NODE_LIFE_MS, RENEW_BEFORE_MS};
+use crate::identity::authority::{self, Authority, NODE_LIFE, RENEW_BEFORE};
 use crate::node::Node;
 
 /// Renew the certificate if it is time. Returns whether it was renewed.
 pub(crate) fn renew(cluster: &Cluster) -> bool {
     let Ok(node) = cluster.node() else { return false };
-    let now_ms = (node.config.clock)();
-    let certified_ms = *node.certified_ms.lock();
-    let ends_ms = certified_ms.saturating_add(NODE_LIFE_MS);
-    if now_ms.saturating_add(RENEW_BEFORE_MS) < ends_ms {
+    let now = (node.config.clock)();
+    let certified_at = *node.certified_at.lock();
+    let ends_at = certified_at + NODE_LIFE;
+    if now + RENEW_BEFORE < ends_at {
         return false;
     }
     let Some(ca) = node.keyring.authority(&node.keyring.certificate()) else {
@@ -28,7 +29,7 @@ pub(crate) fn renew(cluster: &Cluster) -> bool {
         );
         return false;
     };
-    match certify(node, &ca, now_ms) {
+    match certify(node, &ca, now) {
         Ok(()) => {
             tracing::info!("renewed this node's certificate");
             true
@@ -41,19 +42,19 @@ pub(crate) fn renew(cluster: &Cluster) -> bool {
 }
 
 /// Sign a certificate for this node, and use it from now on.
-pub(crate) fn certify(node: &Node, ca: &Authority, now_ms: u64) -> io::Result<()> {
+pub(crate) fn certify(node: &Node, ca: &Authority, now: UnixTime) -> io::Result<()> {
     // Locked until the files are written, because a new CA may arrive during a renewal.
-    let mut certified_ms = node.certified_ms.lock();
+    let mut certified_at = node.certified_at.lock();
     let key = KeyPair::from_pem(&node.data_dir.node_key_pem()?).map_err(io::Error::other)?;
     let csr = authority::request(&key).map_err(io::Error::other)?;
-    let certificate = ca.sign(&csr, node.id(), now_ms).map_err(io::Error::other)?;
+    let certificate = ca.sign(&csr, node.id(), now).map_err(io::Error::other)?;
     let authority = ca.certificate().clone();
     let replaced =
         node.credentials.replace(authority, certificate.clone(), PrivateKeyDer::from(key));
     replaced.map_err(io::Error::other)?;
     node.data_dir.set_certificate(&certificate)?;
-    node.data_dir.set_identity(&Identity { certified_ms: now_ms, ..node.identity.clone() })?;
-    *certified_ms = now_ms;
+    node.data_dir.set_identity(&Identity { certified_at: now, ..node.identity.clone() })?;
+    *certified_at = now;
     Ok(())
 }
 
@@ -69,18 +70,17 @@ mod tests {
     use rustls::pki_types::CertificateDer;
 
     use super::*;
+    use crate::duration::{DAY, MINUTE};
     use crate::identity::DataDir;
     use crate::node::ClusterConfig;
     use crate::node::admission::Admission;
     use crate::port::Port;
     use crate::transport::{Credentials, Roster};
 
-    const DAY_MS: u64 = 86_400_000;
-
-    fn system_ms() -> u64 {
+    fn system_time() -> UnixTime {
         #[expect(clippy::disallowed_methods, reason = "rustls asks the system, too")]
         let now = std::time::SystemTime::now();
-        u64::try_from(now.duration_since(std::time::UNIX_EPOCH).unwrap().as_millis()).unwrap()
+        UnixTime::EPOCH + now.duration_since(std::time::UNIX_EPOCH).unwrap()
     }
 
     fn config(dir: &Path, clock: &Arc<AtomicU64>, port: &Port) -> ClusterConfig {
@@ -92,7 +92,7 @@ mod tests {
             resolver: crate::no_resolver(),
             version: String::new(),
             protocol_version: crate::CLUSTER_VERSION,
-            clock: Arc::new(move || clock.load(Ordering::Relaxed)),
+            clock: Arc::new(move || UnixTime::from_ms(clock.load(Ordering::Relaxed))),
             segmentation_offload: true,
             on_failure: Default::default(),
             observer: Arc::new(|_| ()),
@@ -122,14 +122,14 @@ mod tests {
     #[tokio::test]
     async fn an_expiring_certificate_is_renewed_once_and_used_at_once() {
         let dir = tempfile::tempdir().unwrap();
-        let now_ms = system_ms();
-        let clock = Arc::new(AtomicU64::new(now_ms - 240 * DAY_MS));
+        let now = system_time();
+        let clock = Arc::new(AtomicU64::new((now - 240 * DAY).ms()));
         let ports = [Port::reserve(), Port::reserve()];
         let leading = config(&dir.path().join("mx1"), &clock, &ports[0]);
         Cluster::init(&leading, "mx1").unwrap();
         let leader = Cluster::start(leading.clone()).await.unwrap();
         let following = config(&dir.path().join("mx2"), &clock, &ports[1]);
-        let token = leader.token("mx2", 60_000, "ops").await.unwrap();
+        let token = leader.token("mx2", MINUTE, "ops").await.unwrap();
         Cluster::join(&following, "mx2", leading.listen, &token).await.unwrap();
         let follower = Cluster::start(following.clone()).await.unwrap();
         follower.wait_until_joined().await;
@@ -145,16 +145,16 @@ mod tests {
         {
             let caller = credentials(&leading);
             let roster = &leader.node().unwrap().forwarder.network.admission;
-            clock.store(now_ms - 240 * DAY_MS, Ordering::Relaxed);
+            clock.store((now - 240 * DAY).ms(), Ordering::Relaxed);
             let old = shown(config.listen, name, &caller, roster).await;
             assert!(!renew(cluster), "it is too early");
-            clock.store(now_ms + 6 * DAY_MS, Ordering::Relaxed);
+            clock.store((now + 6 * DAY).ms(), Ordering::Relaxed);
             assert!(renew(cluster));
             assert!(!renew(cluster), "once is enough");
             let new = shown(config.listen, name, &caller, roster).await;
             assert_ne!(new, old);
             let kept = DataDir::new(config.dir.clone()).load().unwrap();
-            assert_eq!((kept.certificate, kept.identity.certified_ms), (new, now_ms + 6 * DAY_MS));
+            assert_eq!((kept.certificate, kept.identity.certified_at), (new, now + 6 * DAY));
         }
         follower.shutdown().await;
         leader.shutdown().await;

@@ -18,15 +18,16 @@ use rcgen::{
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 
+use crate::clocks::UnixTime;
+use crate::duration::days;
 use crate::state::{Hash, HostId};
 
-const DAY_MS: u64 = 86_400_000;
 /// Certificates are valid from a month ago, because a node's clock may be late.
-const BACKDATED_MS: u64 = 30 * DAY_MS;
-pub(crate) const NODE_LIFE_MS: u64 = 365 * DAY_MS;
+const BACKDATED: Duration = days(30);
+pub(crate) const NODE_LIFE: Duration = days(365);
 /// A node renews its certificate when it expires within this time.
-pub(crate) const RENEW_BEFORE_MS: u64 = 120 * DAY_MS;
-const AUTHORITY_LIFE_MS: u64 = 20 * NODE_LIFE_MS;
+pub(crate) const RENEW_BEFORE: Duration = days(120);
+const AUTHORITY_LIFE: Duration = days(20 * 365);
 /// Requests have about 300 bytes.
 pub(crate) const CSR_BYTES_MAX: usize = 4096;
 
@@ -57,9 +58,9 @@ pub(crate) struct Authority {
 
 impl Authority {
     /// Create the CA of a new fleet.
-    pub(crate) fn create(fleet: u128, now_ms: u64) -> Result<Self, AuthorityError> {
+    pub(crate) fn create(fleet: u128, now: UnixTime) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate()?;
-        let mut params = dated(CertificateParams::new(Vec::new())?, now_ms, AUTHORITY_LIFE_MS);
+        let mut params = dated(CertificateParams::new(Vec::new())?, now, AUTHORITY_LIFE);
         params.distinguished_name = named(&format!("mxfleet {fleet:032x}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
@@ -89,11 +90,11 @@ impl Authority {
         &self,
         csr: &[u8],
         id: HostId,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Result<CertificateDer<'static>, AuthorityError> {
         let mut request = parse(csr)?;
         let names = vec![node_name(id), FLEET_NAME.to_owned()];
-        let mut params = dated(CertificateParams::new(names)?, now_ms, NODE_LIFE_MS);
+        let mut params = dated(CertificateParams::new(names)?, now, NODE_LIFE);
         params.distinguished_name = named(&node_name(id));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
@@ -151,10 +152,10 @@ fn named(name: &str) -> DistinguishedName {
     distinguished
 }
 
-fn dated(mut params: CertificateParams, now_ms: u64, life_ms: u64) -> CertificateParams {
+fn dated(mut params: CertificateParams, now: UnixTime, lifetime: Duration) -> CertificateParams {
     let epoch = date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + Duration::from_millis(now_ms.saturating_sub(BACKDATED_MS));
-    params.not_after = epoch + Duration::from_millis(now_ms.saturating_add(life_ms));
+    params.not_before = epoch + (now - BACKDATED - UnixTime::EPOCH);
+    params.not_after = epoch + (now + lifetime - UnixTime::EPOCH);
     params
 }
 
@@ -172,16 +173,16 @@ mod tests {
 
     #[test]
     fn a_loaded_authority_signs_valid_requests() {
-        let authority = Authority::create(1, 1_700_000_000_000).unwrap();
+        let authority = Authority::create(1, UnixTime::from_ms(1_700_000_000_000)).unwrap();
         let again = Authority::load(authority.certificate(), &authority.key_pem()).unwrap();
         let key = new_key().unwrap();
         let csr = request(&key).unwrap();
-        assert!(again.sign(&csr, 3, 1_700_000_000_000).is_ok());
+        assert!(again.sign(&csr, 3, UnixTime::from_ms(1_700_000_000_000)).is_ok());
         assert_eq!(key_hash(&csr).unwrap(), hash(&key.subject_public_key_info()));
         let mut forged = csr;
         let last = forged.len() - 1;
         forged[last] ^= 1;
-        assert!(again.sign(&forged, 3, 0).is_err(), "invalid signature");
-        assert!(again.sign(b"garbage", 3, 0).is_err());
+        assert!(again.sign(&forged, 3, UnixTime::EPOCH).is_err(), "invalid signature");
+        assert!(again.sign(b"garbage", 3, UnixTime::EPOCH).is_err());
     }
 }

@@ -19,6 +19,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
 use crate::file::replace_file;
 use crate::identity::hosts::HostList;
 use crate::state::HostId;
@@ -49,8 +50,8 @@ pub(crate) struct Identity {
     pub(crate) founder: bool,
     /// Whether its Raft log was ever in use. If so, it must exist.
     pub(crate) begun: bool,
-    /// When its certificate was signed: milliseconds since 1970, UTC.
-    pub(crate) certified_ms: u64,
+    /// When its certificate was signed.
+    pub(crate) certified_at: UnixTime,
 }
 
 impl Identity {
@@ -112,10 +113,10 @@ impl DataDir {
     }
 
     /// When the current certificate was signed.
-    pub(crate) fn certified_ms(&self) -> Option<u64> {
+    pub(crate) fn certified_at(&self) -> Option<UnixTime> {
         let identity: Identity =
             serde_json::from_slice(&fs::read(self.dir.join(IDENTITY)).ok()?).ok()?;
-        Some(identity.certified_ms)
+        Some(identity.certified_at)
     }
 
     /// Write all files. `identity.json` comes last and makes the node a member.
@@ -203,13 +204,13 @@ impl DataDir {
         self.write(PENDING_KEY, pem.as_bytes(), 0o600)
     }
 
-    /// When this node last ran: milliseconds since 1970, UTC.
-    pub(crate) fn saved_time(&self) -> Option<u64> {
-        fs::read_to_string(self.dir.join(TIME)).ok()?.trim().parse().ok()
+    /// When this node last ran.
+    pub(crate) fn saved_time(&self) -> Option<UnixTime> {
+        fs::read_to_string(self.dir.join(TIME)).ok()?.trim().parse().ok().map(UnixTime::from_ms)
     }
 
-    pub(crate) fn save_time(&self, ms: u64) -> io::Result<()> {
-        self.write(TIME, ms.to_string().as_bytes(), 0o644)
+    pub(crate) fn save_time(&self, time: UnixTime) -> io::Result<()> {
+        self.write(TIME, time.ms().to_string().as_bytes(), 0o644)
     }
 
     fn write(&self, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
@@ -260,16 +261,17 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = DataDir::new(dir.path().join("cluster"));
         assert!(!data_dir.is_member());
-        let fleet = Authority::create(7, 0).unwrap();
+        let fleet = Authority::create(7, UnixTime::EPOCH).unwrap();
         let key = authority::new_key().unwrap();
-        let certificate = fleet.sign(&authority::request(&key).unwrap(), 1, 0).unwrap();
+        let certificate =
+            fleet.sign(&authority::request(&key).unwrap(), 1, UnixTime::EPOCH).unwrap();
         let identity = Identity {
             fleet: format!("{:032x}", 7),
             node: 1,
             name: "mx1".to_owned(),
             founder: true,
             begun: false,
-            certified_ms: 0,
+            certified_at: UnixTime::EPOCH,
         };
         data_dir
             .save_identity(&identity, fleet.certificate(), &certificate, &key.serialize_pem())

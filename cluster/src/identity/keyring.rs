@@ -100,12 +100,13 @@ impl Keyring {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::UnixTime;
 
     #[test]
     fn the_key_in_use_is_never_removed() {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = DataDir::new(dir.path().join("cluster"));
-        let ca = Authority::create(7, 0).unwrap();
+        let ca = Authority::create(7, UnixTime::EPOCH).unwrap();
         let ring = Keyring::new(data_dir.clone(), ca.certificate().clone(), vec![ca.key_pem()]);
         let mut newest = String::new();
         for _ in 0..KEYS_MAX + 2 {

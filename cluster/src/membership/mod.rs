@@ -9,18 +9,19 @@ pub(crate) mod reconcile;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::handle::status::{Member, MemberState};
 use crate::state::HostId;
 
 /// A voter that is silent for longer is replaced if a learner is up. Only the time since the leader
 /// was elected counts, because a new leader has not received anything yet.
-const LOST_MS: u64 = 60_000;
+const LOST_AFTER: Duration = Duration::from_mins(1);
 /// A node that answered this recently is up.
-const UP_MS: u64 = 2_000;
+const UP_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// A new leader does not transfer leadership before this time: it must first find out who is up,
 /// and apply the commands that waited for a leader.
-const LEADS_MS_MIN: u64 = 5_000;
+const LEADERSHIP_MIN: Duration = Duration::from_secs(5);
 /// A learner that is fewer log entries behind may become a voter.
 const LAG_ENTRIES_MAX: u64 = 100;
 
@@ -36,7 +37,7 @@ pub(crate) struct MemberView {
     /// Its role in Raft's membership, if it is a member.
     pub(crate) role: Option<Role>,
     pub(crate) lag_entries: Option<u64>,
-    pub(crate) silent_ms: Option<u64>,
+    pub(crate) silence: Option<Duration>,
 }
 
 /// The role of a Raft member.
@@ -69,7 +70,7 @@ impl MemberView {
     }
 
     fn is_up(&self) -> bool {
-        self.silent_ms.is_some_and(|ms| ms <= UP_MS)
+        self.silence.is_some_and(|ms| ms <= UP_SILENCE_MAX)
     }
 
     fn keeps_vote(&self) -> bool {
@@ -112,12 +113,12 @@ pub fn votes_missing<'a>(stay: &[&'a Member], voters_max: u64) -> Vec<&'a str> {
     if is_quorum(up, wanted, wanted) { Vec::new() } else { down }
 }
 
-/// The next step, if one is due. `me` has been the leader for `leader_for_ms`.
+/// The next step, if one is due. `me` has been the leader for `leader_for`.
 pub(crate) fn next_step(
     nodes: &BTreeMap<HostId, MemberView>,
     me: HostId,
     voters_max: usize,
-    leader_for_ms: u64,
+    leader_for: Duration,
 ) -> Option<MembershipChange> {
     let find = |matches: &dyn Fn(&HostId, &MemberView) -> bool| {
         nodes.iter().find(|(id, node)| matches(id, node)).map(|(id, _)| *id)
@@ -142,7 +143,7 @@ pub(crate) fn next_step(
         // openraft cannot remove its own leader, so the next leader does it.
         return match find(&|id, node| *id != me && node.keeps_vote() && node.is_up()) {
             Some(_) => {
-                (leader_for_ms >= LEADS_MS_MIN).then_some(MembershipChange::TransferLeadership)
+                (leader_for >= LEADERSHIP_MIN).then_some(MembershipChange::TransferLeadership)
             }
             None => candidate.map(MembershipChange::Promote),
         };
@@ -159,7 +160,7 @@ pub(crate) fn next_step(
         return Some(MembershipChange::Promote(up));
     }
     let is_lost =
-        |node: &MemberView| node.silent_ms.unwrap_or(u64::MAX).min(leader_for_ms) > LOST_MS;
+        |node: &MemberView| node.silence.unwrap_or(Duration::MAX).min(leader_for) > LOST_AFTER;
     let lost = find(&|id, node| *id != me && node.votes() && is_lost(node));
     let not_preferred = find(&|id, node| *id != me && node.votes() && !node.preferred);
     let is_preferred = nodes.get(&up).is_some_and(|node| node.preferred);

@@ -19,12 +19,12 @@ use crate::transport::wire::Ask;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader whose clock is wrong hands over leadership after this time.
-const WRONG_CLOCK_LEADS_MS: u64 = 10_000;
+const WRONG_CLOCK_LEADS: Duration = Duration::from_secs(10);
 
 /// Take the next step if this node leads and one is due.
 pub(crate) async fn step(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
-    let Some(leader_for_ms) = leader_for_ms(node) else { return };
+    let Some(leader_for) = leader_for(node) else { return };
     let state = cluster.view();
     if state.hosts().iter().next().is_none() {
         return; // the first host is not in the table yet
@@ -40,9 +40,9 @@ pub(crate) async fn step(cluster: &Cluster) {
         let views = member_views(node, &state, &voters, &members);
         let voters_max = state.settings().get(settings::cluster::VOTERS_MAX);
         let voters_max = usize::try_from(voters_max).unwrap_or(usize::MAX);
-        let step = next_step(&views, node.id(), voters_max, leader_for_ms);
+        let step = next_step(&views, node.id(), voters_max, leader_for);
         let is_unfit =
-            node.has_wrong_clock() && voters.len() > 1 && leader_for_ms >= WRONG_CLOCK_LEADS_MS;
+            node.has_wrong_clock() && voters.len() > 1 && leader_for >= WRONG_CLOCK_LEADS;
         match step.or(is_unfit.then_some(MembershipChange::TransferLeadership)) {
             Some(step) => take(node, &state, step, voters).await,
             None => return,
@@ -54,11 +54,11 @@ pub(crate) async fn step(cluster: &Cluster) {
 }
 
 /// How long this node has been the leader; `None` if it is not.
-fn leader_for_ms(node: &Node) -> Option<u64> {
+fn leader_for(node: &Node) -> Option<Duration> {
     let leads = node.is_leader();
     let mut since = node.leader_since.lock();
     *since = leads.then(|| since.unwrap_or_else(Instant::now));
-    since.map(|since| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX))
+    since.map(|since| since.elapsed())
 }
 
 fn member_views(
@@ -84,7 +84,7 @@ fn member_views(
             gives_up_vote: host.is_some_and(|host| host.state.gives_up_vote()),
             role,
             lag_entries: progress.map(|progress| progress.lag_entries),
-            silent_ms: progress.and_then(|progress| progress.silent_ms),
+            silence: progress.and_then(|progress| progress.silence),
         }
     };
     ids.into_iter().map(|id| (id, view(id))).collect()

@@ -1,12 +1,15 @@
 //! The steps of the Raft membership, one by one and until none is due.
 
+use std::time::Duration;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{
-    BTreeMap, LEADS_MS_MIN, LOST_MS, Member, MemberView, MembershipChange, Role, UP_MS,
-    voters_wanted, votes_missing,
+    BTreeMap, LEADERSHIP_MIN, LOST_AFTER, Member, MemberView, MembershipChange, Role,
+    UP_SILENCE_MAX, voters_wanted, votes_missing,
 };
+use crate::duration::MILLISECOND;
 use crate::handle::status::{MemberRole, MemberState};
 use crate::state::HostId;
 
@@ -16,13 +19,13 @@ fn next_step(
     me: HostId,
     max: usize,
 ) -> Option<MembershipChange> {
-    super::next_step(nodes, me, max, u64::MAX)
+    super::next_step(nodes, me, max, Duration::MAX)
 }
 
 fn member(role: Option<Role>) -> MemberView {
-    let (lag_entries, silent_ms) = (Some(0), Some(0));
+    let (lag_entries, silence) = (Some(0), Some(Duration::ZERO));
     let (preferred, gives_up_vote) = (false, false);
-    MemberView { is_host: true, preferred, gives_up_vote, role, lag_entries, silent_ms }
+    MemberView { is_host: true, preferred, gives_up_vote, role, lag_entries, silence }
 }
 
 fn fleet(voters: HostId, learners: HostId) -> BTreeMap<HostId, MemberView> {
@@ -38,7 +41,7 @@ fn a_new_host_becomes_a_learner_and_then_a_voter() {
     assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::AddLearner(2)));
     nodes.insert(2, MemberView { lag_entries: Some(5000), ..member(Some(Role::Learner)) });
     assert_eq!(next_step(&nodes, 1, 5), None, "too far behind");
-    nodes.insert(2, MemberView { silent_ms: None, ..member(Some(Role::Learner)) });
+    nodes.insert(2, MemberView { silence: None, ..member(Some(Role::Learner)) });
     assert_eq!(next_step(&nodes, 1, 5), None, "it never answered");
     assert_eq!(next_step(&fleet(1, 1), 1, 5), Some(MembershipChange::Promote(2)));
 }
@@ -55,7 +58,10 @@ fn the_number_of_voters_is_odd_and_limited() {
 #[test]
 fn a_lost_or_removed_voter_is_replaced_if_possible() {
     let mut nodes = fleet(3, 1);
-    nodes.insert(2, MemberView { silent_ms: Some(LOST_MS + 1), ..member(Some(Role::Voter)) });
+    nodes.insert(
+        2,
+        MemberView { silence: Some(LOST_AFTER + MILLISECOND), ..member(Some(Role::Voter)) },
+    );
     assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::Swap { up: 4, down: 2 }));
     nodes.remove(&4);
     assert_eq!(next_step(&nodes, 1, 5), None);
@@ -76,10 +82,11 @@ fn a_leader_that_gives_up_its_vote_transfers_leadership_first() {
     for me in [drained, removed, member(Some(Role::Learner))] {
         let mut nodes = fleet(3, 1);
         nodes.insert(1, me);
-        let soon = super::next_step(&nodes, 1, 5, LEADS_MS_MIN - 1);
+        let soon = super::next_step(&nodes, 1, 5, LEADERSHIP_MIN - MILLISECOND);
         assert!(!matches!(soon, Some(MembershipChange::TransferLeadership)), "{soon:?}");
         assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::TransferLeadership));
-        let silent = MemberView { silent_ms: Some(UP_MS + 1), ..member(Some(Role::Voter)) };
+        let silent =
+            MemberView { silence: Some(UP_SILENCE_MAX + MILLISECOND), ..member(Some(Role::Voter)) };
         nodes.extend([(2, silent), (3, drained)]);
         assert_ne!(
             next_step(&nodes, 1, 5),
@@ -107,12 +114,12 @@ fn a_voter_of_a_drained_host_is_replaced_or_demoted() {
     assert_eq!(next_step(&nodes, 2, 5), None, "it is not promoted again");
 }
 
-const SILENT: Option<u64> = Some(UP_MS + 1);
+const SILENT: Option<Duration> = Some(UP_SILENCE_MAX.saturating_add(MILLISECOND));
 
 #[test]
 fn a_voter_keeps_its_vote_until_a_majority_of_the_others_answers() {
     let drained = MemberView { gives_up_vote: true, ..member(Some(Role::Voter)) };
-    let silent = MemberView { silent_ms: SILENT, ..member(Some(Role::Voter)) };
+    let silent = MemberView { silence: SILENT, ..member(Some(Role::Voter)) };
     let mut nodes = fleet(3, 0);
     nodes.extend([(1, drained), (2, silent)]);
     assert_eq!(next_step(&nodes, 3, 5), None, "3 alone is no quorum of 2 and 3");
@@ -133,7 +140,7 @@ fn a_voter_keeps_its_vote_until_a_majority_of_the_others_answers() {
 #[test]
 fn as_many_drained_hosts_as_possible_give_up_their_vote() {
     let mut nodes = fleet(5, 0);
-    nodes.insert(5, MemberView { silent_ms: SILENT, ..member(Some(Role::Voter)) });
+    nodes.insert(5, MemberView { silence: SILENT, ..member(Some(Role::Voter)) });
     for id in 1..=3 {
         nodes.insert(id, MemberView { gives_up_vote: true, ..member(Some(Role::Voter)) });
     }
@@ -142,7 +149,7 @@ fn as_many_drained_hosts_as_possible_give_up_their_vote() {
         nodes.iter().filter(|(_, node)| node.votes()).map(|(id, _)| *id).collect()
     };
     assert_eq!(votes(&nodes), [3, 4, 5], "4 and 5 are no quorum while 5 is down, so 3 stays");
-    nodes.insert(5, MemberView { silent_ms: Some(0), ..nodes[&5] });
+    nodes.insert(5, MemberView { silence: Some(Duration::ZERO), ..nodes[&5] });
     settle(&mut nodes, 4);
     assert_eq!(votes(&nodes), [4, 5]);
 }
@@ -192,12 +199,12 @@ proptest! {
     fn a_quorum_answers_after_every_step(hosts in hosts()) {
         let of = |(up, gives_up_vote, votes): &(bool, bool, bool)| MemberView {
             gives_up_vote: *gives_up_vote,
-            silent_ms: if *up { Some(0) } else { SILENT },
+            silence: if *up { Some(Duration::ZERO) } else { SILENT },
             ..member(Some(if *votes { Role::Voter } else { Role::Learner }))
         };
         let mut nodes: BTreeMap<HostId, MemberView> = (1..).zip(hosts.iter().map(of)).collect();
         let leader = 1;
-        nodes.insert(leader, MemberView { silent_ms: Some(0), ..member(Some(Role::Voter)) });
+        nodes.insert(leader, MemberView { silence: Some(Duration::ZERO), ..member(Some(Role::Voter)) });
         // Start with a quorum: silent nodes beyond that are learners.
         for id in 2..=HostId::try_from(hosts.len()).unwrap() {
             let voters = || nodes.values().filter(|node| node.votes());
@@ -237,13 +244,13 @@ proptest! {
 
 #[test]
 fn a_new_leader_waits_before_it_considers_a_voter_lost() {
-    for silent_ms in [None, Some(LOST_MS * 10)] {
+    for silence in [None, Some(LOST_AFTER * 10)] {
         let mut nodes = fleet(3, 1);
-        nodes.insert(2, MemberView { silent_ms, ..member(Some(Role::Voter)) });
-        assert_eq!(super::next_step(&nodes, 1, 5, 0), None);
-        assert_eq!(super::next_step(&nodes, 1, 5, LOST_MS), None);
+        nodes.insert(2, MemberView { silence, ..member(Some(Role::Voter)) });
+        assert_eq!(super::next_step(&nodes, 1, 5, Duration::ZERO), None);
+        assert_eq!(super::next_step(&nodes, 1, 5, LOST_AFTER), None);
         let swap = Some(MembershipChange::Swap { up: 4, down: 2 });
-        assert_eq!(super::next_step(&nodes, 1, 5, LOST_MS + 1), swap);
+        assert_eq!(super::next_step(&nodes, 1, 5, LOST_AFTER + MILLISECOND), swap);
     }
 }
 

@@ -85,6 +85,8 @@ mod tests {
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
     use super::*;
+    use crate::clocks::UnixTime;
+    use crate::duration::{DAY, MINUTE};
     use crate::handle::Cluster;
     use crate::identity::DataDir;
     use crate::identity::authority::{self, Authority, node_name};
@@ -96,10 +98,10 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
-    fn now_ms() -> u64 {
+    fn now() -> UnixTime {
         #[expect(clippy::disallowed_methods, reason = "this is the clock that is handed in")]
         let now = std::time::SystemTime::now();
-        u64::try_from(now.duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
+        UnixTime::EPOCH + now.duration_since(UNIX_EPOCH).unwrap()
     }
 
     fn config(dir: &Path, name: &str, port: &Port) -> ClusterConfig {
@@ -110,7 +112,7 @@ mod tests {
             resolver: crate::no_resolver(),
             version: String::new(),
             protocol_version: crate::CLUSTER_VERSION,
-            clock: Arc::new(now_ms),
+            clock: Arc::new(now),
             segmentation_offload: true,
             on_failure: Default::default(),
             observer: Arc::new(|_| ()),
@@ -150,7 +152,7 @@ mod tests {
         fn certify(&self, node: HostId, own_key: bool) -> Arc<Credentials> {
             let key = if own_key { &self.key } else { &authority::new_key().unwrap() };
             let csr = authority::request(key).unwrap();
-            let certificate = self.authority.sign(&csr, node, now_ms()).unwrap();
+            let certificate = self.authority.sign(&csr, node, now()).unwrap();
             let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
             let authority = CertificateDer::clone(self.authority.certificate());
             Credentials::new(authority, certificate, key).unwrap()
@@ -167,8 +169,7 @@ mod tests {
                 name: "queue.lifetime".into(),
                 value: Some("1d".into()),
             });
-            let ask =
-                Ask::Propose(Arc::new(Request::new(node.into(), "alice at mx1", now_ms(), set)));
+            let ask = Ask::Propose(Arc::new(Request::new(node.into(), "alice at mx1", now(), set)));
             let call = Call { fleet: self.fleet, from: node, to: 1, ask };
             let answer = async {
                 let (mut send, mut receive) = connection.open_bi().await.ok()?;
@@ -199,7 +200,7 @@ mod tests {
         let mut others = Vec::new();
         for (name, port) in [("mx2", &ports[1]), ("mx3", &ports[2])] {
             let config = config(dir.path(), name, port);
-            let token = leader.token(name, 60_000, "ops").await.unwrap();
+            let token = leader.token(name, MINUTE, "ops").await.unwrap();
             Cluster::join(&config, name, first.listen, &token).await.unwrap();
             let node = Cluster::start(config.clone()).await.unwrap();
             node.wait_until_joined().await;
@@ -213,7 +214,7 @@ mod tests {
             name: "queue.lifetime".into(),
             value: Some("2d".into()),
         });
-        let mut forged = Request::new(77, "alice at mx1", now_ms(), set);
+        let mut forged = Request::new(77, "alice at mx1", now(), set);
         forged.host = Some(1);
         let forwarder = &third.node().unwrap().forwarder;
         let done = forwarder.ask(1, Ask::Propose(Arc::new(forged))).await.unwrap();
@@ -230,8 +231,8 @@ mod tests {
         for (node, own_key) in [(3, false), (2, false), (2, true), (1, false), (60_000, false)] {
             disk.command(&first, node, own_key).await;
         }
-        let lifetime = leader.view().settings().ms(settings::queue::LIFETIME);
-        assert_eq!(lifetime, 2 * 86_400_000);
+        let lifetime = leader.view().settings().get(settings::queue::LIFETIME);
+        assert_eq!(lifetime, 2 * DAY);
 
         // Nor can the attacker pretend to be another host.
         let listen = (Ipv4Addr::LOCALHOST, 0).into();

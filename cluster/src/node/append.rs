@@ -168,7 +168,7 @@ mod tests {
             })
         }
 
-        fn silent_ms(&self, _node: HostId) -> Option<u64> {
+        fn silence(&self, _node: HostId) -> Option<Duration> {
             None
         }
     }

@@ -27,12 +27,12 @@ pub(crate) struct Findings {
 pub(crate) async fn report(view: &View, index: u64, version: &str) -> StateReport {
     let difference = view.replica.difference();
     let mut report =
-        StateReport { version: version.to_owned(), difference, digest: None, took_ms: 0 };
+        StateReport { version: version.to_owned(), difference, digest: None, took: Duration::ZERO };
     if difference != Some(Difference::Differs)
         && let Ok(Some(state)) = timeout(APPLY_TIMEOUT, view.state_at(index)).await
     {
         match view.digest(state).await {
-            Ok(digest) => (report.digest, report.took_ms) = (Some(digest.hash), digest.took_ms),
+            Ok(digest) => (report.digest, report.took) = (Some(digest.hash), digest.took),
             Err(error) => tracing::warn!(%error, "the state cannot be compared"),
         }
     }

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::peers::Peers;
 use self::propose::Forwarder;
-use crate::clocks::FleetClock;
+use crate::clocks::{FleetClock, UnixTime};
 use crate::events::Observer;
 use crate::identity::keyring::Keyring;
 use crate::identity::{DataDir, Identity};
@@ -55,7 +55,7 @@ pub struct ClusterConfig {
     /// The newest cluster version it supports: [`CLUSTER_VERSION`](crate::CLUSTER_VERSION), except
     /// in tests of upgrades.
     pub protocol_version: u16,
-    /// The wall clock: milliseconds since 1970, UTC.
+    /// The wall clock.
     pub clock: Clock,
     /// Receives the node's events.
     pub observer: Observer,
@@ -93,8 +93,8 @@ pub(crate) struct Node {
     /// The log indexes of the two newest snapshots, the older one first.
     pub(crate) saved: Mutex<[u64; 2]>,
     pub(crate) credentials: Arc<Credentials>,
-    /// When its certificate was signed: milliseconds since 1970, UTC.
-    pub(crate) certified_ms: Mutex<u64>,
+    /// When its certificate was signed.
+    pub(crate) certified_at: Mutex<UnixTime>,
 }
 
 impl Node {
@@ -111,18 +111,18 @@ impl Node {
     }
 
     /// The local clock, or the agreed time of the fleet if the clock is wrong.
-    pub(crate) fn now_ms(&self) -> u64 {
+    pub(crate) fn now(&self) -> UnixTime {
         self.forwarder.view.time.correct((self.config.clock)())
     }
 
     /// A time that has certainly passed, even if the local clock is ahead.
-    pub(crate) fn passed_ms(&self) -> u64 {
-        FleetClock { wall_ms: self.now_ms(), agreed: self.forwarder.view.time.now() }.earliest_ms()
+    pub(crate) fn passed(&self) -> UnixTime {
+        FleetClock { wall_time: self.now(), agreed: self.forwarder.view.time.now() }.earliest()
     }
 
     /// Whether other hosts agree that the local clock is minutes off.
     pub(crate) fn has_wrong_clock(&self) -> bool {
-        let local_ms = (self.config.clock)();
-        self.forwarder.view.time.correct(local_ms) != local_ms
+        let local = (self.config.clock)();
+        self.forwarder.view.time.correct(local) != local
     }
 }

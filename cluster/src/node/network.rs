@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::raft::AppendEntriesResponse::HigherVote;
 use parking_lot::Mutex;
@@ -77,10 +78,10 @@ pub(crate) fn progress(raft: &Raft, network: &Network) -> Vec<Progress> {
     let progress_of = |(id, _): (&HostId, _)| {
         let me = *id == network.node;
         let known = if me { last } else { matched.get(id).copied().unwrap_or(0) };
-        let silent_ms = if me { Some(0) } else { network.transport.silent_ms(*id) };
-        let silent_ms = silent_ms.filter(|_| !network.halted.lock().contains(id));
+        let silence = if me { Some(Duration::ZERO) } else { network.transport.silence(*id) };
+        let silence = silence.filter(|_| !network.halted.lock().contains(id));
         let difference = network.comparisons.lock().differences.get(id).copied();
-        Progress { node: *id, lag_entries: last.saturating_sub(known), silent_ms, difference }
+        Progress { node: *id, lag_entries: last.saturating_sub(known), silence, difference }
     };
     metrics.membership_config.membership().nodes().map(progress_of).collect()
 }

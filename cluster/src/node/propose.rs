@@ -35,7 +35,7 @@ const WAITING_MAX: usize = 4096;
 /// The maximum number of uncommitted entries. Meanwhile, the next batch fills.
 const FLIGHTS_MAX: usize = 4;
 /// The leader replaces timestamps that are further off.
-const STAMP_OFF_MS_MAX: u64 = 300_000;
+const STAMP_OFF_MAX: Duration = Duration::from_mins(5);
 
 /// Why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -192,12 +192,12 @@ async fn gather(raft: Raft, mut waiting: mpsc::Receiver<Pending>, clock: Clock) 
             }
             batch.push(pending);
         }
-        let now_ms = clock();
+        let now = clock();
         let (mut requests, answers): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|pending| (pending.request, pending.answer)).unzip();
         for request in &mut requests {
-            if request.at_ms.abs_diff(now_ms) > STAMP_OFF_MS_MAX {
-                Arc::make_mut(request).at_ms = now_ms;
+            if request.at.abs_diff(now) > STAMP_OFF_MAX {
+                Arc::make_mut(request).at = now;
             }
         }
         let Ok(entry) = Batch::new(&requests) else { continue };

@@ -92,9 +92,9 @@ impl Handler for Service {
                     Answer::Digest(differences::report(&self.view, index, &self.version).await)
                 }
                 Ask::Differs => self.stop_applying(from).await,
-                Ask::Position { clock_ms } => {
-                    let (time, local_ms) = (&self.view.time, (self.clock)());
-                    position::answer(&self.proposer, time, local_ms, (from, clock_ms))
+                Ask::Position { clock } => {
+                    let (time, local) = (&self.view.time, (self.clock)());
+                    position::answer(&self.proposer, time, local, (from, clock))
                 }
             }
         })
@@ -102,7 +102,7 @@ impl Handler for Service {
 
     fn token_is_good(&self, hash: &Hash) -> bool {
         let state = self.view.state();
-        state.hosts().is_valid_token(hash, state.time().next_ms(self.view.time.now()))
+        state.hosts().is_valid_token(hash, state.time().next_time(self.view.time.now()))
     }
 
     fn join(&self, joining: JoinRequest) -> BoxFuture<'_, Answer> {
@@ -171,7 +171,7 @@ impl Service {
         }
         let command =
             Command::Cluster(ClusterCommand::Join { token: joining.token, host: joining.host });
-        let request = Request::new(random_id(), ACTOR, self.view.time.now().ms(), command);
+        let request = Request::new(random_id(), ACTOR, self.view.time.now().time(), command);
         match self.proposer.submit(Arc::new(request), through).await {
             Answer::Proposed { outcome: Ok(id), .. } => match HostId::try_from(id) {
                 Ok(node) => Answer::Joined(JoinResponse {

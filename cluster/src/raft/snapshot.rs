@@ -317,12 +317,14 @@ fn damaged(what: &str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::state::{Command, Request};
 
     fn sample() -> State {
         let mut state = State::default();
         for n in 0..100 {
-            let _ = state.apply(n, &Request::new(n.into(), "ops", n, Command::Tick));
+            let _ =
+                state.apply(n, &Request::new(n.into(), "ops", UnixTime::from_ms(n), Command::Tick));
         }
         state
     }

@@ -24,7 +24,7 @@ pub(crate) struct Digest {
     index: u64,
     pub(crate) hash: Hash,
     /// How long it took to compute.
-    pub(crate) took_ms: u64,
+    pub(crate) took: Duration,
 }
 
 /// The applied state, shared by the state machine and all readers.
@@ -114,8 +114,7 @@ impl View {
             let begun = Instant::now();
             let hash =
                 panics::contain(|| snapshot::digest(&state)).map_err(std::io::Error::other)??;
-            let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-            std::io::Result::Ok(Digest { index, hash, took_ms })
+            std::io::Result::Ok(Digest { index, hash, took: begun.elapsed() })
         };
         let digest = tokio::task::spawn_blocking(compute).await??;
         *cache() = Some(digest);

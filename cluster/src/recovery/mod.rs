@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
 use crate::duration::render_duration;
 use crate::file::replace_file;
 use crate::handle::{Cluster, ManageError};
@@ -95,19 +96,21 @@ fn cannot_write(path: &Path, error: &io::Error) -> io::Error {
 
 impl Cluster {
     /// Write the replicated state, with all secrets of the fleet, to a new private file. Without
-    /// `allow_stale`, this fails if the state may not be current. Returns the age of the state in
-    /// milliseconds; 0 if it is current.
-    pub async fn backup(&self, path: &Path, allow_stale: bool) -> Result<u64, ManageError> {
+    /// `allow_stale`, this fails if the state may not be current. Returns the age of the state,
+    /// rounded up to seconds; zero if it is current.
+    pub async fn backup(&self, path: &Path, allow_stale: bool) -> Result<Duration, ManageError> {
         let node = self.node()?;
         let is_current = self.catch_up(CATCH_UP).await;
         let (state, path) = (self.view(), path.to_owned());
-        let age_ms = match is_current {
-            true => 0,
+        let age = match is_current {
+            true => Duration::ZERO,
             // The clock in the state advances at least once a minute.
-            false => state.time().age_ms(self.shared.view.time.now()).max(1),
+            false => {
+                Duration::from_secs(state.time().age(self.shared.view.time.now()).as_secs() + 1)
+            }
         };
-        if age_ms > 0 && !allow_stale {
-            return Err(ManageError::Stale(render_duration(age_ms.next_multiple_of(1000))));
+        if !is_current && !allow_stale {
+            return Err(ManageError::Stale(render_duration(age)));
         }
         let fleet = node.identity.fleet_id().unwrap_or_default();
         let authority = node.keyring.current(&state);
@@ -138,7 +141,7 @@ impl Cluster {
             .map_err(|error| cannot_write(&path, &error))
         };
         tokio::task::spawn_blocking(work).await.map_err(io::Error::other)??;
-        Ok(age_ms)
+        Ok(age)
     }
 
     /// Create a fleet from a backup, with this host as its only one, named `name`. Returns the MX
@@ -168,7 +171,7 @@ impl Cluster {
         let key_pem = key_pem.ok_or(RecoveryError::NoKey)?;
         let authority = Authority::load(&certificate, key_pem).map_err(|e| other(&e))?;
 
-        let now_ms = (config.clock)();
+        let now = (config.clock)();
         let key = authority::new_key().map_err(|e| other(&e))?;
         let csr = authority::request(&key).map_err(|e| other(&e))?;
         let host = NewHost {
@@ -179,14 +182,14 @@ impl Cluster {
             protocol_version: config.protocol_version,
         };
         let node = state.restore_with(&host).map_err(|e| other(&e))?;
-        let signed = authority.sign(&csr, node, now_ms).map_err(|e| other(&e))?;
+        let signed = authority.sign(&csr, node, now).map_err(|e| other(&e))?;
         let identity = Identity {
             fleet: format!("{:032x}", random_id()),
             node,
             name: name.to_owned(),
             founder: true,
             begun: true,
-            certified_ms: now_ms,
+            certified_at: now,
         };
         let io = |source| RecoveryError::Io { path: config.dir.clone(), source };
         let index = state.applied_index().max(1);
@@ -202,7 +205,7 @@ impl Cluster {
             takeover::finish(&data_dir).map(|_| ())
         };
         install().map_err(io)?;
-        Ok(orphaned(&state, now_ms))
+        Ok(orphaned(&state, now))
     }
 
     /// After the permanent loss of a quorum, create a fleet from this stopped node. Commands that
@@ -255,8 +258,8 @@ impl Cluster {
     }
 }
 
-fn orphaned(state: &State, now_ms: u64) -> Vec<String> {
-    state.names().orphaned(now_ms).map(|row| row.name.clone()).collect()
+fn orphaned(state: &State, now: UnixTime) -> Vec<String> {
+    state.names().orphaned(now).map(|row| row.name.clone()).collect()
 }
 
 fn check_version_file(

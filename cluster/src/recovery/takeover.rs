@@ -110,6 +110,7 @@ fn sync(folder: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::identity::Identity;
 
     fn identity(fleet: u128) -> Identity {
@@ -119,7 +120,7 @@ mod tests {
             name: "mx1".to_owned(),
             founder: true,
             begun: true,
-            certified_ms: 0,
+            certified_at: UnixTime::EPOCH,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -10,6 +11,8 @@ use super::Bug;
 use super::disk::SimDisk;
 use super::network::{SimTransport, World};
 use super::runtime::{below, disks_fill};
+use crate::clocks::UnixTime;
+use crate::duration::days;
 use crate::identity::DataDir;
 use crate::identity::hosts::HostList;
 use crate::identity::keyring::Keyring;
@@ -26,7 +29,7 @@ use crate::raft::{self, Peer, Raft};
 use crate::state::{Hash, HostId};
 
 const FLEET: u128 = 7;
-const START_MS: u64 = 1_700_000_000_000;
+const START: UnixTime = UnixTime::from_ms(1_700_000_000_000);
 
 pub(super) struct Node {
     pub(super) raft: Raft,
@@ -44,7 +47,7 @@ pub(super) struct Fleet {
     pub(super) nodes: BTreeMap<HostId, Node>,
     pub(super) off: BTreeMap<HostId, SimDisk>,
     incarnation: u64,
-    skew_ms: BTreeMap<HostId, u64>,
+    skew: BTreeMap<HostId, Duration>,
     /// Term and node of all leaders. openraft orders them by both, and a term may have several in
     /// sequence.
     leaders: BTreeSet<(u64, HostId)>,
@@ -61,9 +64,9 @@ impl Fleet {
             off: (1..=size).map(|id| (id, SimDisk::new(bug))).collect(),
             incarnation: 0,
             // With some seeds, one clock is ten days ahead.
-            skew_ms: BTreeMap::from([(
+            skew: BTreeMap::from([(
                 1 + HostId::try_from(below(size.into())).unwrap(),
-                below(2) * 10 * 86_400_000,
+                days(below(2) * 10),
             )]),
             leaders: BTreeSet::new(),
             digests: BTreeMap::new(),
@@ -85,9 +88,8 @@ impl Fleet {
         self.incarnation += 1;
         let incarnation = self.incarnation;
         let begun = Instant::now();
-        let offset = START_MS + self.skew_ms.get(&id).copied().unwrap_or(0);
-        let clock: Clock =
-            Arc::new(move || offset + u64::try_from(begun.elapsed().as_millis()).unwrap_or(0));
+        let offset = START + self.skew.get(&id).copied().unwrap_or_default();
+        let clock: Clock = Arc::new(move || offset + begun.elapsed());
         let log = LogStore::open(Arc::new(disk.clone()) as Arc<dyn LogDisk>, None)
             .map_err(|error| error.to_string())?;
         disk.started();

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::Bug;
 use super::runtime::{between, chance, next};
+use crate::clocks::UnixTime;
 use crate::raft::{Batch, Vote};
 use crate::state::{Command, HostId, Request};
 use crate::transport::wire::{Answer, Ask, Call};
@@ -88,7 +89,8 @@ impl SimTransport {
             (Some(Bug::EntryChanged), Ask::Append(append)) if to == 2 && chance(5) => {
                 for entry in &mut append.entries {
                     if let openraft::EntryPayload::Normal(batch) = &mut entry.payload {
-                        let tick = Request::new(next().into(), "x", 1, Command::Tick);
+                        let tick =
+                            Request::new(next().into(), "x", UnixTime::from_ms(1), Command::Tick);
                         *batch = Batch::new(&[tick]).unwrap();
                     }
                 }
@@ -155,7 +157,7 @@ impl Transport for SimTransport {
         })
     }
 
-    fn silent_ms(&self, _node: HostId) -> Option<u64> {
+    fn silence(&self, _node: HostId) -> Option<Duration> {
         None
     }
 }

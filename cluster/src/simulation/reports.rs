@@ -9,10 +9,11 @@ use tokio::time::timeout;
 
 use super::Bug;
 use super::runtime::{below, next};
+use crate::clocks::UnixTime;
 use crate::node::propose::Forwarder;
 use crate::state::{BlacklistCommand, Command, HostId, MessageKey, RecipientEvent, Request, State};
 
-const AT_MS: u64 = 1_700_000_000_000;
+const AT: UnixTime = UnixTime::from_ms(1_700_000_000_000);
 const EVENTS_MAX: u64 = 4;
 
 /// The pending reports of a node. They survive crashes, like the file that they simulate.
@@ -42,7 +43,7 @@ impl Outbox {
         let addresses: Vec<String> = (0..=below(EVENTS_MAX)).map(address).collect();
         let rejected = |address: &String| RecipientEvent::Rejected {
             address: address.clone(),
-            at_ms: AT_MS,
+            at: AT,
             reply: "550".to_owned(),
             // Only repeated rejections of other hosts are recognized by their message.
             message: MessageKey { node, accepted_us: 0 },
@@ -51,7 +52,7 @@ impl Outbox {
         self.addresses.extend(addresses);
         let command =
             Command::Blacklist(BlacklistCommand::Report { node, incarnation: 1, sequence, events });
-        let request = Request::new(id(), "node", AT_MS, command);
+        let request = Request::new(id(), "node", AT, command);
         self.batch = Some(request.clone());
         request
     }
@@ -119,8 +120,8 @@ impl Reports {
         let mut reported = 0;
         for outbox in self.outboxes.values() {
             for address in &outbox.lock().addresses {
-                let entry = state.blacklist().entry(address, AT_MS);
-                let counted = entry.map_or(0, |entry| entry.rejections_ms.len());
+                let entry = state.blacklist().entry(address, AT);
+                let counted = entry.map_or(0, |entry| entry.rejections.len());
                 if counted != 1 {
                     return Err(format!("the rejection of {address} was counted {counted} times"));
                 }

@@ -13,6 +13,8 @@ use super::Bug;
 use super::fleet::Fleet;
 use super::reports::Reports;
 use super::runtime::{self, below, between, chance, disks_fill, next};
+use crate::clocks::UnixTime;
+use crate::duration::SECOND;
 use crate::node::propose::{Forwarder, ProposeError};
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, HostId, NewHost, Request,
@@ -52,7 +54,7 @@ fn add(id: &str) -> Request {
     Request::new(
         unique,
         "client",
-        1_700_000_000_000,
+        UnixTime::from_ms(1_700_000_000_000),
         Command::Customer(CustomerCommand::Add(customer)),
     )
 }
@@ -326,7 +328,7 @@ fn a_node_with_an_old_hosts_table_accepts_new_hosts() {
         let forwarder = fleet.nodes[&1].forwarder.clone();
         let change = async |command: Command| {
             let id = (u128::from(next()) << 64) | u128::from(next());
-            let request = Request::new(id, "ops", 1_700_000_000_000, command);
+            let request = Request::new(id, "ops", UnixTime::from_ms(1_700_000_000_000), command);
             forwarder.propose(request).await.unwrap().unwrap()
         };
         let host = |n: u8| NewHost {
@@ -337,11 +339,11 @@ fn a_node_with_an_old_hosts_table_accepts_new_hosts() {
             protocol_version: crate::CLUSTER_VERSION,
         };
         let join = async |n: u8| {
-            let (token, expires_ms) = ([n; 32], forwarder.view.state().time().0 + 1_000_000);
+            let (token, expires_at) = ([n; 32], forwarder.view.state().time().0 + 1000 * SECOND);
             change(Command::Cluster(ClusterCommand::IssueToken {
                 hash: token,
                 name: host(n).name,
-                expires_ms,
+                expires_at,
             }))
             .await;
             assert_eq!(

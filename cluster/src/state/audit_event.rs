@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::clip;
+use crate::clocks::UnixTime;
 
 pub(super) const ACTOR_BYTES_MAX: usize = 128;
 /// The text of an event or of a refused command. That of an applied one is never cut.
@@ -45,8 +46,8 @@ pub enum AuditKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEvent {
     pub kind: AuditKind,
-    /// When it happened: milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    /// When it happened.
+    pub at: UnixTime,
     /// Who did it.
     pub actor: String,
     /// What was done, as a command line if there is one.
@@ -81,9 +82,9 @@ impl AuditKind {
 
 impl AuditEvent {
     /// Texts are cut to the length that the log keeps.
-    pub fn new(kind: AuditKind, at_ms: u64, actor: &str, what: &str) -> Self {
+    pub fn new(kind: AuditKind, at: UnixTime, actor: &str, what: &str) -> Self {
         let (actor, what) = (clip(actor, ACTOR_BYTES_MAX), clip(what, WHAT_BYTES_MAX));
-        Self { kind, at_ms, actor: actor.to_owned(), what: what.to_owned(), refused: None }
+        Self { kind, at, actor: actor.to_owned(), what: what.to_owned(), refused: None }
     }
 
     /// The same event, refused for this reason.

@@ -70,13 +70,16 @@ impl AuthservIds {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::state::{
         CLUSTER_VERSION, ClusterCommand, Command, HostCommand, NewHost, Request, SettingCommand,
     };
 
     fn apply(state: &mut State, command: Command) {
         let index = state.applied_index() + 1;
-        state.apply(index, &Request::new(index.into(), "test", index, command)).unwrap();
+        state
+            .apply(index, &Request::new(index.into(), "test", UnixTime::from_ms(index), command))
+            .unwrap();
     }
 
     fn rename(state: &mut State, hostname: &str) {

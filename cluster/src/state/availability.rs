@@ -3,18 +3,20 @@
 //! Those of hosts follow from the table of losses. A time without a quorum can be recorded only
 //! after its end, by the leader that ends it.
 //!
-//! **Invariant:** the table has every downtime since [`Availability::since_ms`].
+//! **Invariant:** the table has every downtime since [`Availability::since`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Command, HostId, HostState, Outcome, State, settings};
+use crate::clocks::UnixTime;
 
 /// Downtimes that are kept: five on each day that the status page shows. They take 50 KiB at most.
 const DOWNTIMES_MAX: usize = 450;
 /// Less than this remains of a loss of the quorum that is known, or ended as the record began.
-const REMAINDER_MS_MIN: u64 = 5000;
+const REMAINDER_MIN: Duration = Duration::from_secs(5);
 
 /// A time in which a host was lost, or the fleet had no quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,26 +25,25 @@ pub struct Downtime {
     pub id: u64,
     /// The ID and name of the host; `None` if the fleet had no quorum.
     pub host: Option<(HostId, String)>,
-    /// Its start: milliseconds since 1970, UTC.
-    pub starts_ms: u64,
+    pub starts_at: UnixTime,
     /// Its end, in the same unit; `None` while it lasts.
-    pub ends_ms: Option<u64>,
+    pub ends_at: Option<UnixTime>,
 }
 
 /// The record of downtimes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Availability {
-    since_ms: Option<u64>,
+    since: Option<UnixTime>,
     last_id: u64,
     /// In order of their IDs.
     rows: Arc<Vec<Downtime>>,
 }
 
 impl Availability {
-    /// Nothing is known about earlier times: milliseconds since 1970, UTC. `None` until all hosts
-    /// have a program that records downtimes.
-    pub fn since_ms(&self) -> Option<u64> {
-        self.since_ms
+    /// Nothing is known about earlier times. `None` until all hosts have a program that records
+    /// downtimes.
+    pub fn since(&self) -> Option<UnixTime> {
+        self.since
     }
 
     /// All downtimes, the one that was recorded last first.
@@ -52,42 +53,47 @@ impl Availability {
 
     /// The part of a snapshot. There is none while the table is unused.
     pub(super) fn part(&self) -> Option<Self> {
-        self.since_ms.map(|_| self.clone())
+        self.since.map(|_| self.clone())
     }
 
     /// Record a time without a quorum, as far as it is not known yet.
-    pub(super) fn add_quorum_loss(&mut self, starts_ms: u64, ends_ms: u64) -> Outcome {
-        let known = self.downtimes().filter(|row| row.host.is_none()).filter_map(|row| row.ends_ms);
-        let starts_ms = known.chain(self.since_ms).fold(starts_ms, u64::max);
-        if ends_ms.saturating_sub(starts_ms) < REMAINDER_MS_MIN {
+    pub(super) fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> Outcome {
+        let known = self.downtimes().filter(|row| row.host.is_none()).filter_map(|row| row.ends_at);
+        let starts_at = known.chain(self.since).fold(starts_at, UnixTime::max);
+        if ends_at - starts_at < REMAINDER_MIN {
             return Ok(0);
         }
-        self.add(None, starts_ms, Some(ends_ms));
+        self.add(None, starts_at, Some(ends_at));
         Ok(1)
     }
 
-    fn add(&mut self, host: Option<(HostId, String)>, starts_ms: u64, ends_ms: Option<u64>) {
+    fn add(
+        &mut self,
+        host: Option<(HostId, String)>,
+        starts_at: UnixTime,
+        ends_at: Option<UnixTime>,
+    ) {
         self.last_id += 1;
         let rows = Arc::make_mut(&mut self.rows);
-        rows.push(Downtime { id: self.last_id, host, starts_ms, ends_ms });
+        rows.push(Downtime { id: self.last_id, host, starts_at, ends_at });
         if rows.len() > DOWNTIMES_MAX
-            && let Some(oldest) = rows.iter().position(|row| row.ends_ms.is_some())
+            && let Some(oldest) = rows.iter().position(|row| row.ends_at.is_some())
         {
-            self.since_ms = self.since_ms.max(rows.remove(oldest).ends_ms);
+            self.since = self.since.max(rows.remove(oldest).ends_at);
         }
     }
 
     /// Let exactly the hosts that are `lost` have a downtime that lasts.
-    fn follow(&mut self, mut lost: Vec<(HostId, String)>, silent_ms: u64, now_ms: u64) {
-        let since_ms = *self.since_ms.get_or_insert(now_ms);
-        for row in Arc::make_mut(&mut self.rows).iter_mut().filter(|row| row.ends_ms.is_none()) {
+    fn follow(&mut self, mut lost: Vec<(HostId, String)>, silence: Duration, now: UnixTime) {
+        let since = *self.since.get_or_insert(now);
+        for row in Arc::make_mut(&mut self.rows).iter_mut().filter(|row| row.ends_at.is_none()) {
             match lost.iter().position(|host| row.host.as_ref() == Some(host)) {
                 Some(known) => drop(lost.remove(known)),
-                None => row.ends_ms = Some(now_ms.max(row.starts_ms)),
+                None => row.ends_at = Some(now.max(row.starts_at)),
             }
         }
         for host in lost {
-            self.add(Some(host), now_ms.saturating_sub(silent_ms).max(since_ms), None);
+            self.add(Some(host), (now - silence).max(since), None);
         }
     }
 }
@@ -98,9 +104,9 @@ impl State {
         &self.availability
     }
 
-    /// The newest time of any command: milliseconds since 1970, UTC. The fleet had a quorum then.
-    pub fn changed_ms(&self) -> u64 {
-        self.clock_ms
+    /// The newest time of any command. The fleet had a quorum then.
+    pub fn changed_at(&self) -> UnixTime {
+        self.clock
     }
 
     /// Let the downtimes follow a command of another table.
@@ -116,49 +122,54 @@ impl State {
         });
         let lost = lost.map(|host| (host.id, host.name.clone())).collect();
         // A host has been silent for this time when it is declared lost.
-        let silent_ms = self.settings.ms(settings::host::LOST_AFTER);
-        self.availability.follow(lost, silent_ms, self.request_ms);
+        let silence = self.settings.get(settings::host::LOST_AFTER);
+        self.availability.follow(lost, silence, self.request_time);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::testing::{EPOCH, at_ms};
+    use crate::duration::{MILLISECOND, SECOND};
 
     fn spans(table: &Availability) -> Vec<(u64, Option<u64>)> {
-        table.rows.iter().map(|row| (row.starts_ms, row.ends_ms)).collect()
+        table.rows.iter().map(|row| (row.starts_at.ms(), row.ends_at.map(UnixTime::ms))).collect()
     }
 
     #[test]
     fn a_downtime_lasts_from_the_first_silence_until_the_host_is_not_lost() {
         let (mut table, mx2) = (Availability::default(), || vec![(2, "mx2".to_owned())]);
         assert_eq!(table.part(), None);
-        table.follow(Vec::new(), 30, 1000);
-        table.follow(mx2(), 30, 2000);
-        table.follow(mx2(), 30, 2500);
+        table.follow(Vec::new(), 30 * MILLISECOND, at_ms(1000));
+        table.follow(mx2(), 30 * MILLISECOND, at_ms(2000));
+        table.follow(mx2(), 30 * MILLISECOND, at_ms(2500));
         assert_eq!(spans(&table), [(1970, None)]);
-        table.follow(Vec::new(), 30, 3000);
-        table.follow(mx2(), 30, 4000);
+        table.follow(Vec::new(), 30 * MILLISECOND, at_ms(3000));
+        table.follow(mx2(), 30 * MILLISECOND, at_ms(4000));
         assert_eq!(spans(&table), [(1970, Some(3000)), (3970, None)]);
     }
 
     #[test]
     fn a_loss_of_the_quorum_is_recorded_once_and_not_before_the_record_began() {
         let mut table = Availability::default();
-        table.follow(Vec::new(), 30, 1000);
-        assert_eq!(table.add_quorum_loss(500, 20_000), Ok(1));
-        assert_eq!(table.add_quorum_loss(1500, 21_000), Ok(0));
+        table.follow(Vec::new(), 30 * MILLISECOND, at_ms(1000));
+        assert_eq!(table.add_quorum_loss(at_ms(500), at_ms(20_000)), Ok(1));
+        assert_eq!(table.add_quorum_loss(at_ms(1500), at_ms(21_000)), Ok(0));
         assert_eq!(spans(&table), [(1000, Some(20_000))]);
     }
 
     #[test]
     fn the_record_begins_after_the_downtimes_that_were_deleted() {
         let mut table = Availability::default();
-        table.follow(vec![(2, "mx2".to_owned())], 30, 0);
-        for start in (1..=DOWNTIMES_MAX as u64).map(|number| number * 10_000) {
-            table.add_quorum_loss(start, start + 6000).unwrap();
+        table.follow(vec![(2, "mx2".to_owned())], 30 * MILLISECOND, EPOCH);
+        for start in (1..=DOWNTIMES_MAX as u64).map(|number| UnixTime::from_secs(number * 10)) {
+            table.add_quorum_loss(start, start + 6 * SECOND).unwrap();
         }
-        assert_eq!((table.rows.len(), table.since_ms()), (DOWNTIMES_MAX, Some(16_000)));
+        assert_eq!(
+            (table.rows.len(), table.since()),
+            (DOWNTIMES_MAX, Some(UnixTime::from_secs(16)))
+        );
         assert_eq!(spans(&table)[..2], [(0, None), (20_000, Some(26_000))]);
     }
 }

@@ -16,6 +16,7 @@ use super::{
     OperatorCommand, RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey,
     SenderCommand, SettingCommand, TrafficCount, UsedNames,
 };
+use crate::clocks::UnixTime;
 use crate::codec;
 use crate::state::trace_log::TraceLogCommand;
 use crate::state::{AuditEvent, HostId, settings};
@@ -29,8 +30,8 @@ pub struct Request {
     pub actor: String,
     /// The host that sent it. The leader sets this from the certificate of the connection.
     pub host: Option<HostId>,
-    /// When it was proposed: milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    /// When it was proposed.
+    pub at: UnixTime,
     /// The version that the changed row must have (0: it does not exist), so that two operators
     /// do not overwrite each other's changes. `None` accepts any version.
     pub expected_version: Option<u64>,
@@ -43,11 +44,11 @@ impl Request {
     pub fn new(
         id: u128,
         actor: impl Into<String>,
-        at_ms: u64,
+        at: UnixTime,
         command: impl Into<Command>,
     ) -> Self {
         let (actor, command) = (actor.into(), command.into());
-        Self { id, actor, host: None, at_ms, expected_version: None, command }
+        Self { id, actor, host: None, at, expected_version: None, command }
     }
 
     /// The same request, refused unless the row it changes has this version.
@@ -131,10 +132,9 @@ pub enum Command {
     Notification(NotificationCommand),
     /// A time in which the fleet had no quorum.
     QuorumLoss {
-        /// Its start: milliseconds since 1970, UTC.
-        from_ms: u64,
+        starts_at: UnixTime,
         /// Its end.
-        to_ms: u64,
+        ends_at: UnixTime,
     },
     /// Records for the audit log of what happened on one host.
     Audit(Vec<AuditEvent>),

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::text::clip;
+use crate::clocks::UnixTime;
 
 const TEXT_BYTES_MAX: usize = 2000;
 
@@ -11,8 +12,8 @@ const TEXT_BYTES_MAX: usize = 2000;
 pub struct Fault {
     /// The reason, in plain words.
     pub text: String,
-    /// Since when it fails: milliseconds since 1970, UTC.
-    pub since_ms: u64,
+    /// Since when it fails.
+    pub since: UnixTime,
 }
 
 impl Fault {
@@ -22,14 +23,14 @@ impl Fault {
     }
 
     /// Record the current reason, or `None` if it works. Returns whether that changed anything.
-    pub(super) fn record(recorded: &mut Option<Self>, text: Option<&str>, now_ms: u64) -> bool {
+    pub(super) fn record(recorded: &mut Option<Self>, text: Option<&str>, now: UnixTime) -> bool {
         let text = text.map(|text| clip(text, TEXT_BYTES_MAX));
         if Self::is_recorded(recorded.as_ref(), text) {
             return false;
         }
         // Another reason does not restart the clock: it still fails.
-        let since_ms = recorded.as_ref().map_or(now_ms, |fault| fault.since_ms);
-        *recorded = text.map(|text| Self { text: text.to_owned(), since_ms });
+        let since = recorded.as_ref().map_or(now, |fault| fault.since);
+        *recorded = text.map(|text| Self { text: text.to_owned(), since });
         true
     }
 }

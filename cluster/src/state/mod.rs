@@ -48,7 +48,7 @@ mod tests;
 mod text;
 mod trace_log;
 
-use crate::clocks::StateTime;
+use crate::clocks::{StateTime, UnixTime};
 pub use crate::since::CLUSTER_VERSION;
 pub use audit::{AuditEntry, AuditRecord};
 pub use audit_event::{AuditEvent, AuditKind};
@@ -79,7 +79,7 @@ pub use hosts::{
     ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName, NewHost, NodeAddress,
     NodeAddressError, Outbound, Presence, Resealed,
 };
-pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MS_MAX};
+pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MAX};
 pub use incidents::{
     Cause, Finding, Incident, IncidentCommand, IncidentNotifications, IncidentsView,
     MaintenanceWindow, OUTAGE_DAYS, Outage, OutagesView, OwnReport, ProblemKind, ServerProblem,
@@ -161,10 +161,10 @@ pub struct State {
     audit: audit::AuditLog,
     requests: requests::Requests,
     /// The newest time of any request; it never goes back.
-    clock_ms: u64,
-    /// The time of the request that is applied. After a clock was ahead, `clock_ms` stays there,
+    clock: UnixTime,
+    /// The time of the request that is applied. After a clock was ahead, `clock` stays there,
     /// but this is right again. It is not part of a snapshot, since each request sets it.
-    request_ms: u64,
+    request_time: UnixTime,
     /// The domains whose period of ownership that request has ended.
     ended: Vec<String>,
     /// The rows that it has changed.
@@ -190,8 +190,8 @@ impl State {
         if let Some(outcome) = self.requests.answer(request) {
             return outcome;
         }
-        self.request_ms = request.at_ms;
-        self.clock_ms = self.clock_ms.max(request.at_ms);
+        self.request_time = request.at;
+        self.clock = self.clock.max(request.at);
         let host = request.host.and_then(|id| self.hosts.get(id)).map(|host| host.name.clone());
         let is_removed = request.host.is_some_and(|id| self.hosts.was_removed(id));
         let outcome = if is_removed {
@@ -211,7 +211,7 @@ impl State {
         };
         let changes = std::mem::take(&mut self.changes);
         self.audit.record(
-            (index, self.clock_ms),
+            (index, self.clock),
             host.as_deref(),
             request,
             outcome.as_ref().map(|_| changes),
@@ -270,8 +270,8 @@ impl State {
             Command::Traffic { counts } => names::count(self, counts),
             Command::Connections { host, reports } => connections::report(self, at, *host, reports),
             Command::Observations { observations } => recipients::record(self, observations),
-            Command::QuorumLoss { from_ms, to_ms } => {
-                self.availability.add_quorum_loss(*from_ms, *to_ms)
+            Command::QuorumLoss { starts_at, ends_at } => {
+                self.availability.add_quorum_loss(*starts_at, *ends_at)
             }
             Command::Batch(edits) => {
                 self.all_or_nothing(|state| command::batch::apply(state, at, edits))
@@ -303,35 +303,35 @@ impl State {
 
     /// Delete expired rows.
     fn sweep(&mut self) {
-        let (now_ms, request_ms) = (self.clock_ms, self.request_ms);
+        let (now, request_time) = (self.clock, self.request_time);
         let (policies, blacklist) = self.blacklist_mut();
-        if blacklist.sweep(policies, request_ms) {
-            let positive_ms = self.settings.ms(callout::POSITIVE_LIFETIME);
-            let life_ms = positive_ms.max(self.settings.ms(callout::NEGATIVE_LIFETIME));
-            self.answers.sweep(request_ms, life_ms);
+        if blacklist.sweep(policies, request_time) {
+            let positive = self.settings.get(callout::POSITIVE_LIFETIME);
+            let lifetime = positive.max(self.settings.get(callout::NEGATIVE_LIFETIME));
+            self.answers.sweep(request_time, lifetime);
             recipients::sweep_known(self);
-            self.domains.former.sweep(request_ms);
-            self.audit.sweep(now_ms);
+            self.domains.former.sweep(request_time);
+            self.audit.sweep(now);
         }
-        let life_ms = self.links().lifetime_ms();
-        self.links.sweep(life_ms, now_ms);
-        self.operators.sweep(request_ms);
-        self.incidents.sweep(now_ms);
+        let lifetime = self.links().lifetime();
+        self.links.sweep(lifetime, now);
+        self.operators.sweep(request_time);
+        self.incidents.sweep(now);
         incidents::outages::follow(self);
         self.sweep_trace_log();
-        self.failovers.sweep(&self.hosts, now_ms);
+        self.failovers.sweep(&self.hosts, now);
         self.recipient_lists.tick();
     }
 
-    /// Changes that are due at `now_ms` without a request of an operator.
-    pub fn due(&self, now_ms: u64) -> Vec<Command> {
+    /// Changes that are due at `now` without a request of an operator.
+    pub fn due(&self, now: UnixTime) -> Vec<Command> {
         let mut future = self.clone();
-        future.clock_ms = self.clock_ms.max(now_ms);
-        let commands = migrations::due(self, now_ms)
+        future.clock = self.clock.max(now);
+        let commands = migrations::due(self, now)
             .map(Command::Migration)
-            .chain(names::due(self, now_ms).map(Command::Name))
+            .chain(names::due(self, now).map(Command::Name))
             .chain(hosts::due(self).map(Command::Host))
-            .chain(certificates::due(self, now_ms).map(Command::Certificate));
+            .chain(certificates::due(self, now).map(Command::Certificate));
         commands.filter(|command| future.clone().change(0, command).is_ok()).collect()
     }
 
@@ -457,7 +457,7 @@ impl State {
     }
 
     pub(crate) fn time(&self) -> StateTime {
-        StateTime(self.clock_ms)
+        StateTime(self.clock)
     }
 
     /// The log index of the last applied entry.

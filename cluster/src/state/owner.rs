@@ -6,6 +6,8 @@ use std::num::NonZeroU64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
+
 /// Identifies a customer from its addition to its removal. A later customer with the same ID has
 /// another one. Mail and its records carry it, and every query of a customer needs it.
 #[derive(
@@ -24,8 +26,8 @@ impl OwnerId {
     }
 
     /// It follows the clock, so a fleet that is restored from a backup does not use one again.
-    pub(super) fn next(self, now_ms: u64) -> Self {
-        Self(self.0.saturating_add(1)).max(Self::new(now_ms).unwrap_or(self))
+    pub(super) fn next(self, now: UnixTime) -> Self {
+        Self(self.0.saturating_add(1)).max(Self::new(now.ms()).unwrap_or(self))
     }
 }
 

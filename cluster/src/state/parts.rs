@@ -29,13 +29,14 @@ use super::{
     Settings, State,
 };
 use crate::blob::Blob;
+use crate::clocks::UnixTime;
 use crate::state::HostId;
 
 /// A part of the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Part {
     Core {
-        clock_ms: u64,
+        clock: UnixTime,
         applied_index: u64,
         settings: Settings,
         hosts: Hosts,
@@ -72,7 +73,7 @@ pub(crate) enum Part {
     Incidents(IncidentsPart),
     Connections(Vec<(SocketAddr, Vec<HostShare>)>),
     Operators(Vec<Operator>),
-    FormerOwners(Vec<(String, Vec<(OwnerId, u64)>)>),
+    FormerOwners(Vec<(String, Vec<(OwnerId, UnixTime)>)>),
     Losses(Vec<(HostId, u64)>),
     Successors(Vec<(HostId, HostId)>),
     AuthservIds(AuthservIds),
@@ -111,14 +112,14 @@ impl State {
             customers, domains, recipient_lists, answers, known,
             blacklist, senders, return_paths, connections, settings, hosts, authserv_ids, usages,
             mta_sts, links, notifications, operators, losses, trace_log, failovers, availability,
-            incidents, outages, audit, requests, clock_ms, applied_index,
+            incidents, outages, audit, requests, clock, applied_index,
             // See `name_parts`.
             names: _, assignments: _, traffic: _, certificates: _, migrations: _, notices: _,
             // These are derived.
-            default_policy: _, filters: _, request_ms: _, ended: _, changes: _,
+            default_policy: _, filters: _, request_time: _, ended: _, changes: _,
         } = self;
         let core = Part::Core {
-            clock_ms: *clock_ms,
+            clock: *clock,
             applied_index: *applied_index,
             settings: settings.clone(),
             hosts: hosts.clone(),
@@ -161,9 +162,9 @@ impl State {
     /// Add a part to a state that is being restored.
     pub(crate) fn restore(&mut self, part: Part) {
         match part {
-            Part::Core { clock_ms, applied_index, settings, hosts, last_owner } => {
+            Part::Core { clock, applied_index, settings, hosts, last_owner } => {
                 self.customers.last_owner = last_owner;
-                self.clock_ms = clock_ms;
+                self.clock = clock;
                 self.applied_index = applied_index;
                 self.settings = settings;
                 self.read_settings();

@@ -35,6 +35,7 @@ impl State {
 mod tests {
     use super::super::{Certificate, CertificateCommand, Command, Request, ReturnPathCommand};
     use super::*;
+    use crate::clocks::UnixTime;
 
     #[test]
     fn every_sealed_secret_is_found_and_can_be_replaced() {
@@ -44,14 +45,14 @@ mod tests {
             chain_pem: "chain".to_owned(),
             sealed_key: vec![1; 60],
             key_hash: [0; 32],
-            ends_ms: 1_000_000,
+            ends_at: UnixTime::from_ms(1_000_000),
         };
         let put = Command::Certificate(CertificateCommand::Put(certificate));
         let keys = (1..=2).map(|number| {
             Command::ReturnPath(ReturnPathCommand::AddKey { number, sealed: vec![9; 60] })
         });
         for (id, command) in (1_u32..).zip([put].into_iter().chain(keys)) {
-            let request = Request::new(id.into(), "ops", id.into(), command);
+            let request = Request::new(id.into(), "ops", UnixTime::from_ms(id.into()), command);
             state.apply(id.into(), &request).unwrap();
         }
         state.visit_secrets(&mut |about, sealed| *sealed = about.to_vec());

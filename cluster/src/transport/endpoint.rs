@@ -139,8 +139,8 @@ impl QuicEndpoint {
 
     /// Waits until a peer with a connection is probably down, which takes half as long as the
     /// timeout of the connection.
-    pub(crate) async fn silence(&self, node: HostId) {
-        self.links.silence(node).await;
+    pub(crate) async fn wait_for_silence(&self, node: HostId) {
+        self.links.wait_for_silence(node).await;
     }
 
     /// Close all connections, and wait until the peers know.
@@ -172,7 +172,7 @@ impl Transport for QuicEndpoint {
         Box::pin(self.links.call(to, address, call, tail))
     }
 
-    fn silent_ms(&self, node: HostId) -> Option<u64> {
-        self.links.silent_ms(node)
+    fn silence(&self, node: HostId) -> Option<Duration> {
+        self.links.silence(node)
     }
 }

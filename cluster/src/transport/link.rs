@@ -104,10 +104,10 @@ impl Links {
         Ok(())
     }
 
-    pub(super) fn silent_ms(&self, node: HostId) -> Option<u64> {
+    pub(super) fn silence(&self, node: HostId) -> Option<Duration> {
         let links = self.links.lock();
         let answered = links.get(&node)?.answered.load(Ordering::Relaxed).checked_sub(1)?;
-        Some(self.now_ms().saturating_sub(answered))
+        Some(Duration::from_millis(self.now_ms().saturating_sub(answered)))
     }
 
     pub(super) fn round_trip(&self, node: HostId) -> Option<Duration> {
@@ -115,7 +115,7 @@ impl Links {
     }
 
     /// Waits until nothing has arrived from a connected peer for [`SILENCE`].
-    pub(super) async fn silence(&self, node: HostId) {
+    pub(super) async fn wait_for_silence(&self, node: HostId) {
         let (mut last, mut received) = (Instant::now(), None);
         while last.elapsed() < SILENCE {
             sleep(SILENCE / 15).await;

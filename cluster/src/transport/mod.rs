@@ -25,6 +25,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::time::Duration;
 
 pub use self::dial::{Resolver, no_resolver};
 pub(crate) use self::endpoint::{EndpointConfig, EndpointError, QuicEndpoint};
@@ -75,7 +76,7 @@ pub(crate) trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Answer, CallError>>;
 
     /// Milliseconds since the node last answered; `None` if it never did.
-    fn silent_ms(&self, node: HostId) -> Option<u64>;
+    fn silence(&self, node: HostId) -> Option<Duration>;
 }
 
 /// Recognizes the hosts of the fleet by their keys.

@@ -19,6 +19,7 @@ use super::serve::{HANDSHAKES_MAX, TOKENS_MAX, has_given_up};
 use super::tls::{self, Credentials};
 use super::wire::{Ask, Hello, Topic};
 use super::*;
+use crate::clocks::UnixTime;
 use crate::codec::{self, BODY_BYTES_MAX, HEAD_BYTES, Kind};
 use crate::identity::authority::{self, Authority, node_name};
 use crate::raft::Vote;
@@ -28,10 +29,10 @@ const FLEET: u128 = 7;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Certificates are checked against the system's clock.
-fn now_ms() -> u64 {
+fn now() -> UnixTime {
     #[expect(clippy::disallowed_methods, reason = "rustls asks the system, too")]
     let now = std::time::SystemTime::now();
-    u64::try_from(now.duration_since(std::time::UNIX_EPOCH).unwrap().as_millis()).unwrap()
+    UnixTime::EPOCH + now.duration_since(std::time::UNIX_EPOCH).unwrap()
 }
 
 /// Answers `Done`. Node 9 was removed, node 8 has another key, node 7 is unknown; 127.0.0.2 is a
@@ -111,7 +112,7 @@ impl Handler for Reader {
 
 fn credentials(authority: &Authority, node: HostId) -> Arc<Credentials> {
     let key = authority::new_key().unwrap();
-    let certificate = authority.sign(&authority::request(&key).unwrap(), node, now_ms()).unwrap();
+    let certificate = authority.sign(&authority::request(&key).unwrap(), node, now()).unwrap();
     let key = PrivateKeyDer::from(key);
     Credentials::new(authority.certificate().clone(), certificate, key).unwrap()
 }
@@ -136,7 +137,7 @@ struct Served {
 
 impl Served {
     fn begin() -> Self {
-        let authority = Authority::create(FLEET, now_ms()).unwrap();
+        let authority = Authority::create(FLEET, now()).unwrap();
         let endpoint = Arc::new(endpoint(&authority, 1));
         let address = endpoint.local_address();
         let serving = Arc::clone(&endpoint);
@@ -431,9 +432,12 @@ async fn a_silent_peer_is_noticed_before_its_connection_times_out() {
     let address = proxy(served.address, move |_| !passes.load(Ordering::Relaxed)).await;
     let call = call(Ask::Members).encode().unwrap();
     client.call(1, &address.to_string(), call, Tail::Nothing).await.unwrap();
-    assert!(timeout(Duration::from_secs(4), client.silence(1)).await.is_err(), "it is idle");
+    assert!(
+        timeout(Duration::from_secs(4), client.wait_for_silence(1)).await.is_err(),
+        "it is idle"
+    );
     is_down.store(true, Ordering::Relaxed);
-    timeout(TIMEOUT, client.silence(1)).await.unwrap();
+    timeout(TIMEOUT, client.wait_for_silence(1)).await.unwrap();
     assert!(client.round_trip(1).is_some(), "the connection is still open");
 }
 

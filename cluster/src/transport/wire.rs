@@ -4,12 +4,14 @@
 //! new enum variants at the end only, and send them only if the cluster version includes them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
 use openraft::raft::{VoteRequest, VoteResponse};
 use quinn::VarInt;
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
 use crate::codec::{self, CodecError, Kind};
 use crate::identity::hosts::HostList;
 use crate::raft::replica::Difference;
@@ -100,7 +102,7 @@ pub(crate) enum Ask {
     Hosts,
     /// To the leader: the end of its log, and the time. Contains the clock of the caller.
     Position {
-        clock_ms: u64,
+        clock: UnixTime,
     },
     /// From the leader: the digest of the state at this log index.
     Digest {
@@ -162,8 +164,8 @@ pub(crate) enum Answer {
     /// The end of the leader's log, and the time since a quorum acknowledged the leader.
     Position {
         last_index: u64,
-        acknowledged_ms: u64,
-        time_ms: u64,
+        lease_age: Duration,
+        time: UnixTime,
     },
     Digest(StateReport),
     /// The state of the node differs, and it applies nothing after this log index.
@@ -183,7 +185,7 @@ pub(crate) struct StateReport {
     /// `None` if it has not reached the index, or has passed it.
     pub(crate) digest: Option<Hash>,
     /// How long the digest took to compute.
-    pub(crate) took_ms: u64,
+    pub(crate) took: Duration,
 }
 
 /// The progress of a member, as the leader knows it.
@@ -191,7 +193,7 @@ pub(crate) struct StateReport {
 pub(crate) struct Progress {
     pub(crate) node: HostId,
     pub(crate) lag_entries: u64,
-    pub(crate) silent_ms: Option<u64>,
+    pub(crate) silence: Option<Duration>,
     pub(crate) difference: Option<Difference>,
 }
 

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{
     Cluster, Command, HostCommand, HostId, HostState, JoinError, MemberRole, MemberState,
     ProposeError,
 };
 
-use crate::support::{Fleet, HOUR_MS, customer, request};
+use crate::support::{Fleet, customer, request};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hosts_join_under_load_and_a_removed_one_is_refused() {
@@ -42,11 +43,11 @@ async fn used_tokens_and_those_of_other_fleets_or_hosts_are_refused() {
     let mut fleet = Fleet::of(1).await;
     let stranger = Fleet::of(1).await;
     let peer = fleet.address(1);
-    let foreign = stranger.node(1).token("mx2", HOUR_MS, "ops").await.unwrap();
+    let foreign = stranger.node(1).token("mx2", HOUR, "ops").await.unwrap();
     let error = Cluster::join(&fleet.config(2), "mx2", peer, &foreign).await.unwrap_err();
     assert!(matches!(error, JoinError::Unreachable(_)), "{error}: another CA");
 
-    let token = fleet.node(1).token("mx2", HOUR_MS, "ops").await.unwrap();
+    let token = fleet.node(1).token("mx2", HOUR, "ops").await.unwrap();
     let error = Cluster::join(&fleet.config(3), "mx3", peer, &token).await.unwrap_err();
     assert!(matches!(error, JoinError::Refused(_)), "{error}");
     Cluster::join(&fleet.config(2), "mx2", peer, &token).await.unwrap();
@@ -61,7 +62,7 @@ async fn used_tokens_and_those_of_other_fleets_or_hosts_are_refused() {
 async fn a_host_that_missed_the_answer_to_its_join_can_retry() {
     let mut fleet = Fleet::of(1).await;
     let (peer, config) = (fleet.address(1), fleet.config(2));
-    let token = fleet.node(1).token("mx2", HOUR_MS, "ops").await.unwrap();
+    let token = fleet.node(1).token("mx2", HOUR, "ops").await.unwrap();
     Cluster::join(&config, "mx2", peer, &token).await.unwrap();
     // After a join without an answer, only the key is on the disk.
     let key = std::fs::read(config.dir.join("node.key")).unwrap();
@@ -114,7 +115,7 @@ async fn a_drained_leader_transfers_leadership_before_it_is_retired() {
             })
         })
         .collect();
-    let drain = HostCommand::Drain { name: name(leader), deadline_ms: None, moves: Vec::new() };
+    let drain = HostCommand::Drain { name: name(leader), deadline: None, moves: Vec::new() };
     fleet.node(leader).propose(service(drain)).await.unwrap().unwrap();
     let empty = HostCommand::QueueRemaining { id: leader, messages: 0, applied: u64::MAX };
     fleet.node(leader).propose(service(empty)).await.unwrap().unwrap();

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use mxfleet_cluster::duration::{DAY, HOUR};
 use mxfleet_cluster::{
     BlacklistCommand, Command, DomainCommand, HostId, MessageKey, ProposeError, RecipientEvent,
-    Request,
+    Request, UnixTime,
 };
 
-use crate::support::{self, Fleet, HOUR_MS, TIMEOUT, customer};
+use crate::support::{self, Fleet, TIMEOUT, customer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fleet_of_one_node_restarts_with_its_state() {
@@ -92,22 +93,21 @@ async fn catch_up_waits_until_the_state_is_current() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
-    const DAY_MS: u64 = 24 * HOUR_MS;
     for size in [1, 3] {
         let mut fleet = Fleet::of(size).await;
         fleet.eventually_voters(usize::from(size)).await;
-        for (wrong, what) in [(10 * DAY_MS, "ahead"), ((9000 * DAY_MS).wrapping_neg(), "behind")] {
+        for (ahead, behind, what) in [(10, 0, "ahead"), (0, 9000, "behind")] {
             let id = fleet.others(fleet.leader().await).first().copied().unwrap_or(1);
             fleet.stop(id).await;
-            let clock = Arc::new(move || support::now_ms().wrapping_add(wrong));
+            let clock = Arc::new(move || support::now() + ahead * DAY - behind * DAY);
             let config = mxfleet_cluster::ClusterConfig { clock, ..fleet.config(id) };
             fleet.start_with(id, config).await;
             assert!(fleet.node(id).catch_up(TIMEOUT).await, "{what}");
-            let agreed_ms = fleet.node(id).clock(0).agreed().ms();
-            let off = agreed_ms.abs_diff(support::now_ms());
+            let agreed = fleet.node(id).clock(UnixTime::EPOCH).agreed().time();
+            let off = agreed.abs_diff(support::now());
             // A host without others has to follow a clock that is behind.
-            assert!(off < HOUR_MS || (size == 1 && what == "behind"), "{size} {what}: {off} ms");
-            let token = fleet.node(id).token("mx9", HOUR_MS, "ops").await;
+            assert!(off < HOUR || (size == 1 && what == "behind"), "{size} {what}: {off:?}");
+            let token = fleet.node(id).token("mx9", HOUR, "ops").await;
             assert!(token.is_ok() || size == 1, "{size} {what}: {token:?}");
             fleet.stop(id).await;
             fleet.start(id).await;
@@ -118,12 +118,12 @@ async fn a_wrong_clock_after_a_restart_does_not_change_the_agreed_time() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_starts_with_a_slow_clock_forgets_no_rejection() {
     const ADDRESS: &str = "nobody@acme.test";
-    let reject = async |fleet: &Fleet, id: HostId, sequence: u64, at_ms: u64| {
+    let reject = async |fleet: &Fleet, id: HostId, sequence: u64, at: UnixTime| {
         let message = MessageKey { node: 1, accepted_us: sequence };
         let (address, reply) = (ADDRESS.to_owned(), "550 5.1.1 unknown".to_owned());
-        let events = vec![RecipientEvent::Rejected { address, at_ms, reply, message }];
+        let events = vec![RecipientEvent::Rejected { address, at, reply, message }];
         let report = BlacklistCommand::Report { node: 1, incarnation: 1, sequence, events };
-        let request = Request::new(sequence.into(), "mx", at_ms, Command::Blacklist(report));
+        let request = Request::new(sequence.into(), "mx", at, Command::Blacklist(report));
         let counts = async |fleet: &Fleet| fleet.node(id).propose(request.clone()).await.is_ok();
         fleet.eventually("the rejection is reported", counts).await;
     };
@@ -133,16 +133,16 @@ async fn a_leader_that_starts_with_a_slow_clock_forgets_no_rejection() {
     let [behind, down] = fleet.others(leader)[..] else { panic!("three nodes") };
     // One host misses a change, so that the same leader is elected again.
     fleet.stop(behind).await;
-    reject(&fleet, leader, 1, support::now_ms()).await;
+    reject(&fleet, leader, 1, support::now()).await;
     fleet.stop(down).await;
     fleet.stop(leader).await;
     fleet.start(behind).await;
-    let clock = Arc::new(|| support::now_ms() - 2 * HOUR_MS);
+    let clock = Arc::new(|| support::now() - 2 * HOUR);
     let config = mxfleet_cluster::ClusterConfig { clock: clock.clone(), ..fleet.config(leader) };
     fleet.start_with(leader, config).await;
     reject(&fleet, leader, 2, clock()).await;
-    let entry = fleet.view(leader).blacklist().entry(ADDRESS, support::now_ms()).unwrap();
-    assert_eq!(entry.rejections_ms.len(), 2);
+    let entry = fleet.view(leader).blacklist().entry(ADDRESS, support::now()).unwrap();
+    assert_eq!(entry.rejections.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -168,7 +168,7 @@ async fn many_domains_are_added_in_batches_through_a_follower() {
         );
         DomainCommand::Add(domain).into()
     };
-    let clock: mxfleet_cluster::Clock = Arc::new(support::now_ms);
+    let clock: mxfleet_cluster::Clock = Arc::new(support::now);
     let follower = fleet.others(fleet.leader().await)[0];
     let added = fleet.node(follower).edit((0..30_000).map(add).collect(), "ops", &clock).await;
     assert_eq!(added, Ok(Ok(30_000)));

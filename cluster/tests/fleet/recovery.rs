@@ -1,8 +1,11 @@
 //! Damaged files, backups, and the replacement of the certificate authority.
 
+use std::time::Duration;
+
+use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{Cluster, Command, HostId};
 
-use crate::support::{self, Fleet, HOUR_MS, TIMEOUT, customer, damage, request};
+use crate::support::{self, Fleet, TIMEOUT, customer, damage, request};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partitioned_node_makes_a_backup_only_if_an_old_state_is_accepted() {
@@ -14,7 +17,7 @@ async fn a_partitioned_node_makes_a_backup_only_if_an_old_state_is_accepted() {
     assert!(fleet.node(cut_off).is_current());
     let folder = fleet.config(cut_off).dir;
     let (one, two) = (folder.join("one.backup"), folder.join("two.backup"));
-    assert_eq!(fleet.node(cut_off).backup(&one, false).await.unwrap(), 0);
+    assert_eq!(fleet.node(cut_off).backup(&one, false).await.unwrap(), Duration::ZERO);
     for other in others {
         fleet.stop(other).await;
     }
@@ -24,7 +27,10 @@ async fn a_partitioned_node_makes_a_backup_only_if_an_old_state_is_accepted() {
     let refused = fleet.node(cut_off).backup(&two, false).await.unwrap_err().to_string();
     assert!(refused.contains(" old: ") && refused.contains("--allow-stale"), "{refused}");
     assert!(!two.exists());
-    assert!(fleet.node(cut_off).backup(&two, true).await.unwrap() > 0, "the age is reported");
+    assert!(
+        fleet.node(cut_off).backup(&two, true).await.unwrap() > Duration::ZERO,
+        "the age is reported"
+    );
     assert!(two.exists());
     for other in others {
         fleet.start(other).await;
@@ -149,7 +155,7 @@ async fn after_a_replacement_of_the_ca_the_old_key_opens_no_secret() {
         chain_pem: "chain".to_owned(),
         sealed_key: fleet.node(1).seal(about, secret).unwrap(),
         key_hash: [0; 32],
-        ends_ms: support::now_ms() + HOUR_MS,
+        ends_at: support::now() + HOUR,
     };
     let put = mxfleet_cluster::CertificateCommand::Put(certificate);
     fleet.node(1).propose(request(Command::Certificate(put))).await.unwrap().unwrap();

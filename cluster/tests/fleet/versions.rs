@@ -1,8 +1,9 @@
 //! A fleet whose nodes are upgraded one at a time.
 
+use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{CLUSTER_VERSION, Cluster, HostId, JoinError, StartError, Upgrade};
 
-use crate::support::{Fleet, HOUR_MS, customer};
+use crate::support::{Fleet, customer};
 
 const OLD: u16 = CLUSTER_VERSION;
 const NEW: u16 = OLD + 1;
@@ -66,7 +67,7 @@ async fn a_new_version_needs_all_nodes_upgraded_and_older_nodes_are_refused() {
     assert!(error.to_string().starts_with(why), "{error}");
 
     fleet.set_protocol_version(4, OLD);
-    let token = fleet.node(1).token("mx4", HOUR_MS, "ops").await.unwrap();
+    let token = fleet.node(1).token("mx4", HOUR, "ops").await.unwrap();
     let (config, peer) = (fleet.config(4), fleet.address(1));
     let error = Cluster::join(&config, "mx4", peer, &token).await.unwrap_err();
     assert!(matches!(&error, JoinError::Refused(text) if text.starts_with(why)), "{error}");

@@ -9,25 +9,25 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{
     CLUSTER_VERSION, Cluster, ClusterConfig, Command, Customer, CustomerCommand, CustomerStatus,
-    HostId, MemberRole, Request, State, Status, Token, random_id,
+    HostId, MemberRole, Request, State, Status, Token, UnixTime, random_id,
 };
 use tempfile::TempDir;
 
 use self::port::Port;
 
-pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) fn now_ms() -> u64 {
+pub(crate) fn now() -> UnixTime {
     #[expect(clippy::disallowed_methods, reason = "the clock of the tests")]
     let now = std::time::SystemTime::now();
-    u64::try_from(now.duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
+    UnixTime::EPOCH + now.duration_since(UNIX_EPOCH).unwrap()
 }
 
 pub(crate) fn request(command: Command) -> Request {
-    Request::new(random_id(), "ops", now_ms(), command)
+    Request::new(random_id(), "ops", now(), command)
 }
 
 pub(crate) fn customer(id: &str) -> Request {
@@ -98,7 +98,7 @@ impl Fleet {
             resolver: mxfleet_cluster::no_resolver(),
             version: "test".to_owned(),
             protocol_version: self.protocol_version.get(&id).copied().unwrap_or(CLUSTER_VERSION),
-            clock: Arc::new(now_ms),
+            clock: Arc::new(now),
             observer: Arc::new(|_| ()),
             segmentation_offload: true,
             on_failure: Default::default(),
@@ -147,7 +147,7 @@ impl Fleet {
     pub(crate) async fn join(&mut self, id: HostId) {
         let name = format!("mx{id}");
         let through = *self.nodes.keys().next_back().unwrap();
-        let token = self.node(through).token(&name, HOUR_MS, "ops").await.unwrap();
+        let token = self.node(through).token(&name, HOUR, "ops").await.unwrap();
         self.join_through(id, self.address(through), &token).await;
     }
 

@@ -7,7 +7,7 @@ mod searches;
 use std::net::IpAddr;
 
 use clap::Args;
-use mxfleet_cluster::{AuditEntry, AuditKind, State};
+use mxfleet_cluster::{AuditEntry, AuditKind, State, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -123,7 +123,7 @@ impl From<&AuditEntry> for AuditRow {
     fn from(AuditEntry { id, kind, record }: &AuditEntry) -> Self {
         Self {
             id: *id,
-            at: format!("{:.3}", timestamp(record.at_ms)),
+            at: format!("{:.3}", timestamp(record.at)),
             kind: *kind,
             actor: record.actor.clone(),
             host: record.host.clone(),
@@ -138,12 +138,12 @@ impl From<&AuditEntry> for AuditRow {
 impl AuditCall {
     /// All entries that match, regardless of the limit; the newest first. Reads the whole log.
     pub fn find<'a>(&self, state: &'a State) -> Answer<Vec<&'a AuditEntry>> {
-        let past = |text: &Option<String>, otherwise: u64| {
+        let past = |text: &Option<String>, otherwise: UnixTime| {
             let Some(text) = text else { return Ok(otherwise) };
             parse_past(text)
                 .map_err(|why| ApiError::invalid(format!("{}: {why}", text.escape_debug())))
         };
-        let period = past(&self.since, 0)?..past(&self.until, u64::MAX)?;
+        let period = past(&self.since, UnixTime::EPOCH)?..past(&self.until, UnixTime::MAX)?;
         let [actor, text] = [&self.actor, &self.contains]
             .map(|text| text.as_deref().unwrap_or_default().to_lowercase());
         let has = |field: &str, part: &str| part.is_empty() || field.to_lowercase().contains(part);
@@ -153,7 +153,7 @@ impl AuditCall {
             self.before.is_none_or(|before| entry.id < before)
                 && (self.kind.is_empty() || self.kind.contains(&entry.kind))
                 && (self.host.is_none() || self.host == record.host)
-                && period.contains(&record.at_ms)
+                && period.contains(&record.at)
                 && has(&record.actor, &actor)
                 && texts.chain(&record.host).chain(&record.refused).any(|field| has(field, &text))
         };

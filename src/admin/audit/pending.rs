@@ -1,20 +1,21 @@
-//! Events of this host that are not in the audit log yet. Pure; times are milliseconds since 1970.
+//! Events of this host that are not in the audit log yet. Pure.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
 
-use mxfleet_cluster::{AuditEvent, AuditKind};
+use mxfleet_cluster::{AuditEvent, AuditKind, UnixTime};
 
 /// Events that wait for a quorum: at most 7 MB.
 const WAITING_MAX: usize = 10_000;
 /// Events of one actor and kind, until all that wait have been sent.
 const OF_ACTOR_MAX: usize = 500;
 /// The same search within this time continues the one before, as in `trace --follow`.
-const REPEAT_MS: u64 = 60_000;
+const REPEAT_AFTER: Duration = Duration::from_mins(1);
 /// Searches that are remembered for that. Others are recorded each time.
 const SEARCHES_MAX: usize = 1000;
 /// Failed logins cause records at most this often.
-const SUMMARY_MS: u64 = 10_000;
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
 /// Clients and reasons that a summary names. Others are only counted.
 const CLIENTS_MAX: usize = 5;
 
@@ -27,11 +28,11 @@ pub(super) struct Pending {
     /// The numbers of events that found no room.
     left_out: BTreeMap<AuditKind, u64>,
     /// When an actor last made a search.
-    searches: HashMap<(String, String), u64>,
+    searches: HashMap<(String, String), UnixTime>,
     /// Failed logins since the last summary, by client and reason.
     failures: BTreeMap<(IpAddr, &'static str), u64>,
     other_failures: u64,
-    summarized_ms: u64,
+    summarized_at: UnixTime,
 }
 
 impl Pending {
@@ -51,14 +52,14 @@ impl Pending {
     }
 
     /// The oldest events. After the last, a record shows how many were left out.
-    pub(super) fn take(&mut self, count: usize, now_ms: u64) -> Vec<AuditEvent> {
+    pub(super) fn take(&mut self, count: usize, now: UnixTime) -> Vec<AuditEvent> {
         let count = count.min(self.waiting.len());
         let mut events: Vec<AuditEvent> = self.waiting.drain(..count).collect();
         if self.waiting.is_empty() {
             self.counts.clear();
             for (kind, count) in std::mem::take(&mut self.left_out) {
                 let what = format!("{count} more records are only in the log of this host");
-                events.push(AuditEvent::new(kind, now_ms, "node", &what));
+                events.push(AuditEvent::new(kind, now, "node", &what));
             }
         }
         events
@@ -70,16 +71,16 @@ impl Pending {
 
     /// Whether this search is not the continuation of another one.
     pub(super) fn is_new_search(&mut self, search: &AuditEvent) -> bool {
-        let is_recent = |last_ms: u64| last_ms.abs_diff(search.at_ms) < REPEAT_MS;
+        let is_recent = |last_at: UnixTime| last_at.abs_diff(search.at) < REPEAT_AFTER;
         let key = (search.actor.clone(), search.what.clone());
-        let last_ms = self.searches.remove(&key);
+        let last_at = self.searches.remove(&key);
         if self.searches.len() >= SEARCHES_MAX {
-            self.searches.retain(|_, last_ms| is_recent(*last_ms));
+            self.searches.retain(|_, last_at| is_recent(*last_at));
         }
         if self.searches.len() < SEARCHES_MAX {
-            self.searches.insert(key, search.at_ms);
+            self.searches.insert(key, search.at);
         }
-        !last_ms.is_some_and(is_recent)
+        !last_at.is_some_and(is_recent)
     }
 
     /// Count a failed login. A client of IPv6 is a network of 64 bits.
@@ -98,15 +99,15 @@ impl Pending {
     }
 
     /// The records about failed logins, if they are due or this `is_last`.
-    pub(super) fn summary(&mut self, now_ms: u64, is_last: bool) -> Vec<AuditEvent> {
-        let is_due = is_last || self.summarized_ms.abs_diff(now_ms) >= SUMMARY_MS;
+    pub(super) fn summary(&mut self, now: UnixTime, is_last: bool) -> Vec<AuditEvent> {
+        let is_due = is_last || self.summarized_at.abs_diff(now) >= SUMMARY_INTERVAL;
         if self.failures.is_empty() || !is_due {
             return Vec::new();
         }
-        self.summarized_ms = now_ms;
+        self.summarized_at = now;
         let event = |actor: &str, count: u64, why: &str| {
             let what = format!("{count} failed login{}: {why}", if count == 1 { "" } else { "s" });
-            AuditEvent::new(AuditKind::FailedLogin, now_ms, actor, &what)
+            AuditEvent::new(AuditKind::FailedLogin, now, actor, &what)
         };
         let named = std::mem::take(&mut self.failures).into_iter();
         let named = named.map(|((client, why), count)| event(&client.to_string(), count, why));
@@ -119,44 +120,52 @@ impl Pending {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_cluster::duration::MILLISECOND;
+
     use super::*;
 
-    fn search(actor: &str, at_ms: u64) -> AuditEvent {
-        AuditEvent::new(AuditKind::Search, at_ms, actor, "trace --follow")
+    fn search(actor: &str, at: UnixTime) -> AuditEvent {
+        AuditEvent::new(AuditKind::Search, at, actor, "trace --follow")
     }
 
     #[test]
     fn a_busy_actor_leaves_room_for_others_and_what_is_left_out_is_counted() {
         let mut pending = Pending::default();
-        (0..WAITING_MAX).for_each(|_| pending.push(search("customer acme", 0)));
-        pending.push(search("jane", 0));
-        let events = pending.take(usize::MAX, 0);
+        (0..WAITING_MAX).for_each(|_| pending.push(search("customer acme", UnixTime::EPOCH)));
+        pending.push(search("jane", UnixTime::EPOCH));
+        let events = pending.take(usize::MAX, UnixTime::EPOCH);
         let [.., jane, last] = events.as_slice() else { panic!("{events:?}") };
         assert_eq!((events.len(), jane.actor.as_str()), (OF_ACTOR_MAX + 2, "jane"));
         assert_eq!(last.what, "9500 more records are only in the log of this host");
-        assert!(pending.take(usize::MAX, 0).is_empty());
+        assert!(pending.take(usize::MAX, UnixTime::EPOCH).is_empty());
     }
 
     #[test]
     fn a_search_that_goes_on_is_recorded_once() {
         let mut pending = Pending::default();
-        let is_new = |second: &u64| pending.is_new_search(&search("jane", second * 1000));
+        let is_new =
+            |second: &u64| pending.is_new_search(&search("jane", UnixTime::from_secs(*second)));
         assert_eq!((0..600).chain([700]).filter(is_new).collect::<Vec<_>>(), [0, 700]);
-        assert!(pending.is_new_search(&search("joe", 700_000)));
+        assert!(pending.is_new_search(&search("joe", UnixTime::from_ms(700_000))));
     }
 
     #[test]
     fn any_number_of_failed_logins_makes_a_few_records_with_the_right_sum() {
         let mut pending = Pending::default();
         (0..1000_u32).for_each(|n| pending.fail(IpAddr::from(n.to_be_bytes()), "unknown token"));
-        let records = pending.summary(SUMMARY_MS, false);
+        let records = pending.summary(UnixTime::EPOCH + SUMMARY_INTERVAL, false);
         assert_eq!(records.len(), CLIENTS_MAX + 1);
         assert_eq!(records[0].what, "1 failed login: unknown token");
         assert!(records[CLIENTS_MAX].what.starts_with("995 failed logins"));
         for client in ["2001:db8::1", "2001:db8::2"] {
             pending.fail(client.parse().unwrap(), "unknown token");
         }
-        assert!(pending.summary(2 * SUMMARY_MS - 1, false).is_empty());
-        assert_eq!(pending.summary(2 * SUMMARY_MS, false)[0].actor, "2001:db8::");
+        assert!(
+            pending.summary(UnixTime::EPOCH + 2 * SUMMARY_INTERVAL - MILLISECOND, false).is_empty()
+        );
+        assert_eq!(
+            pending.summary(UnixTime::EPOCH + 2 * SUMMARY_INTERVAL, false)[0].actor,
+            "2001:db8::"
+        );
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mxfleet_base::system::clock::{ticks, wall_ms};
+use mxfleet_base::system::clock::{ticks, wall_time};
 use mxfleet_cluster::{AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, random_id};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -51,7 +51,7 @@ impl Recorder {
 
     /// Add an event to the audit log. Never waits.
     pub fn record(&self, actor: &str, event: Event) {
-        let new = |kind, what: &str| AuditEvent::new(kind, wall_ms(), actor, what);
+        let new = |kind, what: &str| AuditEvent::new(kind, wall_time(), actor, what);
         match event {
             Event::Login => self.add(new(AuditKind::Login, "login")),
             Event::Logout => self.add(new(AuditKind::Login, "logout")),
@@ -69,7 +69,7 @@ impl Recorder {
 
     /// Record a search with what it has `found`, unless it continues another one.
     pub(super) fn search(&self, actor: &str, what: &str, found: &str) {
-        let new = |what: &str| AuditEvent::new(AuditKind::Search, wall_ms(), actor, what);
+        let new = |what: &str| AuditEvent::new(AuditKind::Search, wall_time(), actor, what);
         let is_new = self.shared.pending.lock().is_new_search(&new(what));
         if is_new {
             self.add(new(&format!("{what}{found}")));
@@ -105,7 +105,7 @@ impl Recorder {
     }
 
     fn summarize(&self, is_last: bool) {
-        let summary = self.shared.pending.lock().summary(wall_ms(), is_last);
+        let summary = self.shared.pending.lock().summary(wall_time(), is_last);
         summary.into_iter().for_each(|event| self.add(event));
     }
 
@@ -136,7 +136,7 @@ impl Recorder {
             sleep(PAUSE).await;
             let events = {
                 let mut pending = self.shared.pending.lock();
-                let events = pending.take(BATCH_MAX, wall_ms());
+                let events = pending.take(BATCH_MAX, wall_time());
                 self.shared.is_sending.store(!events.is_empty(), Ordering::Relaxed);
                 events
             };
@@ -144,7 +144,7 @@ impl Recorder {
                 continue;
             }
             // All attempts have one ID, so the events are recorded once.
-            let request = Request::new(random_id(), ACTOR, wall_ms(), Command::Audit(events));
+            let request = Request::new(random_id(), ACTOR, wall_time(), Command::Audit(events));
             loop {
                 match self.cluster.propose(request.clone()).await {
                     Ok(Ok(_)) => break,

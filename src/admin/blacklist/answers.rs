@@ -1,9 +1,10 @@
 //! Answers to calls about the blacklist.
 
 use mxfleet_base::smtp::Address;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, address_of_key, domain_of,
+    BlacklistCommand, Exemption, FrozenDomain, RejectionNote, State, UnixTime, address_of_key,
+    domain_of,
 };
 use mxfleet_delivery::route::resolve;
 
@@ -36,13 +37,13 @@ answers! {
         check_served(&admin.view(), domain_of(&address))?;
         admin.change(BlacklistCommand::Remove { address }, options).await?
     };
-    Allow { address, reason, until_ms } => Changed = {
+    Allow { address, reason, until } => Changed = {
         let address = key(admin, &address)?;
         check_served(&admin.view(), domain_of(&address))?;
-        if until_ms.is_some_and(|until_ms| until_ms <= wall_ms()) {
+        if until.is_some_and(|until| until <= wall_time()) {
             return Err(ApiError::invalid("--until must be a time in the future"));
         }
-        admin.change(BlacklistCommand::Allow { address, reason, until_ms }, options).await?
+        admin.change(BlacklistCommand::Allow { address, reason, until }, options).await?
     };
     Disallow { address } => Changed =
         admin.change(BlacklistCommand::Disallow { address: key(admin, &address)? }, options).await?;
@@ -73,10 +74,10 @@ fn key(admin: &Admin, text: &str) -> Result<String, ApiError> {
 }
 
 fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
-    let (now_ms, address) = (wall_ms(), address_of_key(key).into_owned());
-    let listed = state.blacklist().is_listed(key, now_ms);
+    let (now, address) = (wall_time(), address_of_key(key).into_owned());
+    let listed = state.blacklist().is_listed(key, now);
     let last_check = last_callout(state, key);
-    let Some(entry) = state.blacklist().entry(key, now_ms) else {
+    let Some(entry) = state.blacklist().entry(key, now) else {
         return BlacklistEntryRow {
             address,
             listed,
@@ -88,20 +89,20 @@ fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
         };
     };
     // Replies are kept only for the latest rejections.
-    let without_reply = entry.rejections_ms.len().saturating_sub(entry.notes.len());
+    let without_reply = entry.rejections.len().saturating_sub(entry.notes.len());
     let notes = std::iter::repeat_n(None, without_reply).chain(entry.notes.iter().map(Some));
     let node_name =
         |id| state.hosts().get(id).map_or_else(|| id.to_string(), |host| host.name.clone());
-    let row = |(at_ms, note): (&u64, Option<&RejectionNote>)| RejectionRow {
-        at: render(*at_ms),
+    let row = |(at, note): (&UnixTime, Option<&RejectionNote>)| RejectionRow {
+        at: render(*at),
         node: note.map(|note| node_name(note.node)),
         reply: note.map(|note| note.reply.clone()),
     };
     BlacklistEntryRow {
         listed,
-        until: entry.listed_until_ms.filter(|_| listed).map(render),
-        rejections: entry.rejections_ms.iter().zip(notes).map(row).collect(),
-        trusted_until: entry.trusted_until_ms.filter(|until| now_ms < *until).map(render),
+        until: entry.listed_until.filter(|_| listed).map(render),
+        rejections: entry.rejections.iter().zip(notes).map(row).collect(),
+        trusted_until: entry.trusted_until.filter(|until| now < *until).map(render),
         allowed: entry.exemption.as_ref().map(allowed_row),
         last_check,
         address,
@@ -111,14 +112,14 @@ fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
 /// The last callout for the recipient with this key.
 pub(crate) fn last_callout(state: &State, address: &str) -> Option<CalloutRow> {
     state.recipients().last_answer(address).map(|answer| CalloutRow {
-        at: render(answer.at_ms),
+        at: render(answer.at),
         accepted: answer.is_known,
         reply: answer.reply.as_ref().to_owned(),
     })
 }
 
 fn allowed_row(exemption: &Exemption) -> AllowedRow {
-    AllowedRow { reason: exemption.reason.clone(), until: exemption.until_ms.map(render) }
+    AllowedRow { reason: exemption.reason.clone(), until: exemption.until.map(render) }
 }
 
 fn allowed_recipients(
@@ -127,7 +128,8 @@ fn allowed_recipients(
     limit: usize,
 ) -> Vec<AllowedRecipientRow> {
     let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
-    let allowed = state.blacklist().allowed(wall_ms()).filter(|(address, _)| is_in_domain(address));
+    let allowed =
+        state.blacklist().allowed(wall_time()).filter(|(address, _)| is_in_domain(address));
     let row = |(address, exemption): (&str, &Exemption)| AllowedRecipientRow {
         address: address_of_key(address).into_owned(),
         allowed: allowed_row(exemption),
@@ -137,11 +139,11 @@ fn allowed_recipients(
 
 fn list(state: &State, domain: Option<&str>, limit: usize) -> Vec<BlacklistRow> {
     let is_in_domain = |address: &str| domain.is_none_or(|domain| domain_of(address) == domain);
-    let listed = state.blacklist().listed(wall_ms()).filter(|(address, _)| is_in_domain(address));
+    let listed = state.blacklist().listed(wall_time()).filter(|(address, _)| is_in_domain(address));
     let mut rows: Vec<_> = listed.collect();
     rows.sort_unstable();
     rows.truncate(limit);
-    let row = |(address, until): (&str, u64)| BlacklistRow {
+    let row = |(address, until): (&str, UnixTime)| BlacklistRow {
         address: address_of_key(address).into_owned(),
         until: render(until),
     };
@@ -149,13 +151,13 @@ fn list(state: &State, domain: Option<&str>, limit: usize) -> Vec<BlacklistRow> 
 }
 
 fn stats(state: &State, unreported: usize) -> BlacklistStats {
-    let (now_ms, counts) = (wall_ms(), state.blacklist().counts());
+    let (now, counts) = (wall_time(), state.blacklist().counts());
     BlacklistStats {
         tracked: counts.tracked,
-        listed: state.blacklist().listed(now_ms).count(),
+        listed: state.blacklist().listed(now).count(),
         trusted: counts.trusted,
-        allowed: state.blacklist().allowed(now_ms).count(),
-        frozen_domains: state.blacklist().frozen(now_ms).map(frozen_row).collect(),
+        allowed: state.blacklist().allowed(now).count(),
+        frozen_domains: state.blacklist().frozen(now).map(frozen_row).collect(),
         unreported,
     }
 }
@@ -163,8 +165,8 @@ fn stats(state: &State, unreported: usize) -> BlacklistStats {
 fn frozen_row(frozen: FrozenDomain<'_>) -> FrozenRow {
     FrozenRow {
         domain: frozen.domain.to_owned(),
-        since: render(frozen.since_ms),
-        until: frozen.until_ms.map(render),
+        since: render(frozen.since),
+        until: frozen.until.map(render),
         reason: match frozen.signs {
             0 => "frozen by an operator".to_owned(),
             count => format!("its server rejected {count} recipients that it had accepted before"),

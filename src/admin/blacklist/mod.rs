@@ -3,6 +3,7 @@
 pub(super) mod answers;
 
 use clap::Subcommand;
+use mxfleet_cluster::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +57,8 @@ pub enum BlacklistCall {
         reason: String,
         /// Until when: 30d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ; by default forever
         #[arg(long = "until", value_name = "TIME", value_parser = parse)]
-        until_ms: Option<u64>,
+        #[serde(rename = "until_ms")]
+        until: Option<UnixTime>,
     },
     /// Undo `blacklist allow`
     Disallow {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
     Claim, CustomerCommand, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
-    SettingCommand, State, sender_pattern, some_of,
+    SettingCommand, State, UnixTime, sender_pattern, some_of,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
 use serde::Serialize;
@@ -26,8 +26,8 @@ pub(super) struct Draft {
     pub(super) state: State,
     own: Arc<HostIdentity>,
     mentioned: HashSet<Key>,
-    /// When the check began: milliseconds since 1970, UTC.
-    now_ms: u64,
+    /// When the check began.
+    now: UnixTime,
     /// Aliases that have moved to another customer with their target before their own row was
     /// checked, each with its former customer.
     moved: BTreeMap<String, String>,
@@ -40,14 +40,8 @@ enum Values {
 }
 
 impl Draft {
-    pub(super) fn new(state: &State, own: Arc<HostIdentity>, now_ms: u64) -> Self {
-        Self {
-            state: state.clone(),
-            own,
-            mentioned: HashSet::new(),
-            now_ms,
-            moved: BTreeMap::new(),
-        }
+    pub(super) fn new(state: &State, own: Arc<HostIdentity>, now: UnixTime) -> Self {
+        Self { state: state.clone(), own, mentioned: HashSet::new(), now, moved: BTreeMap::new() }
     }
 
     /// A row that the state refuses is tried again after the others, as long as that helps. So the
@@ -186,7 +180,7 @@ impl Draft {
                 } else {
                     Claim::Admin
                 };
-                domains::plan(us, state.domains().get(name), &args, claim, self.now_ms)
+                domains::plan(us, state.domains().get(name), &args, claim, self.now)
             }
             Row::Absent(key) if values(state, key).is_none() => Ok(Vec::new()),
             Row::Absent(Key { table, name }) => Ok(vec![match table {

@@ -159,7 +159,7 @@ answers! {
     Begin => Begun = {
         let (is_current, state) = (admin.current().await.is_ok(), admin.view());
         let secret_settings = export::secret_settings(&state);
-        let draft = admin.drafts.add(Draft::new(&state, Arc::clone(&admin.own), admin.now().ms()));
+        let draft = admin.drafts.add(Draft::new(&state, Arc::clone(&admin.own), admin.now().time()));
         Begun { draft, is_current, secret_settings }
     };
     Export { draft, after } => Vec<Row> =
@@ -179,7 +179,7 @@ answers! {
 
 /// The rows are planned again, since others may have changed the state meanwhile.
 async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer<Changed> {
-    let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().ms());
+    let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().time());
     let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, mode), rows)).await?;
     if let Some(problem) = checked.problems.first() {
         let name = rows.get(problem.row).map(|row| row.key().name).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Incidents of a domain's servers, and how its mail waits meanwhile.
 
-use mxfleet_cluster::{Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind};
+use mxfleet_cluster::{Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ impl IncidentRow {
         Self {
             problem: incident.kind,
             cause: incident.cause,
-            since: render(incident.since_ms),
+            since: render(incident.since),
             reply: incident.reply.to_owned(),
             failing_hosts: names(&incident.failing),
             working_hosts: names(&incident.working),
@@ -48,7 +48,7 @@ impl IncidentRow {
 
 impl MaintenanceRow {
     pub(super) fn new(window: MaintenanceWindow) -> Self {
-        Self { starts: render(window.starts_ms), ends: render(window.ends_ms) }
+        Self { starts: render(window.starts_at), ends: render(window.ends_at) }
     }
 }
 
@@ -56,19 +56,19 @@ impl MaintenanceRow {
 pub(super) async fn set_maintenance(
     admin: &Admin,
     domain: &str,
-    starts_ms: Option<u64>,
-    ends_ms: Option<u64>,
+    starts_at: Option<UnixTime>,
+    ends_at: Option<UnixTime>,
     is_over: bool,
     options: &CallOptions,
 ) -> Answer<Changed> {
-    if !is_over && ends_ms.is_none() {
+    if !is_over && ends_at.is_none() {
         return Err(ApiError::invalid(
             "set either `over`, or `ends_ms` and optionally `starts_ms`",
         ));
     }
-    let starts_ms = starts_ms.unwrap_or_else(|| admin.now().ms());
+    let starts_at = starts_at.unwrap_or_else(|| admin.now().time());
     let window =
-        ends_ms.filter(|_| !is_over).map(|ends_ms| MaintenanceWindow { starts_ms, ends_ms });
+        ends_at.filter(|_| !is_over).map(|ends_at| MaintenanceWindow { starts_at, ends_at });
     let command = IncidentCommand::SetMaintenance { domains: vec![domain.to_owned()], window };
     let changed = admin.change(command, options).await?;
     if window.is_none()

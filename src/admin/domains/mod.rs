@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use mxfleet_cluster::{Claim, CustomerCommand, Domain, DomainCommand, State};
+use mxfleet_cluster::{Claim, CustomerCommand, Domain, DomainCommand, State, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -75,13 +75,15 @@ pub enum DomainCall {
         name: String,
         /// Start; now by default
         #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
-        starts_ms: Option<u64>,
+        #[serde(rename = "starts_ms")]
+        starts_at: Option<UnixTime>,
         /// End
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
         #[arg(required_unless_present = "over")]
-        ends_ms: Option<u64>,
+        #[serde(rename = "ends_ms")]
+        ends_at: Option<UnixTime>,
         /// End or cancel the maintenance, and deliver now
-        #[arg(long, conflicts_with_all = ["starts_ms", "ends_ms"])]
+        #[arg(long, conflicts_with_all = ["starts_at", "ends_at"])]
         #[serde(default)]
         over: bool,
     },
@@ -252,9 +254,9 @@ Remove { name, .. } => Changed = {
 };
 HandOver { name } => Changed =
     admin.change(DomainCommand::HandOver { name: domain_name(&name)? }, options).await?;
-Maintenance { name, starts_ms, ends_ms, over } => Changed = {
+Maintenance { name, starts_at, ends_at, over } => Changed = {
     let name = domain_name(&name)?;
-    incidents::set_maintenance(admin, &name, starts_ms, ends_ms, over, options).await?
+    incidents::set_maintenance(admin, &name, starts_at, ends_at, over, options).await?
 };
 Recipients { name, add, remove, entries: None, .. } if add.is_empty() && remove.is_empty() =>
     Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;
@@ -287,11 +289,11 @@ async fn steps(
     options: &CallOptions,
 ) -> Answer<Vec<Step>> {
     let claim = ownership::claim(admin, &state, args, options).await?;
-    let (own, now_ms) = (Arc::clone(&admin.own), admin.now().ms());
+    let (own, now) = (Arc::clone(&admin.own), admin.now().time());
     let args = Arc::clone(args);
     run_blocking(move || {
         let us = FleetIdentity { own: &own, fleet: &state };
-        plan(us, old.as_ref(), &args, claim, now_ms).map_err(Fault::joined)
+        plan(us, old.as_ref(), &args, claim, now).map_err(Fault::joined)
     })
     .await?
 }
@@ -316,7 +318,7 @@ pub fn check_first(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
     args.values.customer = Own::given(customer.id.clone());
     copy.try_out(&CustomerCommand::Add(customer).into())?;
     let us = FleetIdentity { own: &admin.own, fleet: &copy };
-    let steps = plan(us, None, &args, Claim::Admin, admin.now().ms()).map_err(Fault::joined)?;
+    let steps = plan(us, None, &args, Claim::Admin, admin.now().time()).map_err(Fault::joined)?;
     let faults = try_out(&mut copy, &steps);
     if faults.is_empty() { Ok(()) } else { Err(Fault::joined(faults)) }
 }

@@ -1,7 +1,7 @@
 //! The call that shows customers how their servers accept our mail, and tests whether they do.
 
 use mxfleet_base::smtp::Address;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Domain, Route, State};
 use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides, likely_first, solving};
 use mxfleet_service::probe::{NotTested, Requester, TestResult, tested_domain};
@@ -36,7 +36,7 @@ pub(super) async fn answer(
 ) -> Answer<OnboardingRow> {
     let (domain, state) = (domain_name(name)?, admin.view());
     let row = state.domains().get(&domain).ok_or_else(|| no_such_domain(&domain))?;
-    let hosts = DeliveryHosts::of(&state, wall_ms());
+    let hosts = DeliveryHosts::of(&state, wall_time());
     let mut guides = guides_for(state.domains().target(row), &hosts, server)?;
     let test = match test {
         Some(recipient) => Some(send(admin, recipient, &domain).await?),

@@ -2,7 +2,7 @@
 
 use mxfleet_cluster::{
     Claim, Domain, DomainChange, DomainCommand, RecipientsCommand, Route, SenderRule, State,
-    sender_pattern,
+    UnixTime, sender_pattern,
 };
 use mxfleet_delivery::route::FleetIdentity;
 
@@ -24,7 +24,7 @@ pub(in super::super) fn plan(
     old: Option<&Domain>,
     args: &DomainArgs,
     claim: Claim,
-    now_ms: u64,
+    now: UnixTime,
 ) -> Plan {
     let (state, values) = (us.fleet, &args.values);
     let mut draft = match old {
@@ -44,7 +44,7 @@ pub(in super::super) fn plan(
     draft.set_senders(args);
     let Draft { domain, mut faults } = draft;
     let is_new_period = old.is_none_or(|old| old.customer != domain.customer);
-    let list = list(state, is_new_period, &domain, args, now_ms).unwrap_or_else(|error| {
+    let list = list(state, is_new_period, &domain, args, now).unwrap_or_else(|error| {
         faults.push(Fault::new("recipients", error));
         None
     });
@@ -175,7 +175,7 @@ fn list(
     is_new_period: bool,
     row: &Domain,
     args: &DomainArgs,
-    now_ms: u64,
+    now: UnixTime,
 ) -> Answer<Option<Step>> {
     let domain = &row.name;
     let old = state.recipients().list(domain).filter(|_| !is_new_period);
@@ -200,6 +200,6 @@ fn list(
     if old.is_some_and(|old| old.iter().eq(&entries)) {
         return Ok(None);
     }
-    args.list.check((!is_new_period).then_some(state), domain, &entries, now_ms)?;
+    args.list.check((!is_new_period).then_some(state), domain, &entries, now)?;
     Ok(Some(Step::list(row, entries, warning)))
 }

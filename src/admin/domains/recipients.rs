@@ -1,6 +1,6 @@
 //! Recipient lists of domains.
 
-use mxfleet_cluster::{RecipientList, RecipientsCommand, State};
+use mxfleet_cluster::{RecipientList, RecipientsCommand, State, UnixTime};
 use mxfleet_inbound::policy::list;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ impl RecipientFile {
         before: Option<&State>,
         domain: &str,
         entries: &[String],
-        now_ms: u64,
+        now: UnixTime,
     ) -> Result<(), ApiError> {
         if entries.is_empty() && !self.allow_empty {
             return Err(ApiError::invalid(format!(
@@ -42,7 +42,7 @@ impl RecipientFile {
             )));
         }
         let Some(state) = before.filter(|_| !self.force) else { return Ok(()) };
-        list::check_loss(state, domain, entries, now_ms).map_err(|loss| {
+        list::check_loss(state, domain, entries, now).map_err(|loss| {
             ApiError::conflict(format!(
                 "{loss}. If the list is complete, repeat this with --force (in the API: force)"
             ))

@@ -10,14 +10,15 @@ use std::net::IpAddr;
 
 use clap::Subcommand;
 use futures_util::future::OptionFuture;
-use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, parse_duration_ms};
+use mxfleet_cluster::duration::{millis, parse_duration};
+use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::compromised::remove_compromised;
 pub(super) use self::removal::{check_removal, move_names_of_lost};
 pub use self::stop::StopRow;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_fleet::copies::Takeover;
 
 use self::votes::{quorum_objection, vote_waits_for};
@@ -80,7 +81,8 @@ pub enum HostCall {
         /// When the drain should be complete: 48h (from now) or YYYY-MM-DDTHH:MM:SSZ. If it is
         /// not, an alert is raised, and the drain continues
         #[arg(long = "deadline", value_name = "TIME", value_parser = parse)]
-        deadline_ms: Option<u64>,
+        #[serde(rename = "deadline_ms")]
+        deadline: Option<UnixTime>,
         /// Show the progress until the drain is complete; the default on a terminal. Ctrl-C stops
         /// only the display
         #[arg(long)]
@@ -184,8 +186,8 @@ pub struct TakeoverRow {
 
 impl From<&Takeover> for TakeoverRow {
     fn from(takeover: &Takeover) -> Self {
-        let Takeover { from, by, at_ms, messages, possible_duplicates } = takeover.clone();
-        Self { from, by, at: render(at_ms), messages, possible_duplicates }
+        let Takeover { from, by, at, messages, possible_duplicates } = takeover.clone();
+        Self { from, by, at: render(at), messages, possible_duplicates }
     }
 }
 
@@ -242,9 +244,9 @@ answers! {
         }
         admin.change(last, options).await?
     };
-    Drain { name, deadline_ms, .. } => Changed = {
+    Drain { name, deadline, .. } => Changed = {
         let moves = moves_from(admin, &name).await?;
-        admin.change(HostCommand::Drain { name, deadline_ms, moves }, options).await?
+        admin.change(HostCommand::Drain { name, deadline, moves }, options).await?
     };
     Resume { name } => Changed = {
         require_up(admin, &name).await?;
@@ -272,7 +274,7 @@ async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
 }
 
 fn parse_wait(text: &str) -> Result<u64, String> {
-    parse_duration_ms(text).ok_or_else(|| "use a duration such as 90s or 10m".to_owned())
+    parse_duration(text).map(millis).ok_or_else(|| "use a duration such as 90s or 10m".to_owned())
 }
 
 /// A retired host may be switched off, so it must not be a voter.
@@ -304,7 +306,7 @@ async fn moves_from(admin: &Admin, host: &str) -> Answer<Vec<(String, String)>> 
     if let Some(objection) = quorum_objection(&state, &members, host) {
         return Err(ApiError::conflict(objection));
     }
-    let fleet = availability.without_down(Fleet::to_drain(&state, host, wall_ms()));
+    let fleet = availability.without_down(Fleet::to_drain(&state, host, wall_time()));
     let moves = fleet.drain(host).map(|plan| plan.moves).unwrap_or_default();
     Ok(moves.into_iter().map(|step| (step.name, step.to)).collect())
 }

@@ -1,6 +1,6 @@
 //! Whether a host can be removed for good.
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{HostCommand, HostState, Member, MemberRole, MemberState};
 use tokio::time::{Instant, sleep};
 
@@ -45,7 +45,7 @@ pub(crate) async fn move_names_of_lost(
     let state = admin.view();
     let has_names = state.hosts().named(name).is_some_and(|host| {
         !matches!(host.state, HostState::Retired { .. })
-            && state.names().leading_to(host.id, wall_ms()).next().is_some()
+            && state.names().leading_to(host.id, wall_time()).next().is_some()
     });
     if has_names {
         let moves = super::moves_from(admin, name).await?;

@@ -1,7 +1,9 @@
 //! Hosts and their drains as rows.
 
-use mxfleet_base::system::clock::{exact_moment, wall_ms};
-use mxfleet_cluster::{Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State};
+use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_cluster::{
+    Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State, UnixTime,
+};
 
 use super::super::availability::Availability;
 use super::super::names::waits_for;
@@ -10,7 +12,7 @@ use super::votes::vote_waits_for;
 use super::{DrainRow, DrainStep, HostRow, ServiceState};
 
 pub(super) fn rows(state: &State, members: &[Member]) -> Vec<HostRow> {
-    let fleet = Fleet::observed(state, wall_ms());
+    let fleet = Fleet::observed(state, wall_time());
     let load = |host: &Host| {
         let index = fleet.hosts.iter().position(|row| row.name == host.name);
         let names = fleet.names.iter().filter(|name| name.host.is_some() && name.host == index);
@@ -22,11 +24,11 @@ pub(super) fn rows(state: &State, members: &[Member]) -> Vec<HostRow> {
 fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRow {
     let answers = Availability::of(members).state(&host.name);
     let vote_waits_for = vote_waits_for(state, members, host);
-    let now_ms = wall_ms();
+    let now = wall_time();
     let points_here =
         |row: &&MxName| [row.observed_host, row.desired_host()].contains(&Some(host.id));
     let (names, former): (Vec<_>, Vec<_>) =
-        state.names().leading_to(host.id, now_ms).partition(points_here);
+        state.names().leading_to(host.id, now).partition(points_here);
     let listed = |rows: Vec<&MxName>| rows.iter().map(|row| row.name.clone()).collect();
     let (service, drain) = match &host.state {
         HostState::InService if state.losses().epoch(host.id).is_some() => {
@@ -53,7 +55,7 @@ fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRo
         load,
         version: host.version.clone(),
         retired: match host.state {
-            HostState::Retired { at_ms, .. } => Some(render(at_ms)),
+            HostState::Retired { at, .. } => Some(render(at)),
             _ => None,
         },
         retired_empty: matches!(host.state, HostState::Retired { empty: true, .. }),
@@ -71,22 +73,22 @@ fn drain_row(
     is_down: bool,
     vote_waits_for: Option<&str>,
 ) -> DrainRow {
-    let now_ms = wall_ms();
-    let names = state.names().leading_to(host.id, now_ms);
-    let names = names.map(|row| (row, cache_expires_ms(row, host.id, now_ms)));
+    let now = wall_time();
+    let names = state.names().leading_to(host.id, now);
+    let names = names.map(|row| (row, cache_expires_at(row, host.id, now)));
     // A DNS update has no known end, so it is reported first.
-    let name = names.max_by_key(|(_, until_ms)| until_ms.unwrap_or(u64::MAX));
+    let name = names.max_by_key(|(_, until)| until.unwrap_or(UnixTime::MAX));
     let (step, waits_for) = match (name, drain.mail_left) {
-        (Some((name, Some(until_ms))), _) => {
-            let late = if drain.is_late(until_ms) { ", after the deadline" } else { "" };
-            let (name, host, until) = (&name.name, &host.name, exact_moment(until_ms));
+        (Some((name, Some(until))), _) => {
+            let late = if drain.is_late(until) { ", after the deadline" } else { "" };
+            let (name, host, until) = (&name.name, &host.name, exact_moment(until));
             (
                 DrainStep::Names,
                 format!("{name} waits for DNS caches of {host} to expire at {until}{late}"),
             )
         }
         (Some((name, None)), _) => {
-            let what = waits_for(state, name, now_ms).unwrap_or_else(|| "its turn".to_owned());
+            let what = waits_for(state, name, now).unwrap_or_else(|| "its turn".to_owned());
             (DrainStep::Names, format!("{} waits for {what}", name.name))
         }
         (None, Some(0))
@@ -117,17 +119,17 @@ fn drain_row(
     DrainRow {
         step,
         waits_for,
-        since: render(drain.since_ms),
-        deadline: drain.deadline_ms.map(render),
-        late: drain.is_late(now_ms),
+        since: render(drain.since),
+        deadline: drain.deadline.map(render),
+        late: drain.is_late(now),
         mail_first: drain.mail_first,
         mail_left: drain.mail_left,
     }
 }
 
 /// When DNS caches of a name that pointed to the host expire, if the name no longer points there.
-fn cache_expires_ms(row: &MxName, host: HostId, now_ms: u64) -> Option<u64> {
-    let known = row.cached_hosts(now_ms).find(|former| former.host == host)?;
-    let leads = row.possible_hosts(now_ms).filter(|known| *known == host).count() > 1;
-    Some(known.until_ms).filter(|until_ms| !leads && *until_ms < u64::MAX)
+fn cache_expires_at(row: &MxName, host: HostId, now: UnixTime) -> Option<UnixTime> {
+    let known = row.cached_hosts(now).find(|former| former.host == host)?;
+    let leads = row.possible_hosts(now).filter(|known| *known == host).count() > 1;
+    Some(known.until).filter(|until| !leads && *until < UnixTime::MAX)
 }

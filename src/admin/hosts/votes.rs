@@ -57,7 +57,7 @@ fn missing<'a>(
 #[cfg(test)]
 mod tests {
     use mxfleet_base::testing::new_host;
-    use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request};
+    use mxfleet_cluster::{ClusterCommand, Command, HostCommand, Request, UnixTime};
 
     use super::*;
 
@@ -69,7 +69,11 @@ mod tests {
             let name = format!("mx{n}");
             change(
                 &mut state,
-                ClusterCommand::IssueToken { hash: [n; 32], name, expires_ms: 1000 },
+                ClusterCommand::IssueToken {
+                    hash: [n; 32],
+                    name,
+                    expires_at: UnixTime::from_ms(1000),
+                },
             );
             change(&mut state, ClusterCommand::Join { token: [n; 32], host: new_host(n) });
         }
@@ -78,12 +82,14 @@ mod tests {
 
     fn change(state: &mut State, command: impl Into<Command>) {
         let index = state.applied_index() + 1;
-        state.apply(index, &Request::new(index.into(), "ops", 1, command)).unwrap();
+        state
+            .apply(index, &Request::new(index.into(), "ops", UnixTime::from_ms(1), command))
+            .unwrap();
     }
 
     fn drain(state: &mut State, name: &str) {
         let (name, moves) = (name.to_owned(), Vec::new());
-        let drain = HostCommand::Drain { name, deadline_ms: None, moves };
+        let drain = HostCommand::Drain { name, deadline: None, moves };
         change(state, drain);
     }
 

@@ -10,9 +10,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::{self, metrics::METRICS};
-use mxfleet_cluster::{CLUSTER_VERSION, Cluster, Difference, Gauges, Host, HostState};
+use mxfleet_cluster::{CLUSTER_VERSION, Cluster, Difference, Gauges, Host, HostState, UnixTime};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_inbound::connection::TlsIdentity;
 use mxfleet_inbound::policy::Policy;
@@ -85,7 +85,7 @@ impl Sources {
     fn look(&self) {
         METRICS.ready.set(self.health.is_ready().into());
         METRICS.delivery_paused.set(self.health.is_paused.into());
-        METRICS.time_seconds.set(seconds(wall_ms()));
+        METRICS.time_seconds.set((wall_time() - UnixTime::EPOCH).as_secs_f64());
         self.look_at_queue();
         self.look_at_refusals();
         for (reason, count) in self.cluster.peers_refused() {
@@ -100,7 +100,7 @@ impl Sources {
             METRICS.certificate_expiry_timestamp_seconds.with_label_values(&["smtp"]).set(ends);
         }
         let state = self.cluster.view();
-        look_at_rotation(&state, wall_ms());
+        look_at_rotation(&state, wall_time());
         look_at_runtime("main", &Handle::current());
         look_at_runtime("inbound", &self.inbound);
     }
@@ -121,14 +121,14 @@ impl Sources {
     }
 
     fn look_at_customers_servers(&self) {
-        let (state, now) = (self.cluster.view(), self.cluster.clock(wall_ms()).agreed());
+        let (state, now) = (self.cluster.view(), self.cluster.clock(wall_time()).agreed());
         let mut incidents = state.incidents().open(now);
-        incidents.sort_by_key(|incident| incident.since_ms);
+        incidents.sort_by_key(|incident| incident.since);
         METRICS.customer_server_problem_seconds.reset();
         for incident in incidents.iter().take(PROBLEMS_MAX) {
             let (kind, cause) = (incident.kind.as_str(), incident.cause.as_str());
             let labels = &[incident.customer, incident.domain, kind, cause];
-            let seconds = now.ms().saturating_sub(incident.since_ms) / 1000;
+            let seconds = (now.time() - incident.since).as_secs();
             let gauge = METRICS.customer_server_problem_seconds.with_label_values(labels);
             gauge.set(whole(seconds));
         }
@@ -149,23 +149,23 @@ impl Sources {
     }
 }
 
-fn look_at_rotation(state: &mxfleet_cluster::State, now_ms: u64) {
+fn look_at_rotation(state: &mxfleet_cluster::State, now: UnixTime) {
     METRICS
         .mx_names_without_certificate
-        .set(whole(state.certificates().missing(now_ms).count() as u64));
-    METRICS.certificates_stuck.set(whole(state.certificates().stuck(now_ms).count() as u64));
-    METRICS.mx_names_orphaned.set(whole(state.names().orphaned(now_ms).count() as u64));
+        .set(whole(state.certificates().missing(now).count() as u64));
+    METRICS.certificates_stuck.set(whole(state.certificates().stuck(now).count() as u64));
+    METRICS.mx_names_orphaned.set(whole(state.names().orphaned(now).count() as u64));
     METRICS.customers_on_one_host.set(whole(state.names().customers_on_one_host() as u64));
-    METRICS.mx_names_overdue.set(whole(state.names().overdue(now_ms).count() as u64));
+    METRICS.mx_names_overdue.set(whole(state.names().overdue(now).count() as u64));
     METRICS
         .migration_overdue_customers
-        .set(whole(state.migrations().overdue_customers(now_ms) as u64));
-    METRICS.drains_overdue.set(whole(drains_late(state, now_ms)));
+        .set(whole(state.migrations().overdue_customers(now) as u64));
+    METRICS.drains_overdue.set(whole(drains_late(state, now)));
 }
 
-fn drains_late(state: &mxfleet_cluster::State, now_ms: u64) -> u64 {
+fn drains_late(state: &mxfleet_cluster::State, now: UnixTime) -> u64 {
     let is_late = |host: &&Host| match &host.state {
-        HostState::Draining(drain) => drain.is_late(now_ms),
+        HostState::Draining(drain) => drain.is_late(now),
         HostState::InService | HostState::Retired { .. } => false,
     };
     state.hosts().iter().filter(is_late).count() as u64
@@ -187,9 +187,9 @@ fn look_at_fleet(gauges: &Gauges) {
     // Before a quorum ever agreed, the whole life of the process counts.
     let process = METRICS.process_age();
     METRICS.cluster_state_age_seconds.set(gauges.state_age.unwrap_or(process).as_secs_f64());
-    if let Some(ends_ms) = gauges.certificate_ends_ms {
+    if let Some(ends_at) = gauges.certificate_ends_at {
         let ends = METRICS.certificate_expiry_timestamp_seconds.with_label_values(&["cluster"]);
-        ends.set(whole(ends_ms / 1000));
+        ends.set(whole(ends_at.secs()));
     }
     METRICS.cluster_state_differs.reset();
     for host in &gauges.differing_hosts {
@@ -231,9 +231,4 @@ fn look_at_runtime(name: &str, runtime: &Handle) {
 
 fn whole(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
-}
-
-#[expect(clippy::cast_precision_loss, reason = "Prometheus knows no other number")]
-fn seconds(ms: u64) -> f64 {
-    ms as f64 / 1000.0
 }

@@ -3,9 +3,10 @@
 mod status;
 
 use clap::Subcommand;
-use mxfleet_base::system::clock::{moment, wall_ms};
+use mxfleet_base::system::clock::{moment, wall_time};
 use mxfleet_cluster::{
-    Migration, MigrationCommand, MigrationStage, MtaStsWait, Need, State, settings, some_of,
+    Migration, MigrationCommand, MigrationStage, MtaStsWait, Need, State, UnixTime, settings,
+    some_of,
 };
 use mxfleet_service::customers::mail::{are_notifications_on, are_replies_read};
 use schemars::JsonSchema;
@@ -36,7 +37,8 @@ pub enum MigrationCall {
         introduce: Vec<(String, String)>,
         /// When the old names are removed: 35d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
-        ends_ms: u64,
+        #[serde(rename = "ends_ms")]
+        ends_at: UnixTime,
         /// Reason, as it appears in the emails to customers
         #[arg(long, default_value = "")]
         text: String,
@@ -174,14 +176,14 @@ pub struct FinishRow {
 answers! {
     MigrationCall(admin: &Admin, options: &CallOptions);
     Status { .. } => MigrationRow = status(admin).await?;
-    Plan { retire, introduce, ends_ms, text, .. } => MigrationRow = {
+    Plan { retire, introduce, ends_at, text, .. } => MigrationRow = {
         let retire = retire.iter().map(|name| canonical(name)).collect::<Result<_, _>>()?;
         let introduce = introduce.into_iter().map(|(name, host)| Ok((canonical(&name)?, host)));
         let introduce = introduce.collect::<Result<Vec<_>, ApiError>>()?;
         for (_, host) in &introduce {
             require_up(admin, host).await?;
         }
-        let plan = MigrationCommand::Plan { retire, introduce, ends_ms, text };
+        let plan = MigrationCommand::Plan { retire, introduce, ends_at, text };
         change_after_survey(admin, plan, options).await?;
         status(admin).await?
     };
@@ -244,7 +246,7 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
     for name in migration.introduce.iter().filter_map(|name| state.names().get(name)) {
         require_up(admin, &host_name(&state, name.home)).await?;
     }
-    let late = notified_too_late(&state, migration, wall_ms());
+    let late = notified_too_late(&state, migration, wall_time());
     if !late.is_empty() {
         return Err(ApiError::conflict(format!(
             "the emails to {} must wait until cached MTA-STS policies have expired \
@@ -258,13 +260,11 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
 }
 
 /// Customers that must act, but whose hosted MTA-STS policies allow that only after the end.
-fn notified_too_late<'a>(state: &'a State, migration: &Migration, now_ms: u64) -> Vec<&'a str> {
-    let max_age_ms = state.settings().ms(settings::mta_sts::MAX_AGE);
-    let is_late = |domain: &str, name: &str| match state.mta_sts().wait(domain, name, now_ms) {
-        Some(MtaStsWait::Caches { until_ms }) => until_ms >= migration.ends_ms,
-        Some(MtaStsWait::Record | MtaStsWait::Certificate) => {
-            now_ms + max_age_ms >= migration.ends_ms
-        }
+fn notified_too_late<'a>(state: &'a State, migration: &Migration, now: UnixTime) -> Vec<&'a str> {
+    let max_age = state.settings().get(settings::mta_sts::MAX_AGE);
+    let is_late = |domain: &str, name: &str| match state.mta_sts().wait(domain, name, now) {
+        Some(MtaStsWait::Caches { until }) => until >= migration.ends_at,
+        Some(MtaStsWait::Record | MtaStsWait::Certificate) => now + max_age >= migration.ends_at,
         None => false,
     };
     let steps = state.migrations().steps().filter(|(customer, step)| {
@@ -301,7 +301,7 @@ fn no_migration() -> ApiError {
 /// The notice on the status page.
 fn notice(migration: &Migration) -> (String, String) {
     let (retire, introduce) = (migration.retire.join(", "), migration.introduce.join(", "));
-    let ends = moment(migration.ends_ms);
+    let ends = moment(migration.ends_at);
     let title = match migration.retire.is_empty() {
         true => "New MX names".to_owned(),
         false => format!("Old MX names will be removed on {ends}"),
@@ -337,13 +337,13 @@ mod tests {
             id: 1,
             retire,
             introduce,
-            ends_ms: 1_275_264_000_000,
+            ends_at: UnixTime::from_ms(1_275_264_000_000),
             text: "Why.".to_owned(),
             stage: MigrationStage::Planned,
-            planned_ms: 0,
+            planned_at: UnixTime::EPOCH,
             notice: None,
             rounds: 0,
-            overdue_ms: None,
+            overdue_at: None,
         };
         let (title, text) = notice(&migration);
         assert!(title.len() < 200, "{title}");

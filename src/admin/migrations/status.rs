@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep, Need,
-    Notified, State, Survey, some_of,
+    Notified, State, Survey, UnixTime, some_of,
 };
 use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::mx::mta_sts;
@@ -15,7 +15,7 @@ use super::super::time::render;
 use super::{MigrationCustomerRow, MigrationRow, MigrationState, MxRecords, NotificationState};
 
 pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
-    let now_ms = wall_ms();
+    let now = wall_time();
     let is_finished = matches!(migration.stage, MigrationStage::Finished { .. });
     let by_customer = |rows: Vec<(String, String)>, is_shown: bool| -> BTreeMap<String, String> {
         rows.into_iter().filter(|_| is_shown).collect()
@@ -57,7 +57,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         MigrationStage::Finished { .. } => MigrationState::Finished,
         MigrationStage::Cancelled { .. } => MigrationState::Canceled,
     };
-    let after = Fleet::after_migration(state, now_ms);
+    let after = Fleet::after_migration(state, now);
     // Moving names between hosts balances the load without any action of customers.
     let is_plan = migration.stage == MigrationStage::Planned;
     let plan = is_plan.then(|| after.rebalance()).flatten();
@@ -69,20 +69,20 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         state: stage,
         retire: migration.retire.clone(),
         introduce: migration.introduce.clone(),
-        ends: render(migration.ends_ms),
+        ends: render(migration.ends_at),
         text: migration.text.clone(),
         notice: migration.notice,
         rounds: migration.rounds,
-        waits_for: notifications_wait_for(state, migration, now_ms)
-            .or_else(|| policies_wait_for(state, migration, now_ms)),
-        loads: load_rows(&Fleet::observed(state, now_ms), &after),
+        waits_for: notifications_wait_for(state, migration, now)
+            .or_else(|| policies_wait_for(state, migration, now)),
+        loads: load_rows(&Fleet::observed(state, now), &after),
         rebalance: plan.map(|plan| move_rows(&plan)).unwrap_or_default(),
         customers: state.migrations().steps().map(step).chain(later).collect(),
     }
 }
 
 /// Notifications are sent when the new names are in DNS.
-fn notifications_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option<String> {
+fn notifications_wait_for(state: &State, migration: &Migration, now: UnixTime) -> Option<String> {
     if !matches!(migration.stage, MigrationStage::Announced { .. }) {
         return None;
     }
@@ -91,21 +91,20 @@ fn notifications_wait_for(state: &State, migration: &Migration, now_ms: u64) -> 
     }
     let missing = migration.introduce.iter().filter_map(|name| state.names().get(name));
     let missing = missing.filter(|row| row.observed_host.is_none()).max_by_key(|row| &row.name)?;
-    let what = waits_for(state, missing, now_ms).unwrap_or_else(|| "DNS".to_owned());
+    let what = waits_for(state, missing, now).unwrap_or_else(|| "DNS".to_owned());
     Some(format!("{}, which waits for {what}", missing.name))
 }
 
 /// Notifications to customers with a hosted MTA-STS policy are sent when senders accept the new
 /// names.
-fn policies_wait_for(state: &State, migration: &Migration, now_ms: u64) -> Option<String> {
+fn policies_wait_for(state: &State, migration: &Migration, now: UnixTime) -> Option<String> {
     let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
     let steps = state
         .migrations()
         .steps()
         .filter(|(_, step)| is_announced && step.round < migration.rounds)
         .filter(|(id, _)| state.migrations().concerns(id));
-    let waits =
-        steps.filter_map(|(id, _)| Some((id, state.mta_sts().wait_of_customer(id, now_ms)?)));
+    let waits = steps.filter_map(|(id, _)| Some((id, state.mta_sts().wait_of_customer(id, now)?)));
     let (customers, waits): (Vec<&str>, Vec<_>) = waits.unzip();
     let what = mta_sts::waits_for(state, waits.into_iter().max()?);
     Some(format!("{what}; this concerns only {}", some_of(&customers)))

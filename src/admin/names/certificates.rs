@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mxfleet_base::system::clock::{exact_moment, wall_ms};
-use mxfleet_cluster::{Certificate, CertificateCommand, MxName, NextCertificate, State, settings};
+use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_cluster::{
+    Certificate, CertificateCommand, MxName, NextCertificate, State, UnixTime, settings,
+};
 use mxfleet_service::mx::certificates::{CertificateError, seal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -104,16 +106,16 @@ answers! {
 }
 
 fn list(state: &State) -> Vec<CertificateRow> {
-    let now_ms = wall_ms();
+    let now = wall_time();
     let row = |certificate: &Certificate, waits_for| CertificateRow {
         names: certificate.names.clone(),
         rsa: certificate.is_rsa(),
-        ends: render(certificate.ends_ms),
+        ends: render(certificate.ends_at),
         waits_for,
     };
     let served = state.certificates().iter().map(|certificate| row(certificate, None));
     let waiting = state.certificates().waiting();
-    let waiting = waiting.map(|next| row(&next.certificate, Some(waits_for(state, next, now_ms))));
+    let waiting = waiting.map(|next| row(&next.certificate, Some(waits_for(state, next, now))));
     let mut rows: Vec<CertificateRow> = served.chain(waiting).collect();
     rows.sort_by(|a, b| a.names.first().cmp(&b.names.first()));
     rows
@@ -143,7 +145,7 @@ async fn add(
     }
     let state = admin.view();
     let next = state.certificates().waiting().find(is_added);
-    let waits_for = next.map(|next| waits_for(&state, next, wall_ms()));
+    let waits_for = next.map(|next| waits_for(&state, next, wall_time()));
     Ok(CertificateAdded { changed, waits_for })
 }
 
@@ -175,35 +177,34 @@ async fn remove(
 }
 
 /// Why a new certificate is not served yet.
-pub(super) fn waits_for(state: &State, next: &NextCertificate, now_ms: u64) -> String {
-    let Some(refusal) = state.certificates().why_waiting(next, now_ms) else {
+pub(super) fn waits_for(state: &State, next: &NextCertificate, now: UnixTime) -> String {
+    let Some(refusal) = state.certificates().why_waiting(next, now) else {
         return "its turn".to_owned();
     };
-    match next.from_ms {
-        Some(from_ms) if from_ms > now_ms => {
+    match next.starts_at {
+        Some(starts_at) if starts_at > now => {
             return format!(
                 "DNS caches of the old TLSA records to expire at {}",
-                exact_moment(from_ms)
+                exact_moment(starts_at)
             );
         }
         Some(_) => return refusal.to_string(),
         None => {}
     }
     let tlsa = state.settings().get(settings::mx::TLSA);
-    let names = state.certificates().names_with_tlsa(now_ms);
+    let names = state.certificates().names_with_tlsa(now);
     let names = names.filter(|row| next.certificate.covers(&row.name));
-    let left =
-        names.max_by_key(|row| row.tlsa_until_ms).filter(|_| tlsa != settings::Tlsa::Publish);
+    let left = names.max_by_key(|row| row.tlsa_until).filter(|_| tlsa != settings::Tlsa::Publish);
     let by_hand = "repeat the command with --published";
     let Some(row) = left else {
-        let mut names = state.certificates().names_with_tlsa(now_ms);
+        let mut names = state.certificates().names_with_tlsa(now);
         let is_faulty =
             |row: &&MxName| next.certificate.covers(&row.name) && row.dns_fault.is_some();
         let row = names.find(is_faulty);
         return with_dns_fault(state, row, "its TLSA records to be published".to_owned(), by_hand);
     };
-    if row.tlsa_until_ms < u64::MAX {
-        let until = exact_moment(row.tlsa_until_ms);
+    if row.tlsa_until < UnixTime::MAX {
+        let until = exact_moment(row.tlsa_until);
         return format!("cached TLSA records of {} to expire at {until}", row.name);
     }
     let what = format!("the TLSA records of {} to be deleted from DNS", row.name);

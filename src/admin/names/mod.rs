@@ -7,7 +7,7 @@ mod rows;
 mod waits;
 
 use clap::Subcommand;
-use mxfleet_cluster::{NameCommand, NameStatus, settings};
+use mxfleet_cluster::{NameCommand, NameStatus, UnixTime, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub(super) use self::rebalance::move_rows;
 pub use self::rebalance::{LoadRow, MoveRow, RebalanceRow};
 pub(super) use self::waits::waits_for;
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::mx::records::{records, zone_file};
 
 use super::answer::answers;
@@ -42,7 +42,8 @@ pub enum NameCall {
         host: String,
         /// Publish it at this time instead of now
         #[arg(long = "at", value_name = "TIME", value_parser = parse)]
-        from_ms: Option<u64>,
+        #[serde(rename = "from_ms")]
+        starts_at: Option<UnixTime>,
         /// Confirm that every authoritative name server already has the record
         #[arg(long)]
         #[serde(default)]
@@ -77,7 +78,8 @@ pub enum NameCall {
         host: Option<String>,
         /// Move it at this time instead of now. The TTL is lowered before the move
         #[arg(long = "at", value_name = "TIME", value_parser = parse)]
-        from_ms: Option<u64>,
+        #[serde(rename = "from_ms")]
+        starts_at: Option<UnixTime>,
         /// Move the name permanently: the host becomes its home host
         #[arg(long)]
         #[serde(default)]
@@ -87,7 +89,7 @@ pub enum NameCall {
         #[serde(default)]
         published: bool,
         /// Cancel a move that is not complete
-        #[arg(long, conflicts_with_all = ["host", "from_ms", "home", "published"])]
+        #[arg(long, conflicts_with_all = ["host", "starts_at", "home", "published"])]
         #[serde(default)]
         cancel: bool,
     },
@@ -98,9 +100,10 @@ pub enum NameCall {
         /// When to remove it: 30d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
         #[arg(long = "at", value_name = "TIME", value_parser = parse)]
         #[arg(required_unless_present = "cancel")]
-        at_ms: Option<u64>,
+        #[serde(rename = "at_ms")]
+        at: Option<UnixTime>,
         /// Cancel the removal
-        #[arg(long, conflicts_with = "at_ms")]
+        #[arg(long, conflicts_with = "at")]
         #[serde(default)]
         cancel: bool,
     },
@@ -185,18 +188,18 @@ answers! {
     };
     Zone => String = zone(admin)?;
     Rebalance { dry_run } => RebalanceRow = rebalance::rebalance(admin, dry_run, options).await?;
-    Add { name, host, from_ms, published } => Changed = {
+    Add { name, host, starts_at, published } => Changed = {
         let name = canonical(&name)?;
         require_up(admin, &host).await?;
-        let add = NameCommand::Add { name: name.clone(), host, from_ms };
+        let add = NameCommand::Add { name: name.clone(), host, starts_at };
         change(admin, add, published.then_some(&name), options).await?
     };
-    Point { name, host, from_ms, home, published, cancel } => Changed = match (host, cancel) {
+    Point { name, host, starts_at, home, published, cancel } => Changed = match (host, cancel) {
         (Some(host), false) => {
             let name = canonical(&name)?;
             require_up(admin, &host).await?;
             let moves = vec![(name.clone(), host)];
-            let point = NameCommand::Point { moves, from_ms, rehome: home };
+            let point = NameCommand::Point { moves, starts_at, rehome: home };
             change(admin, point, published.then_some(&name), options).await?
         }
         (None, true) => {
@@ -206,9 +209,9 @@ answers! {
         }
         _ => return Err(ApiError::invalid("give either a host or `cancel`")),
     };
-    Retire { name, at_ms, cancel } => Changed = {
-        let command = match (at_ms, cancel) {
-            (Some(at_ms), false) => NameCommand::Retire { name: canonical(&name)?, at_ms },
+    Retire { name, at, cancel } => Changed = {
+        let command = match (at, cancel) {
+            (Some(at), false) => NameCommand::Retire { name: canonical(&name)?, at },
             (None, true) => NameCommand::CancelRetire { name: canonical(&name)? },
             _ => return Err(ApiError::invalid("give either a time or `cancel`")),
         };
@@ -232,12 +235,12 @@ async fn change(
     let changed = admin.change(command, options).await?;
     let state = admin.view();
     let Some(row) = published.and_then(|name| state.names().get(name)) else { return Ok(changed) };
-    if row.observed_host.is_some() && row.is_moving(wall_ms()) {
+    if row.observed_host.is_some() && row.is_moving(wall_time()) {
         // The zone may have been published with the usual time to live since the last move.
         let ttls = vec![(row.name.clone(), state.names().ttl().normal_s)];
         admin.propose(NameCommand::AnnounceTtls { ttls }, &options.next()).await?;
     }
-    let wanted = row.desired_record(wall_ms(), state.names().ttl());
+    let wanted = row.desired_record(wall_time(), state.names().ttl());
     let (host, ttl_s) = (wanted.map(|(host, _)| host), wanted.map_or(0, |(_, ttl_s)| ttl_s));
     let addresses = host.and_then(|host| state.hosts().get(host));
     let addresses = addresses.map(|row| row.addresses.clone()).unwrap_or_default();
@@ -248,9 +251,9 @@ async fn change(
 
 /// A cancelled move must not return the name to a host that does not answer.
 async fn require_up_to_cancel(admin: &Admin, name: &str) -> Result<(), ApiError> {
-    let (state, now_ms) = (admin.view(), wall_ms());
-    let row = state.names().get(name).filter(|row| row.is_moving(now_ms));
-    match row.and_then(|row| row.host_after_cancel(now_ms)) {
+    let (state, now) = (admin.view(), wall_time());
+    let row = state.names().get(name).filter(|row| row.is_moving(now));
+    match row.and_then(|row| row.host_after_cancel(now)) {
         Some(host) => require_up(admin, &host_name(&state, host)).await,
         None => Ok(()),
     }
@@ -263,7 +266,7 @@ fn zone(admin: &Admin) -> Answer<String> {
             "the zone of the MX names is not set; run `mxfleet settings set mx.zone ZONE`",
         )
     })?;
-    Ok(zone_file(zone, &records(&state, wall_ms())))
+    Ok(zone_file(zone, &records(&state, wall_time())))
 }
 
 /// An MX name in the form that tables use as their key: lowercase A-labels, no trailing dot.

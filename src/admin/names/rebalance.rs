@@ -1,6 +1,6 @@
 //! Spreading the load over the hosts.
 
-use mxfleet_base::system::clock::{exact_moment, wall_ms};
+use mxfleet_base::system::clock::{exact_moment, wall_time};
 use mxfleet_cluster::{Fleet, Host, HostState, Move, NameCommand, Plan, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -55,12 +55,12 @@ pub(super) async fn rebalance(
     if !dry_run {
         admin.surveyor.record(&admin.survey().await?).await?;
     }
-    let (state, now_ms) = (admin.view(), wall_ms());
+    let (state, now) = (admin.view(), wall_time());
     let serves = |name: &str| {
         state.hosts().named(name).is_some_and(|host| host.state == HostState::InService)
     };
     let availability = current_availability(admin, serves).await?;
-    let fleet = availability.without_down(Fleet::planned(&state, now_ms));
+    let fleet = availability.without_down(Fleet::planned(&state, now));
     let plan = fleet.rebalance().ok_or_else(|| {
         ApiError::conflict(
             "no host can take MX names: one must be in service, answer, and have an address \
@@ -75,7 +75,7 @@ pub(super) async fn rebalance(
         let moves = plan.moves.iter().map(|step| (step.name.clone(), step.to.clone()));
         let moves: Vec<_> = moves.collect();
         if !moves.is_empty() {
-            let point = NameCommand::Point { moves, from_ms: None, rehome: true };
+            let point = NameCommand::Point { moves, starts_at: None, rehome: true };
             admin.propose(point, &options.next()).await?;
         }
     }
@@ -96,7 +96,7 @@ fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Opti
         format!(
             "customers have until {} to allow its addresses (delivery.address_notice); run this \
              command again then",
-            exact_moment(state.allowed_from_ms(host))
+            exact_moment(state.allowed_from(host))
         )
     };
     (host.state == HostState::InService).then(|| format!("{name} gets no MX name now: {why}"))

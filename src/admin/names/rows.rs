@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_base::system::clock::{exact_moment, wall_ms};
+use mxfleet_base::system::clock::{exact_moment, wall_time};
 use mxfleet_cluster::{Fault, MxName, NameStage, State, settings};
 
 use super::super::availability::{Availability, host_name};
@@ -18,22 +18,22 @@ pub(super) fn row(
     availability: &Availability,
     holders: &BTreeMap<&str, Holders>,
 ) -> NameRow {
-    let now_ms = wall_ms();
+    let now = wall_time();
     let users = holders.get(row.name.as_str()).copied().unwrap_or_default();
     let pending = row.pending.as_ref();
     let ends = match row.stage {
-        NameStage::Retiring { at_ms } | NameStage::Removed { at_ms } => Some(render(at_ms)),
+        NameStage::Retiring { at } | NameStage::Removed { at } => Some(render(at)),
         NameStage::Planned | NameStage::Active => None,
     };
-    let from_ms = pending.map(|pointing| pointing.from_ms).filter(|from_ms| *from_ms > now_ms);
+    let starts_at = pending.map(|pointing| pointing.starts_at).filter(|starts_at| *starts_at > now);
     let is_removed = matches!(row.stage, NameStage::Removed { .. });
     let moves_to =
         pending.and_then(|pointing| pointing.to).filter(|to| Some(*to) != row.observed_host);
     let points_at = row.observed_host.map(|host| host_name(state, host));
-    let fault = |fault: &Fault| format!("{} (since {})", fault.text, exact_moment(fault.since_ms));
+    let fault = |fault: &Fault| format!("{} (since {})", fault.text, exact_moment(fault.since));
     let certificates =
         state.certificates().iter().filter(|certificate| certificate.covers(&row.name));
-    let certificate_ends_ms = certificates.map(|certificate| certificate.ends_ms).max();
+    let certificate_ends_at = certificates.map(|certificate| certificate.ends_at).max();
     let next = state.certificates().waiting().find(|next| next.certificate.covers(&row.name));
     let has_acme = state.settings().get(settings::mx::ACME_DIRECTORY).is_some();
     let certificate_fault =
@@ -45,17 +45,17 @@ pub(super) fn row(
         is_down: points_at.as_ref().is_some_and(|host| availability.is_down(host)),
         points_at,
         moves_to: moves_to.map(|host| host_name(state, host)),
-        moves_from: from_ms.map(render),
-        waits_for: waits_for(state, row, now_ms),
+        moves_from: starts_at.map(render),
+        waits_for: waits_for(state, row, now),
         dns_fault: row
             .dns_fault
             .as_ref()
             .or(state.names().dns_fault())
             .filter(|_| !is_removed)
             .map(fault),
-        certificate_ends: certificate_ends_ms.map(render),
+        certificate_ends: certificate_ends_at.map(render),
         certificate_fault: certificate_fault.map(fault),
-        certificate_waits_for: next.map(|next| certificates::waits_for(state, next, now_ms)),
+        certificate_waits_for: next.map(|next| certificates::waits_for(state, next, now)),
         ends,
         customers: users.all,
         customers_on_one_host: users.on_one_host,

@@ -1,14 +1,16 @@
 //! Why a change of an MX name is not complete, and what an operator can do about it.
 
+use std::time::Duration;
+
 use mxfleet_base::system::clock::exact_moment;
 use mxfleet_cluster::{
-    FailoverWait, Host, MxName, NameStage, PendingMove, State, settings, some_of,
+    FailoverWait, Host, MxName, NameStage, PendingMove, State, UnixTime, settings, some_of,
 };
 
 use super::super::availability::host_name;
 
 /// A failover that is overdue by this time cannot be done: even a new leader is faster.
-const FAILOVER_STEP_MS: u64 = 10_000;
+const FAILOVER_STEP: Duration = Duration::from_secs(10);
 
 /// What a change waits for, with the fault of DNS, or with what the operator must do if DNS is
 /// managed by hand.
@@ -22,7 +24,7 @@ pub(super) fn with_dns_fault(
     let is_manual = settings.get(settings::mx::DNS_SERVERS).is_empty()
         && settings.get(settings::mx::DNS_PRIMARY).is_none();
     match row.and_then(|row| row.dns_fault.as_ref()).or(state.names().dns_fault()) {
-        Some(fault) => format!("{what}: {} (since {})", fault.text, exact_moment(fault.since_ms)),
+        Some(fault) => format!("{what}: {} (since {})", fault.text, exact_moment(fault.since)),
         None if is_manual => format!(
             "{what}: mx.dns_servers is not set; publish the records of `mxfleet name zone` \
              yourself, then {by_hand}"
@@ -32,47 +34,47 @@ pub(super) fn with_dns_fault(
 }
 
 /// What the next change of a name waits for.
-pub(crate) fn waits_for(state: &State, row: &MxName, now_ms: u64) -> Option<String> {
-    if state.names().lacks_host(row, now_ms) {
+pub(crate) fn waits_for(state: &State, row: &MxName, now: UnixTime) -> Option<String> {
+    if state.names().lacks_host(row, now) {
         return Some(format!(
             "a host: the last one is not in the fleet or has no address; run `mxfleet name point \
              {} HOST`, or `mxfleet name rebalance` for all such names",
             row.name
         ));
     }
-    let failover = state.failovers().wait(row, now_ms);
-    if let Some(wait @ FailoverWait::Leaves { .. }) = failover.filter(|_| !row.is_moving(now_ms)) {
-        return Some(failover_waits_for(state, wait, now_ms));
+    let failover = state.failovers().wait(row, now);
+    if let Some(wait @ FailoverWait::Leaves { .. }) = failover.filter(|_| !row.is_moving(now)) {
+        return Some(failover_waits_for(state, wait, now));
     }
     if let Some(pending) = &row.pending {
-        return Some(pending_waits_for(state, row, pending, now_ms));
+        return Some(pending_waits_for(state, row, pending, now));
     }
     if let Some(host) = state.hosts().readdressed(row) {
         let by_hand = format!("run `mxfleet name point {} {} --published`", row.name, host.name);
         return Some(with_dns_fault(state, Some(row), new_addresses(host), &by_hand));
     }
-    if let Some(until_ms) = row.cached_hosts(now_ms).map(|former| former.until_ms).max() {
-        let hosts = row.cached_hosts(now_ms).map(|former| host_name(state, former.host));
+    if let Some(until) = row.cached_hosts(now).map(|former| former.until).max() {
+        let hosts = row.cached_hosts(now).map(|former| host_name(state, former.host));
         let hosts = hosts.collect::<Vec<_>>().join(", ");
-        return Some(format!("DNS caches of {hosts} to expire at {}", exact_moment(until_ms)));
+        return Some(format!("DNS caches of {hosts} to expire at {}", exact_moment(until)));
     }
     match row.stage {
         NameStage::Planned => Some("its migration to be announced".to_owned()),
-        NameStage::Retiring { at_ms } if at_ms <= now_ms => {
-            let users = state.names().overdue_users(row, now_ms);
+        NameStage::Retiring { at } if at <= now => {
+            let users = state.names().overdue_users(row, now);
             let who =
                 if users.is_empty() { String::new() } else { format!(": {}", some_of(&users)) };
             Some(format!("customers to stop using it{who}"))
         }
-        _ => failover.map(|wait| failover_waits_for(state, wait, now_ms)),
+        _ => failover.map(|wait| failover_waits_for(state, wait, now)),
     }
 }
 
-fn failover_waits_for(state: &State, wait: FailoverWait, now_ms: u64) -> String {
+fn failover_waits_for(state: &State, wait: FailoverWait, now: UnixTime) -> String {
     let name = |host| host_name(state, host);
     match wait {
-        FailoverWait::Leaves { host, at_ms } if now_ms < at_ms + FAILOVER_STEP_MS => {
-            format!("its failover from lost host {} at {}", name(host), exact_moment(at_ms))
+        FailoverWait::Leaves { host, at } if now < at + FAILOVER_STEP => {
+            format!("its failover from lost host {} at {}", name(host), exact_moment(at))
         }
         FailoverWait::Leaves { host, .. } => format!(
             "a quorum, and a healthy host that can take it from lost host {} without getting all \
@@ -80,17 +82,17 @@ fn failover_waits_for(state: &State, wait: FailoverWait, now_ms: u64) -> String 
             name(host)
         ),
         FailoverWait::Recovery { host } => format!("{} to recover", name(host)),
-        FailoverWait::Returns { host, at_ms } => {
-            format!("its return to {} at {}", name(host), exact_moment(at_ms))
+        FailoverWait::Returns { host, at } => {
+            format!("its return to {} at {}", name(host), exact_moment(at))
         }
     }
 }
 
 /// What a move waits for.
-fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now_ms: u64) -> String {
-    let is_scheduled = pending.from_ms > now_ms;
+fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now: UnixTime) -> String {
+    let is_scheduled = pending.starts_at > now;
     if is_scheduled && pending.meanwhile.is_none() {
-        let date = exact_moment(pending.from_ms);
+        let date = exact_moment(pending.starts_at);
         return match state.hosts().readdressed(row) {
             Some(host) => {
                 let by_hand = format!("wait until {date}");
@@ -99,11 +101,11 @@ fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now_ms:
             None => format!("its date, {date}"),
         };
     }
-    if state.certificates().awaits_first(row, now_ms) {
+    if state.certificates().awaits_first(row, now) {
         let what = "its certificate, from the ACME server or `mxfleet name cert add`";
         return match state.certificates().fault(&row.name) {
             Some(fault) => {
-                format!("{what}: {} (since {})", fault.text, exact_moment(fault.since_ms))
+                format!("{what}: {} (since {})", fault.text, exact_moment(fault.since))
             }
             None => what.to_owned(),
         };

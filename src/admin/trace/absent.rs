@@ -2,7 +2,7 @@
 //! hosts that keep them, and names what is still missing.
 
 use futures_util::future::join_all;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{State, Tenure, settings};
 use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryError};
 use mxfleet_fleet::trace_log::Source;
@@ -30,7 +30,7 @@ pub(super) async fn complete(
     answers: &mut Vec<NodeAnswer<TraceAnswer>>,
 ) -> Missing {
     let state = traces.local().cluster.view();
-    let first_us = first_kept_us(wall_ms(), state.settings().get(settings::trace::RETENTION));
+    let first_us = first_kept_us(wall_time(), state.settings().get(settings::trace::RETENTION));
     let period_us = match &query.subject {
         Subject::Search(filter) => (filter.since_us, filter.until_us),
         // Any host may have had the message since its arrival.

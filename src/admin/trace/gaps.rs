@@ -1,7 +1,7 @@
 //! Which records an answer lacks because their host is absent. Pure.
 
 use mxfleet_base::system::clock::exact_moment;
-use mxfleet_cluster::Tenure;
+use mxfleet_cluster::{Tenure, UnixTime};
 use mxfleet_reports::trace::Coverage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,8 +33,8 @@ impl Gap {
         coverage: Option<Coverage>,
         first_us: u64,
     ) -> Vec<Self> {
-        let start_us = first_us.max(host.joined_ms.saturating_mul(1000));
-        let left_us = host.left_ms.map(|left_ms| left_ms.saturating_mul(1000));
+        let start_us = first_us.max(host.joined_at.us());
+        let left_us = host.left_at.map(UnixTime::us);
         let gap = |since_us: u64, until_us, has_outcomes| {
             let (host, since_us) = (host.name.clone(), since_us.max(start_us));
             Self { host, since_us, until_us, is_removed, has_outcomes }
@@ -79,11 +79,13 @@ impl Gap {
 
 /// A time to the second, such as `2010-05-31 14:00:00 UTC`.
 pub fn time(at_us: u64) -> String {
-    exact_moment(at_us / 1000)
+    exact_moment(UnixTime::from_us(at_us))
 }
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_cluster::duration::MINUTE;
+
     use super::*;
 
     const MINUTE_US: u64 = 60_000_000;
@@ -94,8 +96,10 @@ mod tests {
         coverage: Option<(u64, u64)>,
         first: u64,
     ) -> Vec<(u64, Option<u64>)> {
-        let (name, left_ms) = ("mx3".to_owned(), left.map(|left| left * 60_000));
-        let host = Tenure { id: 3, name, joined_ms: 600_000, left_ms, is_drained };
+        let (name, left_at) =
+            ("mx3".to_owned(), left.map(|left| UnixTime::from_periods(left, MINUTE)));
+        let host =
+            Tenure { id: 3, name, joined_at: UnixTime::from_ms(600_000), left_at, is_drained };
         let coverage = coverage.map(|(since, until)| Coverage {
             since_us: since * MINUTE_US,
             until_us: until * MINUTE_US,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use clap::Args;
-use mxfleet_cluster::OwnerId;
+use mxfleet_cluster::{OwnerId, UnixTime};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll};
 use mxfleet_reports::trace::{Filter, Outcome, TraceRow};
 use mxfleet_spool::EntryId;
@@ -233,7 +233,7 @@ fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
     let past = |text: &Option<String>| {
         let parse = |text: &String| {
             time::parse_past(text)
-                .map(|at_ms| at_ms.saturating_mul(1000))
+                .map(UnixTime::us)
                 .map_err(|why| ApiError::invalid(format!("{}: {why}", text.escape_debug())))
         };
         text.as_ref().map(parse).transpose()

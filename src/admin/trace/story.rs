@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
-use mxfleet_cluster::round_duration;
+use mxfleet_cluster::duration::round_duration;
 
 use super::super::protocol::OnHost;
 pub use super::gaps::time;
@@ -225,7 +226,7 @@ fn next_step(host: &str, next: &NextAttempt) -> String {
             "An operator holds it. It is delivered when the operator releases it.".to_owned()
         }
         NextAttempt { seconds: Some(seconds), .. } => {
-            match round_duration(seconds.saturating_mul(1000)) {
+            match round_duration(Duration::from_secs(*seconds)) {
                 Some(time) => format!("Next, {host} tries again in {time}."),
                 None => format!("Next, {host} tries again within a minute."),
             }

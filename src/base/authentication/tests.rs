@@ -9,6 +9,7 @@ use hickory_proto::rr::RData;
 use hickory_proto::rr::rdata::{A, MX, PTR, TXT};
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request, Route,
+    UnixTime,
 };
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
@@ -42,7 +43,7 @@ impl World {
             Command::Domain(DomainCommand::Add(domain)),
         ];
         for (id, command) in (1..).zip(commands) {
-            let request = Request::new(id, "test", 1, command);
+            let request = Request::new(id, "test", UnixTime::from_ms(1), command);
             cluster.propose(request).await.unwrap().unwrap();
         }
         let (server, asked) = serve(zones.into_iter().collect::<HashMap<_, _>>()).await;

@@ -202,10 +202,10 @@ impl<'s> Section<'s> {
     /// A duration such as `"90s"`.
     pub(super) fn duration(&self, option: &str) -> Option<Duration> {
         let parse = |text: &str| {
-            mxfleet_cluster::parse_duration_ms(text)
+            mxfleet_cluster::duration::parse_duration(text)
                 .ok_or_else(|| "is not a duration such as 90s, 4h or 5d".to_owned())
         };
-        self.text(option, parse).map(Duration::from_millis)
+        self.text(option, parse)
     }
 
     fn in_range<T: TryFrom<u64>>(&self, option: &str, number: Option<u64>) -> Option<T> {

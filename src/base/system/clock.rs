@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
+use mxfleet_cluster::UnixTime;
 use tokio::time::{Interval, MissedTickBehavior};
 
 /// Microseconds since 1970, UTC; 0 if the clock is before that.
@@ -33,39 +34,38 @@ pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A duration in whole milliseconds.
-pub fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+/// This host's clock.
+pub fn wall_time() -> UnixTime {
+    UnixTime::from_us(wall_us())
 }
 
-/// Milliseconds since 1970, UTC.
-pub fn wall_ms() -> u64 {
-    wall_us() / 1000
+/// Convert a time for formatting. Later times than the maximum become the maximum.
+pub fn timestamp(at: UnixTime) -> Timestamp {
+    let ms = i64::try_from(at.ms()).unwrap_or(i64::MAX);
+    Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
 }
 
-/// Convert milliseconds since 1970 to a timestamp. Later times than the maximum become the maximum.
-pub fn timestamp(at_ms: u64) -> Timestamp {
-    let at_ms = i64::try_from(at_ms).unwrap_or(i64::MAX);
-    Timestamp::from_millisecond(at_ms).unwrap_or(Timestamp::MAX)
+/// The inverse of [`timestamp`]; `None` before 1970.
+pub fn unix_time(at: Timestamp) -> Option<UnixTime> {
+    u64::try_from(at.as_millisecond()).ok().map(UnixTime::from_ms)
 }
 
 /// The one format of a time for people, in pages, commands and notifications: `2010-04-28 14:00
 /// UTC`. Programs get RFC 3339.
-pub fn moment(at_ms: u64) -> String {
-    timestamp(at_ms).strftime(MOMENT).to_string()
+pub fn moment(at: UnixTime) -> String {
+    timestamp(at).strftime(MOMENT).to_string()
 }
 
 /// The format of [`moment`], for `strftime`.
 pub const MOMENT: &str = "%Y-%m-%d %H:%M UTC";
 
 /// The same where seconds matter: `2010-04-28 14:00:05 UTC`.
-pub fn exact_moment(at_ms: u64) -> String {
-    timestamp(at_ms).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
+pub fn exact_moment(at: UnixTime) -> String {
+    timestamp(at).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 /// A time from an answer of the admin API, which has RFC 3339, in one of these formats. Other texts
 /// stay as they are.
-pub fn reformat(text: &str, format: fn(u64) -> String) -> String {
-    let at_ms = text.parse::<Timestamp>().ok().map(Timestamp::as_millisecond);
-    at_ms.and_then(|at_ms| u64::try_from(at_ms).ok()).map_or_else(|| text.to_owned(), format)
+pub fn reformat(text: &str, format: fn(UnixTime) -> String) -> String {
+    text.parse().ok().and_then(unix_time).map_or_else(|| text.to_owned(), format)
 }

@@ -120,7 +120,7 @@ impl QueueClock {
 
     /// Continue at the fleet's time, unless it is past: the wall clock may be years behind.
     pub fn catch_up(&self, agreed: AgreedTime) {
-        self.skip_to(QueueTime { us: agreed.ms().saturating_mul(1000) });
+        self.skip_to(QueueTime { us: agreed.time().us() });
     }
 
     /// A copy to calculate with.

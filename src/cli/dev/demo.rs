@@ -108,7 +108,7 @@ async fn add_addresses(admin: &AdminClient) -> anyhow::Result<()> {
 async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<()> {
     for (name, node) in NAMES.iter().zip(nodes) {
         let (name, host) = ((*name).to_owned(), node.name.clone());
-        change(admin, Call::Name(NameCall::Add { name, host, from_ms: None, published: false }))
+        change(admin, Call::Name(NameCall::Add { name, host, starts_at: None, published: false }))
             .await?;
     }
     let deadline = Instant::now() + START_TIMEOUT;
@@ -165,7 +165,7 @@ async fn add_demo(admin: &AdminClient, smtp: SocketAddr, nodes: usize) -> anyhow
 /// A new login link to the console, for an admin that is added at the first start.
 pub(super) async fn login_link(admin: &AdminClient) -> Result<String, ClientError> {
     let (name, role) = (OPERATOR.to_owned(), "admin".to_owned());
-    let add = Call::Operator(OperatorCall::Add { name: name.clone(), role, expires_ms: None });
+    let add = Call::Operator(OperatorCall::Add { name: name.clone(), role, expires_at: None });
     unless_there(retry(|| admin.call_async::<NewOperatorRow>(&add)).await)?;
     let link = Call::Operator(OperatorCall::Link { name });
     Ok(retry(|| admin.call_async::<LoginLinkRow>(&link)).await?.link)

@@ -23,6 +23,7 @@ use mxfleet_admin::cluster::{ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{ApiError, CallOptions, ErrorKind};
 use mxfleet_admin::settings::{SettingRow, SettingsCall};
 use mxfleet_base::system::clock;
+use mxfleet_cluster::duration::millis;
 use mxfleet_cluster::{Cluster, MemberRole, Status};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -38,7 +39,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Lifetime of a join token, which is used at once.
-const TOKEN_LIFE_MS: u64 = 60_000;
+const TOKEN_LIFE: Duration = Duration::from_mins(1);
 
 /// The default of `cluster.voters_max`. Additional nodes do not vote.
 const VOTERS_MAX: usize = 5;
@@ -149,7 +150,8 @@ async fn enter_fleet(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::
             .with_context(|| format!("cannot create a fleet with {name}"));
     };
     let admin = AdminClient::new(Some(through.admin.clone()), CallOptions::default())?;
-    let call = Call::Cluster(ClusterCall::Token { name: name.clone(), life_ms: TOKEN_LIFE_MS });
+    let call =
+        Call::Cluster(ClusterCall::Token { name: name.clone(), life_ms: millis(TOKEN_LIFE) });
     let row: TokenRow = retry(|| admin.call_async(&call)).await?;
     let peer = through.cluster.parse()?;
     Cluster::join(&place, name, peer, &row.token.parse()?)

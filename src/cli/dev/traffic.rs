@@ -86,7 +86,7 @@ async fn send(node: &str, Envelope { from, to }: &Envelope) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::new(stream);
     let domain = from.rsplit('@').next().unwrap_or_default();
-    let date = clock::timestamp(clock::wall_ms()).strftime("%a, %d %b %Y %H:%M:%S +0000");
+    let date = clock::timestamp(clock::wall_time()).strftime("%a, %d %b %Y %H:%M:%S +0000");
     let text = format!(
         "From: <{from}>\r\nTo: <{to}>\r\nDate: {date}\r\nMessage-ID: <{:x}@{domain}>\r\n\
          Subject: Sample message\r\n\r\nThis message is from mxfleet dev --traffic.\r\n.",

@@ -23,7 +23,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Failure;
-use mxfleet_cluster::{Finding, ServerProblem};
+use mxfleet_cluster::duration::days;
+use mxfleet_cluster::{Finding, ServerProblem, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::addresses::FailedAddresses;
@@ -39,9 +40,9 @@ pub use senders::Effect;
 pub use workarounds::{ServerName, Workarounds};
 
 /// What a server did is forgotten after this time.
-const FORGET_AFTER_MS: u64 = 24 * 3_600_000;
+const FORGET_AFTER: Duration = days(1);
 
-/// What this host has learned about servers. Times in milliseconds are since 1970, UTC.
+/// What this host has learned about servers.
 #[derive(Debug, Default)]
 pub struct ServerHealth {
     /// Only customers' domains are relayed to, which limits the size.
@@ -54,8 +55,8 @@ pub struct ServerHealth {
 #[derive(Debug, Default)]
 struct DomainHistory {
     /// When its server first replied to anything, and when it last did.
-    first_ms: u64,
-    last_ms: u64,
+    first_at: UnixTime,
+    last_at: UnixTime,
     senders: SenderHistory,
     recipients: RecipientHistory,
 }
@@ -70,28 +71,34 @@ impl ServerHealth {
     }
 
     /// Since when the replies of a domain's server are remembered.
-    pub(crate) fn watched_since_ms(&self, domain: &str) -> Option<u64> {
-        self.domains.lock().get(domain).map(|row| row.first_ms)
+    pub(crate) fn watched_since(&self, domain: &str) -> Option<UnixTime> {
+        self.domains.lock().get(domain).map(|row| row.first_at)
     }
 
     /// Record the verdicts of one transaction. Returns what they mean for other mail of the domain.
-    pub fn record(&self, domain: &str, sender: &str, verdicts: &[&Verdict], now_ms: u64) -> Effect {
-        self.change(domain, now_ms, |row| row.senders.record(sender, verdicts, now_ms))
+    pub fn record(
+        &self,
+        domain: &str,
+        sender: &str,
+        verdicts: &[&Verdict],
+        now: UnixTime,
+    ) -> Effect {
+        self.change(domain, now, |row| row.senders.record(sender, verdicts, now))
     }
 
     /// The server rejected an authentic message because SPF or DMARC fails for mail from a relay.
-    pub(crate) fn record_spf_rejection(&self, domain: &str, failure: &Failure, now_ms: u64) {
-        self.change(domain, now_ms, |row| row.senders.reject(None, failure, true, now_ms));
+    pub(crate) fn record_spf_rejection(&self, domain: &str, failure: &Failure, now: UnixTime) {
+        self.change(domain, now, |row| row.senders.reject(None, failure, true, now));
     }
 
     /// Record how an attempt ended for a recipient, after all servers were tried.
-    pub fn observe(&self, domain: &str, seen: &Observation<'_>, now_ms: u64) {
-        self.change(domain, now_ms, |row| row.recipients.record(seen, now_ms));
+    pub fn observe(&self, domain: &str, seen: &Observation<'_>, now: UnixTime) {
+        self.change(domain, now, |row| row.recipients.record(seen, now));
     }
 
-    /// When the server of a domain last replied to anything; 0 if that is not known.
-    pub(crate) fn last_reply_ms(&self, domain: &str) -> u64 {
-        self.domains.lock().get(domain).map_or(0, |row| row.last_ms)
+    /// When the server of a domain last replied to anything; the epoch if that is not known.
+    pub(crate) fn last_reply_at(&self, domain: &str) -> UnixTime {
+        self.domains.lock().get(domain).map_or(UnixTime::EPOCH, |row| row.last_at)
     }
 
     /// The domains whose servers reject this relay.
@@ -109,10 +116,10 @@ impl ServerHealth {
         &self,
         frozen: &BTreeSet<&str>,
         after: Duration,
-        now_ms: u64,
+        now: UnixTime,
     ) -> BTreeMap<String, Finding> {
         let finding = |(domain, row): (&String, &DomainHistory)| {
-            let found = row.recipients.finding(after, frozen.contains(domain.as_str()), now_ms)?;
+            let found = row.recipients.finding(after, frozen.contains(domain.as_str()), now)?;
             Some((domain.clone(), found))
         };
         self.domains.lock().iter().filter_map(finding).collect()
@@ -124,18 +131,18 @@ impl ServerHealth {
     }
 
     /// Forget what is too old to mean anything.
-    pub fn expire(&self, now_ms: u64) {
-        let oldest_ms = now_ms.saturating_sub(FORGET_AFTER_MS);
+    pub fn expire(&self, now: UnixTime) {
+        let oldest = now - FORGET_AFTER;
         self.domains.lock().retain(|_, row| {
-            row.senders.forget_before(oldest_ms);
-            row.last_ms > oldest_ms
+            row.senders.forget_before(oldest);
+            row.last_at > oldest
         });
     }
 
     fn change<R>(
         &self,
         domain: &str,
-        now_ms: u64,
+        now: UnixTime,
         change: impl FnOnce(&mut DomainHistory) -> R,
     ) -> R {
         let mut domains = self.domains.lock();
@@ -143,9 +150,9 @@ impl ServerHealth {
             Some(row) => row,
             None => domains
                 .entry(domain.to_owned())
-                .or_insert(DomainHistory { first_ms: now_ms, ..DomainHistory::default() }),
+                .or_insert(DomainHistory { first_at: now, ..DomainHistory::default() }),
         };
-        row.last_ms = now_ms;
+        row.last_at = now;
         change(row)
     }
 

@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
-use mxfleet_base::system::clock::millis;
-use mxfleet_cluster::{Finding, ProblemKind, ServerProblem};
+use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, UnixTime};
 
 use super::streak::Streak;
 use crate::verdict::{
@@ -19,13 +18,13 @@ use crate::verdict::{
 const RECIPIENTS_MIN: usize = 3;
 /// How much longer than usual mail for a single recipient, or for two, must be deferred. One
 /// message may be the cause.
-const TIMEOUT: [u64; 2] = [15, 5];
+const TIMEOUT: [u32; 2] = [15, 5];
 /// Refusals are forgotten after this time: messages are retried more often.
-const REFUSAL_LIFETIME_MS: u64 = 2 * 3_600_000;
+const REFUSAL_LIFETIME: Duration = Duration::from_hours(2);
 /// A server that has accepted a message within this time works.
-const RECENT_MS: u64 = 3_600_000;
+const RECENT: Duration = Duration::from_hours(1);
 /// Greylisting ends within this time.
-const GREYLISTING_MS: u64 = 15 * 60_000;
+const GREYLISTING: Duration = Duration::from_mins(15);
 /// Messages in a row that take long.
 const SLOW_MIN: u32 = 3;
 /// A message takes long from this time on, plus the time for its text.
@@ -42,7 +41,7 @@ pub struct Observation<'a> {
     /// What the server replied.
     pub verdict: &'a Verdict,
     /// Age of the message.
-    pub age_ms: u64,
+    pub age: Duration,
     /// Size of the message.
     pub bytes: u64,
     /// Duration of connection and transaction.
@@ -52,8 +51,8 @@ pub struct Observation<'a> {
 /// What a server did since it last worked normally.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RecipientHistory {
-    /// When it last accepted a message: milliseconds since 1970, UTC.
-    accepted_ms: Option<u64>,
+    /// When it last accepted a message.
+    accepted_at: Option<UnixTime>,
     /// The recipients that it has refused since then, and what the last refusal means.
     refused: Option<(Streak, ProblemKind)>,
     slow: Option<Slow>,
@@ -62,62 +61,64 @@ pub(super) struct RecipientHistory {
 /// Messages that took long, without a quick one in between.
 #[derive(Debug, Clone, Copy)]
 struct Slow {
-    since_ms: u64,
+    since: UnixTime,
     count: u32,
     last: Duration,
 }
 
 impl RecipientHistory {
-    pub(super) fn record(&mut self, seen: &Observation<'_>, now_ms: u64) {
+    pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) {
         let Some(failure) = seen.verdict.failure() else {
-            (self.accepted_ms, self.refused) = (Some(now_ms), None);
-            return self.record_duration(seen, now_ms);
+            (self.accepted_at, self.refused) = (Some(now), None);
+            return self.record_duration(seen, now);
         };
         if let Some(kind) = refusal(seen) {
             let before = self.refused.take().map(|(streak, _)| streak);
-            self.refused =
-                Some((Streak::extend(before, Some(seen.recipient), failure, now_ms), kind));
+            self.refused = Some((Streak::extend(before, Some(seen.recipient), failure, now), kind));
         }
     }
 
-    fn record_duration(&mut self, seen: &Observation<'_>, now_ms: u64) {
+    fn record_duration(&mut self, seen: &Observation<'_>, now: UnixTime) {
         if seen.took < SLOW + Duration::from_secs(seen.bytes / LINE_BYTES) {
             self.slow = None;
             return;
         }
-        let slow = self.slow.get_or_insert(Slow { since_ms: now_ms, count: 0, last: seen.took });
-        slow.since_ms = slow.since_ms.min(now_ms.saturating_sub(millis(seen.took)));
+        let slow = self.slow.get_or_insert(Slow { since: now, count: 0, last: seen.took });
+        slow.since = slow.since.min(now - seen.took);
         (slow.count, slow.last) = (slow.count + 1, seen.took);
     }
 
     /// The server's problem if it has one, or else whether it has worked recently.
-    pub(super) fn finding(&self, after: Duration, is_frozen: bool, now_ms: u64) -> Option<Finding> {
-        let recent = self.accepted_ms.filter(|at_ms| now_ms < at_ms.saturating_add(RECENT_MS));
-        let works = recent.map(|at_ms| Finding::Works { at_ms });
-        self.problem(after, is_frozen, now_ms).map(Finding::Fails).or(works)
+    pub(super) fn finding(
+        &self,
+        after: Duration,
+        is_frozen: bool,
+        now: UnixTime,
+    ) -> Option<Finding> {
+        let recent = self.accepted_at.filter(|at| now < *at + RECENT);
+        let works = recent.map(|at| Finding::Works { at });
+        self.problem(after, is_frozen, now).map(Finding::Fails).or(works)
     }
 
     /// The server's problem, if it lasts for at least `after`. `is_frozen`: the fleet knows that
     /// the server rejects valid recipients.
-    fn problem(&self, after: Duration, is_frozen: bool, now_ms: u64) -> Option<ServerProblem> {
-        let lasts = |since_ms: u64, times: u64| {
-            now_ms >= since_ms.saturating_add(millis(after).saturating_mul(times))
-        };
+    fn problem(&self, after: Duration, is_frozen: bool, now: UnixTime) -> Option<ServerProblem> {
+        let lasts = |since: UnixTime, times: u32| now >= since + after.saturating_mul(times);
         let is_lasting = |(refused, _): &&(Streak, ProblemKind)| {
             let times = match refused.count() {
                 RECIPIENTS_MIN.. => Some(1),
                 _ if refused.last.status.0 == 5 => is_frozen.then_some(1),
                 count => Some(TIMEOUT[count.clamp(1, 2) - 1]),
             };
-            now_ms < refused.last_ms.saturating_add(REFUSAL_LIFETIME_MS)
-                && times.is_some_and(|times| lasts(refused.since_ms, times))
+            now < refused.last_at + REFUSAL_LIFETIME
+                && times.is_some_and(|times| lasts(refused.since, times))
         };
         if let Some((refused, kind)) = self.refused.as_ref().filter(is_lasting) {
             return Some(refused.problem(*kind));
         }
-        let slow = self.slow.filter(|slow| slow.count >= SLOW_MIN && lasts(slow.since_ms, 1))?;
+        let slow = self.slow.filter(|slow| slow.count >= SLOW_MIN && lasts(slow.since, 1))?;
         let reply = format!("the last message took {} seconds", slow.last.as_secs());
-        Some(ServerProblem { kind: ProblemKind::Slow, since_ms: slow.since_ms, reply })
+        Some(ServerProblem { kind: ProblemKind::Slow, since: slow.since, reply })
     }
 }
 
@@ -141,7 +142,7 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
     };
     // Unless the mail system or the network fails, a deferral may be greylisting.
     let Enhanced(_, subject, detail) = failure.status;
-    let may_be_greylisting = seen.age_ms < GREYLISTING_MS || names_greylisting(reply);
+    let may_be_greylisting = seen.age < GREYLISTING || names_greylisting(reply);
     if !reply.is_transient() || (may_be_greylisting && !matches!(subject, 3 | 4)) {
         return None;
     }
@@ -183,7 +184,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_mins(1);
 
     /// What happened, as `RECIPIENT REPLY`, one a minute. The problem after each.
-    fn problems(replies: &[(&str, &str)], age_ms: u64) -> Vec<Option<ProblemKind>> {
+    fn problems(replies: &[(&str, &str)], age: Duration) -> Vec<Option<ProblemKind>> {
         let mut health = RecipientHistory::default();
         let step = |(at, (recipient, reply)): (u64, &(&str, &str))| {
             let code = reply[..3].parse().unwrap();
@@ -195,9 +196,11 @@ mod tests {
             };
             let is_valid = !recipient.starts_with("unknown");
             let (bytes, took) = (1000, Duration::from_millis(80));
-            let seen = Observation { recipient, is_valid, verdict: &verdict, age_ms, bytes, took };
-            health.record(&seen, at * 60_000);
-            health.problem(MINUTE, false, at * 60_000).map(|problem| problem.kind)
+            let seen = Observation { recipient, is_valid, verdict: &verdict, age, bytes, took };
+            health.record(&seen, UnixTime::from_periods(at, MINUTE));
+            health
+                .problem(MINUTE, false, UnixTime::from_periods(at, MINUTE))
+                .map(|problem| problem.kind)
         };
         (1..).zip(replies).map(step).collect()
     }
@@ -208,12 +211,12 @@ mod tests {
     fn a_server_that_refuses_valid_recipients_only_has_a_problem() {
         let unknown = |who| (who, "550 5.1.1 User unknown");
         let attack = ["unknown1", "unknown2", "unknown3", "unknown4"].map(unknown);
-        assert_eq!(problems(&attack, 0), [None; 4]);
+        assert_eq!(problems(&attack, Duration::ZERO), [None; 4]);
         let broken = [OK, unknown("a"), unknown("b"), unknown("unknown"), unknown("c"), OK];
-        let found = problems(&broken, 0);
+        let found = problems(&broken, Duration::ZERO);
         assert_eq!(found, [None, None, None, None, Some(ProblemKind::RejectsRecipients), None]);
         let one = [unknown("a"); 9];
-        assert_eq!(problems(&one, 0), [None; 9], "a mailbox was removed");
+        assert_eq!(problems(&one, Duration::ZERO), [None; 9], "a mailbox was removed");
     }
 
     #[test]
@@ -221,20 +224,20 @@ mod tests {
         let all = |reply| ["a", "b", "c"].map(|who| (who, reply));
         let expected = |kind| [None, None, Some(kind)];
         let disk = all("452 4.3.1 Insufficient system storage");
-        assert_eq!(problems(&disk, 0), expected(ProblemKind::RejectsRecipients));
+        assert_eq!(problems(&disk, Duration::ZERO), expected(ProblemKind::RejectsRecipients));
         for reply in [
             "450 4.2.0 Greylisted, see http://postgrey.example",
             "451 4.7.1 Please try again later",
             "452 4.2.2 Mailbox full",
             "450 4.1.1 User unknown",
         ] {
-            assert_eq!(problems(&all(reply), 0), [None; 3], "{reply}");
+            assert_eq!(problems(&all(reply), Duration::ZERO), [None; 3], "{reply}");
         }
         let blocked = all("450 4.7.1 Client host rejected: cannot find your hostname");
-        assert_eq!(problems(&blocked, 0), [None; 3]);
-        assert_eq!(problems(&blocked, GREYLISTING_MS), expected(ProblemKind::RejectsRelay));
+        assert_eq!(problems(&blocked, Duration::ZERO), [None; 3]);
+        assert_eq!(problems(&blocked, GREYLISTING), expected(ProblemKind::RejectsRelay));
         let greylisted = all("450 4.2.0 Greylisted");
-        assert_eq!(problems(&greylisted, GREYLISTING_MS), [None; 3]);
+        assert_eq!(problems(&greylisted, GREYLISTING), [None; 3]);
     }
 
     #[test]
@@ -242,17 +245,21 @@ mod tests {
         let mut health = RecipientHistory::default();
         let reply = Reply { code: 250, enhanced: None, lines: vec!["ok".to_owned()] };
         let verdict = Verdict::Delivered { reply };
-        let mut accept = |at_ms, seconds, bytes| {
+        let mut accept = |at, seconds, bytes| {
             let took = Duration::from_secs(seconds);
-            let (recipient, is_valid, age_ms) = ("jane", true, 0);
+            let (recipient, is_valid, age) = ("jane", true, Duration::ZERO);
             let verdict = &verdict;
-            let seen = Observation { recipient, is_valid, verdict, age_ms, bytes, took };
-            health.record(&seen, at_ms);
-            health.problem(MINUTE, false, at_ms).map(|problem| (problem.kind, problem.since_ms))
+            let seen = Observation { recipient, is_valid, verdict, age, bytes, took };
+            health.record(&seen, at);
+            health.problem(MINUTE, false, at).map(|problem| (problem.kind, problem.since.ms()))
         };
-        assert_eq!(accept(100_000, 40, 1000), None);
-        assert_eq!(accept(150_000, 40, 1000), None);
-        assert_eq!(accept(190_000, 40, 1000), Some((ProblemKind::Slow, 60_000)));
-        assert_eq!(accept(260_000, 60, 50 << 20), None, "a large text takes its time");
+        assert_eq!(accept(UnixTime::from_ms(100_000), 40, 1000), None);
+        assert_eq!(accept(UnixTime::from_ms(150_000), 40, 1000), None);
+        assert_eq!(accept(UnixTime::from_ms(190_000), 40, 1000), Some((ProblemKind::Slow, 60_000)));
+        assert_eq!(
+            accept(UnixTime::from_ms(260_000), 60, 50 << 20),
+            None,
+            "a large text takes its time"
+        );
     }
 }

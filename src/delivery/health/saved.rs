@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::store::{Store, Table};
-use mxfleet_base::system::clock::{self, millis, wall_ms};
+use mxfleet_base::system::clock::{self, wall_time};
+use mxfleet_cluster::UnixTime;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OnceCell};
 
@@ -20,8 +21,7 @@ const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
 struct Entry {
     server: ServerName,
     workarounds: Workarounds,
-    /// Milliseconds since 1970, UTC.
-    until_ms: u64,
+    until: UnixTime,
 }
 
 /// The connection to the store.
@@ -46,8 +46,8 @@ impl ServerHealth {
         let read = async || {
             // The store logs its own failures.
             let entries = tokio::time::timeout(RECALL_TIMEOUT, store.values(Table::Servers)).await;
-            for Entry { server, workarounds, until_ms } in entries.into_iter().flatten().flatten() {
-                let left = Duration::from_millis(until_ms.saturating_sub(wall_ms()));
+            for Entry { server, workarounds, until } in entries.into_iter().flatten().flatten() {
+                let left = until - wall_time();
                 self.workarounds.lock().restore(&server, workarounds, clock::now(), left);
             }
         };
@@ -68,9 +68,9 @@ impl ServerHealth {
         let (key, now) = (format!("{} {}", server.0, server.1), clock::now());
         let written = match self.workarounds(&server, now) {
             Some((workarounds, until)) => {
-                let until_ms = wall_ms().saturating_add(millis(until - now));
-                let entry = Entry { server, workarounds, until_ms };
-                store.put(Table::Servers, &key, &entry, until - now).await
+                let left = until - now;
+                let entry = Entry { server, workarounds, until: wall_time() + left };
+                store.put(Table::Servers, &key, &entry, left).await
             }
             None => store.remove(Table::Servers, &key).await.map(drop),
         };

@@ -6,7 +6,7 @@
 //! rejects everybody.
 
 use mxfleet_base::smtp::Failure;
-use mxfleet_cluster::{ProblemKind, ServerProblem};
+use mxfleet_cluster::{ProblemKind, ServerProblem, UnixTime};
 
 use super::streak::Streak;
 use crate::verdict::{Reason, Scope, Verdict};
@@ -80,19 +80,14 @@ impl SenderHistory {
     }
 
     /// Record the verdicts of one transaction.
-    pub(super) fn record(&mut self, sender: &str, verdicts: &[&Verdict], now_ms: u64) -> Effect {
+    pub(super) fn record(&mut self, sender: &str, verdicts: &[&Verdict], now: UnixTime) -> Effect {
         let (mut hang_up, mut is_rejected) = (None, false);
         for verdict in verdicts {
             match verdict {
                 Verdict::Retry { scope: Scope::Envelope, failure } => hang_up = Some(failure),
                 Verdict::Retry { scope: Scope::Relay | Scope::Unclear, failure }
                 | Verdict::Fail { reason: Reason::Unclear, failure } => {
-                    self.reject(
-                        Some(sender),
-                        failure,
-                        verdict.scope() == Some(Scope::Relay),
-                        now_ms,
-                    );
+                    self.reject(Some(sender), failure, verdict.scope() == Some(Scope::Relay), now);
                     is_rejected = true;
                 }
                 Verdict::Delivered { .. } | Verdict::Retry { .. } | Verdict::Fail { .. } => {}
@@ -102,8 +97,7 @@ impl SenderHistory {
             self.standing = Standing::Accepting;
         }
         let before = self.hang_ups.take();
-        self.hang_ups =
-            hang_up.map(|failure| Streak::extend(before, Some(sender), failure, now_ms));
+        self.hang_ups = hang_up.map(|failure| Streak::extend(before, Some(sender), failure, now));
         match (&self.hang_ups, &self.standing) {
             (Some(hang_ups), _) if hang_ups.count() >= HANG_UPS_MIN => {
                 Effect::Suspend(hang_ups.last.clone())
@@ -122,7 +116,7 @@ impl SenderHistory {
         sender: Option<&str>,
         failure: &Failure,
         names_relay: bool,
-        now_ms: u64,
+        now: UnixTime,
     ) {
         let (before, is_named, is_everybody) = match std::mem::take(&mut self.standing) {
             Standing::Accepting => (None, false, false),
@@ -130,7 +124,7 @@ impl SenderHistory {
             Standing::Rejecting(rejected) => (Some(rejected), true, false),
             Standing::RejectingEverybody(rejected) => (Some(rejected), true, true),
         };
-        let rejected = Streak::extend(before, sender, failure, now_ms);
+        let rejected = Streak::extend(before, sender, failure, now);
         self.standing = if is_everybody || rejected.count() >= REJECTED_MIN {
             Standing::RejectingEverybody(rejected)
         } else if is_named || names_relay {
@@ -151,11 +145,11 @@ impl SenderHistory {
     }
 
     /// Forget the rejections if there was none since this time.
-    pub(super) fn forget_before(&mut self, oldest_ms: u64) {
+    pub(super) fn forget_before(&mut self, oldest: UnixTime) {
         if let Standing::Doubtful(rejected)
         | Standing::Rejecting(rejected)
         | Standing::RejectingEverybody(rejected) = &self.standing
-            && rejected.last_ms <= oldest_ms
+            && rejected.last_at <= oldest
         {
             self.standing = Standing::Accepting;
         }
@@ -176,9 +170,9 @@ mod tests {
     fn one_sender_never_suspends_a_domain() {
         for scope in [Scope::Envelope, Scope::Relay, Scope::Unclear] {
             let mut history = SenderHistory::default();
-            for now_ms in 0..50 {
+            for now in 0..50 {
                 assert_eq!(
-                    history.record("a@x.test", &[&deferred(scope)], now_ms),
+                    history.record("a@x.test", &[&deferred(scope)], UnixTime::from_ms(now)),
                     Effect::Inconclusive
                 );
             }
@@ -190,15 +184,21 @@ mod tests {
     #[test]
     fn the_fifth_sender_decides_and_old_rejections_are_forgotten() {
         let mut history = SenderHistory::default();
-        for (now_ms, sender) in (1..).zip(["a", "b", "c", "d"]) {
-            history.record(sender, &[&deferred(Scope::Unclear)], now_ms);
+        for (now, sender) in (1..).zip(["a", "b", "c", "d"]) {
+            history.record(sender, &[&deferred(Scope::Unclear)], UnixTime::from_ms(now));
         }
         assert!(history.would_reject_everybody("e") && !history.would_reject_everybody("d"));
-        assert!(matches!(history.record("e", &[&deferred(Scope::Unclear)], 5), Effect::Suspend(_)));
-        assert_eq!(history.record("f", &[&deferred(Scope::Recipient)], 6), Effect::Works);
-        history.forget_before(4);
-        assert_eq!(history.problem().map(|problem| problem.since_ms), Some(1));
-        history.forget_before(5);
+        assert!(matches!(
+            history.record("e", &[&deferred(Scope::Unclear)], UnixTime::from_ms(5)),
+            Effect::Suspend(_)
+        ));
+        assert_eq!(
+            history.record("f", &[&deferred(Scope::Recipient)], UnixTime::from_ms(6)),
+            Effect::Works
+        );
+        history.forget_before(UnixTime::from_ms(4));
+        assert_eq!(history.problem().map(|problem| problem.since.ms()), Some(1));
+        history.forget_before(UnixTime::from_ms(5));
         assert_eq!(history.problem(), None);
     }
 }

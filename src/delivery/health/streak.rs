@@ -1,7 +1,7 @@
 //! Failures in a row, and whom they concerned.
 
 use mxfleet_base::smtp::Failure;
-use mxfleet_cluster::{ProblemKind, ServerProblem};
+use mxfleet_cluster::{ProblemKind, ServerProblem, UnixTime};
 
 /// No rule needs more different senders or recipients.
 const WITNESSES_MAX: usize = 5;
@@ -10,9 +10,9 @@ const WITNESSES_MAX: usize = 5;
 /// them, so only different ones count.
 #[derive(Debug, Clone)]
 pub(super) struct Streak {
-    /// The first failure: milliseconds since 1970, UTC.
-    pub(super) since_ms: u64,
-    pub(super) last_ms: u64,
+    /// The first failure.
+    pub(super) since: UnixTime,
+    pub(super) last_at: UnixTime,
     pub(super) last: Failure,
     witnesses: Vec<String>,
 }
@@ -23,15 +23,15 @@ impl Streak {
         before: Option<Self>,
         witness: Option<&str>,
         failure: &Failure,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Self {
-        let (since_ms, mut witnesses) =
-            before.map_or((now_ms, Vec::new()), |one| (one.since_ms, one.witnesses));
+        let (since, mut witnesses) =
+            before.map_or((now, Vec::new()), |one| (one.since, one.witnesses));
         let is_new = |new: &&str| !witnesses.iter().any(|known| known == new);
         if let Some(new) = witness.filter(is_new).filter(|_| witnesses.len() < WITNESSES_MAX) {
             witnesses.push(new.to_owned());
         }
-        Self { since_ms, last_ms: now_ms, last: failure.clone(), witnesses }
+        Self { since, last_at: now, last: failure.clone(), witnesses }
     }
 
     /// The number of different senders or recipients.
@@ -45,6 +45,6 @@ impl Streak {
     }
 
     pub(super) fn problem(&self, kind: ProblemKind) -> ServerProblem {
-        ServerProblem { kind, since_ms: self.since_ms, reply: self.last.to_string() }
+        ServerProblem { kind, since: self.since, reply: self.last.to_string() }
     }
 }

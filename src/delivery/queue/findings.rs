@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::clock::{self, millis, wall_ms};
-use mxfleet_cluster::{Finding, ServerProblem, State};
+use mxfleet_base::system::clock::{self, wall_time};
+use mxfleet_cluster::{Finding, ServerProblem, State, UnixTime};
 
 use crate::health::problem_kind;
 use crate::schedule;
@@ -15,16 +15,16 @@ impl QueueManager {
     /// What this host knows about the customers' servers that it delivers to. A problem counts once
     /// it lasts for `after`.
     pub fn findings(&self, state: &State, after: Duration) -> BTreeMap<String, Finding> {
-        let now_ms = wall_ms();
-        let frozen = state.blacklist().frozen(now_ms).filter(|row| row.signs > 0);
+        let now = wall_time();
+        let frozen = state.blacklist().frozen(now).filter(|row| row.signs > 0);
         let frozen: BTreeSet<&str> = frozen.map(|row| row.domain).collect();
-        let mut found = self.health().findings(&frozen, after, now_ms);
-        add_problems(&mut found, self.problems(state, now_ms), after, now_ms);
+        let mut found = self.health().findings(&frozen, after, now);
+        add_problems(&mut found, self.problems(state, now), after, now);
         found
     }
 
     /// The domains with queued mail whose servers reject this relay, or have failed several probes.
-    fn problems(&self, state: &State, now_ms: u64) -> Vec<(String, ServerProblem)> {
+    fn problems(&self, state: &State, wall_time: UnixTime) -> Vec<(String, ServerProblem)> {
         let (mut rejecting, now) = (self.health().rejecting(), clock::now());
         self.schedule(|schedule| {
             let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
@@ -32,10 +32,9 @@ impl QueueManager {
                 let domain = row.destination.row(state).and(row.destination.relayed_domain())?;
                 let problem = rejecting.remove(domain).or_else(|| {
                     let failing = row.failing.filter(|failing| failing.dead)?;
-                    let lasts_ms = millis(now.saturating_duration_since(failing.since));
-                    let (kind, since_ms) =
-                        (problem_kind(&failing.failure), now_ms.saturating_sub(lasts_ms));
-                    Some(ServerProblem { kind, since_ms, reply: failing.error })
+                    let since = wall_time - now.saturating_duration_since(failing.since);
+                    let kind = problem_kind(&failing.failure);
+                    Some(ServerProblem { kind, since, reply: failing.error })
                 });
                 Some((domain.to_owned(), problem?))
             });
@@ -49,10 +48,10 @@ pub fn add_problems(
     found: &mut BTreeMap<String, Finding>,
     problems: Vec<(String, ServerProblem)>,
     after: Duration,
-    now_ms: u64,
+    now: UnixTime,
 ) {
     for (domain, problem) in problems {
-        if problem.since_ms.saturating_add(millis(after)) <= now_ms {
+        if problem.since + after <= now {
             found.insert(domain, Finding::Fails(problem));
         } else {
             found.remove(&domain); // it may be over soon, so nothing is known
@@ -62,7 +61,7 @@ pub fn add_problems(
 
 /// Deliveries in progress, by domain: since when there was no result, and the time of the last one.
 #[derive(Debug, Default)]
-pub struct Silence(HashMap<String, (Instant, u64)>);
+pub struct Silence(HashMap<String, (Instant, UnixTime)>);
 
 impl Silence {
     /// Domains to which a delivery is in progress without any result for `after`. Timeouts are much
@@ -75,10 +74,10 @@ impl Silence {
         });
         self.0.retain(|domain, _| domains.contains(domain));
         let is_silent = |domain: &String| {
-            let last_ms = queue.health().last_reply_ms(domain);
-            let since = self.0.entry(domain.clone()).or_insert((now, last_ms));
-            if since.1 != last_ms {
-                *since = (now, last_ms);
+            let last_at = queue.health().last_reply_at(domain);
+            let since = self.0.entry(domain.clone()).or_insert((now, last_at));
+            if since.1 != last_at {
+                *since = (now, last_at);
             }
             now.saturating_duration_since(since.0) >= after
         };

@@ -6,7 +6,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::{self, timestamp};
 use mxfleet_base::system::queue_clock::Timeline;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{OwnerId, ServerProblem};
+use mxfleet_cluster::{OwnerId, ServerProblem, UnixTime};
 use mxfleet_spool::{EntryId, Message, Outcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -80,7 +80,8 @@ pub struct DestinationView {
     /// How long it has been failing.
     pub failing_seconds: Option<u64>,
     /// Since when the server has rejected this relay: milliseconds since 1970, UTC.
-    pub rejected_since_ms: Option<u64>,
+    #[serde(rename = "rejected_since_ms")]
+    pub rejected_since: Option<UnixTime>,
     /// When it is probed next.
     pub next_probe_seconds: Option<u64>,
     /// What went wrong last with the destination itself.
@@ -268,10 +269,10 @@ impl QueueManager {
                 (view.domain, view.state) = (to.to_string(), DestinationState::Failing);
                 view.error = Some(RouteFailure::EarlierOwner(to.domain().into()).to_string());
             } else if view.messages > 0
-                && let Some(ServerProblem { since_ms, reply, .. }) = rejecting.remove(&view.domain)
+                && let Some(ServerProblem { since, reply, .. }) = rejecting.remove(&view.domain)
             {
                 view.state = DestinationState::Rejected;
-                (view.rejected_since_ms, view.error) = (Some(since_ms), Some(reply));
+                (view.rejected_since, view.error) = (Some(since), Some(reply));
             }
         }
         found.sort_by(|a, b| b.messages.cmp(&a.messages).then_with(|| a.domain.cmp(&b.domain)));
@@ -355,7 +356,7 @@ fn entry(queue: &QueueManager, message: &Message) -> EntryView {
     let recipients = (0..message.states.len()).map(|index| recipient(queue, message, index));
     EntryView {
         id: message.id,
-        received_at: timestamp(message.received_at_us / 1000).to_string(),
+        received_at: timestamp(UnixTime::from_us(message.received_at_us)).to_string(),
         age_seconds: queue.timeline().age(message.id.time()).as_secs(),
         bytes: message.bytes,
         mail_from: envelope.mail_from.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -424,7 +425,7 @@ fn view(
         connections: summary.connections,
         server: summary.server.map(ServerView::from),
         failing_seconds: failing.as_ref().map(|failing| until(now, failing.since)),
-        rejected_since_ms: None,
+        rejected_since: None,
         next_probe_seconds: failing.as_ref().map(|failing| until(failing.next_probe, now)),
         error: failing.map(|failing| failing.error),
         last_reply: None,

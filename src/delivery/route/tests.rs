@@ -11,7 +11,7 @@ use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::testing::new_host;
 use mxfleet_cluster::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
-    HostCommand, NameCommand, Request, SettingCommand,
+    HostCommand, NameCommand, Request, SettingCommand, UnixTime,
 };
 
 use super::*;
@@ -51,7 +51,7 @@ async fn router(
         Command::Domain(DomainCommand::Add(domain)),
     ];
     for (id, command) in (1..).zip(commands) {
-        let request = Request::new(id, "test", 1, command);
+        let request = Request::new(id, "test", UnixTime::from_ms(1), command);
         cluster.propose(request).await.unwrap().unwrap();
     }
     let zones = zones.iter().map(|(name, zone)| ((*name).to_owned(), zone.clone())).collect();
@@ -224,10 +224,10 @@ async fn add_host(router: &Router) {
         Command::Cluster(ClusterCommand::Bootstrap { host, seed: 1 }),
         Command::Host(HostCommand::Set { name: "mx9".to_owned(), addresses }),
         Command::Setting(SettingCommand::Set { name: "mx.zone".to_owned(), value: Some(zone) }),
-        Command::Name(NameCommand::Add { name, host: "mx9".to_owned(), from_ms: None }),
+        Command::Name(NameCommand::Add { name, host: "mx9".to_owned(), starts_at: None }),
     ];
     for (id, command) in (100..).zip(commands) {
-        let request = Request::new(id, "test", 1, command);
+        let request = Request::new(id, "test", UnixTime::from_ms(1), command);
         router.cluster.propose(request).await.unwrap().unwrap();
     }
 }

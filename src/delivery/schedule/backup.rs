@@ -18,7 +18,7 @@ pub(crate) fn avoid_failing<I: Id>(
     share: impl Fn(SocketAddr, u32) -> u32,
     now: Instant,
 ) {
-    let now_ms = schedule.epoch.floor_ms(now);
+    let now = schedule.epoch.floor(now);
     let fails = |schedule: &Schedule<I>, number| {
         schedule.servers.rows.get(number).is_some_and(Server::is_failing)
     };
@@ -28,8 +28,8 @@ pub(crate) fn avoid_failing<I: Id>(
     }
     let numbers = schedule.servers.find(servers, destination, share);
     if let Some(working) = numbers.iter().find(|number| !fails(schedule, **number)) {
-        schedule.lead(permit.number, *working, now_ms);
+        schedule.lead(permit.number, *working, now);
     }
-    schedule.update(permit.number, now_ms);
-    numbers.into_iter().for_each(|number| schedule.servers.update(number, now_ms));
+    schedule.update(permit.number, now);
+    numbers.into_iter().for_each(|number| schedule.servers.update(number, now));
 }

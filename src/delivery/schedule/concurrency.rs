@@ -17,18 +17,19 @@ use mxfleet_base::smtp::Failure;
 
 use super::retry;
 use super::terms::Limit;
+use super::time::ScheduleTime;
 
 /// Failures after which a server is dead: its mail may then expire without an attempt.
 const DEAD_AFTER: u32 = 3;
 
 /// After a server has refused a connection, it is not asked for more of them for this time.
-const GROWTH_PAUSE_MS: u64 = 60_000;
+const GROWTH_PAUSE: Duration = Duration::from_mins(1);
 
 /// If no connection had a result for this time, the server gets another one.
-const RESULT_TIMEOUT_MS: u64 = 10_000;
+const RESULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// If connections are not greeted for this time, further ones try the next server first.
-const GREETING_TIMEOUT_MS: u64 = 3000;
+const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Limits of all servers.
 #[derive(Debug, Clone, Copy)]
@@ -48,7 +49,7 @@ pub(super) struct ConcurrencyWindow {
     /// Successes since the window last changed.
     credit: u32,
     /// Before this time, the window does not exceed the threshold.
-    growth_ms: u64,
+    growth_at: ScheduleTime,
     /// The configured maximum, for the whole fleet.
     limit: Limit,
     /// The part of it that this host may use.
@@ -56,11 +57,11 @@ pub(super) struct ConcurrencyWindow {
     /// Current connections: opening, busy and idle.
     pub(super) connections: u32,
     /// From this time on, one more connection than the window allows may be started.
-    extra_ms: u64,
+    extra_at: ScheduleTime,
     /// That has happened since the last result.
     is_stuck: bool,
     /// Since when connections wait for a greeting and none received it.
-    ungreeted_since_ms: Option<u64>,
+    ungreeted_since: Option<ScheduleTime>,
     failing: Option<Failing>,
 }
 
@@ -69,12 +70,12 @@ pub(super) struct ConcurrencyWindow {
 pub(super) struct Failing {
     /// Number of failures. Connections that fail together count as one.
     count: u32,
-    pub(super) since_ms: u64,
+    pub(super) since: ScheduleTime,
     /// The time of the last failure.
-    pub(super) last_ms: u64,
-    pub(super) probe_ms: u64,
-    /// The pause before `probe_ms`.
-    pause_ms: u64,
+    pub(super) last_at: ScheduleTime,
+    pub(super) probe_at: ScheduleTime,
+    /// The pause before `probe_at`.
+    pause: Duration,
     /// The connection that is probing.
     prober: Option<u64>,
     /// The newest connection at the time of the last failure.
@@ -93,8 +94,8 @@ impl Failing {
         self.prober.is_some()
     }
 
-    fn may_probe(&self, now_ms: u64) -> bool {
-        self.prober.is_none() && now_ms >= self.probe_ms
+    fn may_probe(&self, now: ScheduleTime) -> bool {
+        self.prober.is_none() && now >= self.probe_at
     }
 }
 
@@ -105,13 +106,13 @@ impl ConcurrencyWindow {
             window,
             threshold: window,
             credit: 0,
-            growth_ms: 0,
+            growth_at: ScheduleTime::EPOCH,
             limit,
             share: u32::MAX,
             connections: 0,
-            extra_ms: 0,
+            extra_at: ScheduleTime::EPOCH,
             is_stuck: false,
-            ungreeted_since_ms: None,
+            ungreeted_since: None,
             failing: None,
         }
     }
@@ -172,34 +173,34 @@ impl ConcurrencyWindow {
         self.limit = self.limit.min(limit);
     }
 
-    pub(super) fn may_open(&self, now_ms: u64) -> bool {
+    pub(super) fn may_open(&self, now: ScheduleTime) -> bool {
         match &self.failing {
-            Some(failing) => self.connections < self.connections_max() && failing.may_probe(now_ms),
+            Some(failing) => self.connections < self.connections_max() && failing.may_probe(now),
             None => self.connections < self.window(),
         }
     }
 
     /// When another connection may be started although the window is full, because the others may
     /// hang. If there are as many as the limit allows, it can only go to another server.
-    pub(super) fn extra_ms(&self) -> Option<u64> {
+    pub(super) fn extra_at(&self) -> Option<ScheduleTime> {
         let is_possible = self.failing.is_none() && self.connections > 0;
-        is_possible.then(|| self.extra_ms.max(self.growth_ms))
+        is_possible.then(|| self.extra_at.max(self.growth_at))
     }
 
     /// Whether connections seem to hang, so that another server is the better choice. Probes decide
     /// about a failing one.
-    pub(super) fn hangs(&self, now_ms: u64) -> bool {
-        let is_late = |since_ms| now_ms.saturating_sub(since_ms) >= GREETING_TIMEOUT_MS;
-        let is_ungreeted = self.ungreeted_since_ms.is_some_and(is_late);
-        let is_full = self.connections >= self.window() && now_ms >= self.extra_ms;
+    pub(super) fn hangs(&self, now: ScheduleTime) -> bool {
+        let is_late = |since| now - since >= GREETING_TIMEOUT;
+        let is_ungreeted = self.ungreeted_since.is_some_and(is_late);
+        let is_full = self.connections >= self.window() && now >= self.extra_at;
         let is_possible = self.connections > 0 && self.failing.is_none();
         is_possible && (self.is_stuck || is_ungreeted || is_full)
     }
 
     /// Count a connection. While the server fails, it is the probe.
-    pub(super) fn open(&mut self, serial: u64, now_ms: u64) {
+    pub(super) fn open(&mut self, serial: u64, now: ScheduleTime) {
         if self.connections == 0 {
-            self.answered(now_ms); // what hung before is over
+            self.answered(now); // what hung before is over
         }
         let is_extra = self.connections >= self.window();
         self.connections += 1;
@@ -207,32 +208,32 @@ impl ConcurrencyWindow {
             failing.prober = Some(serial);
         } else if is_extra {
             self.window = self.window.max(self.connections);
-            self.extra_ms = now_ms.saturating_add(RESULT_TIMEOUT_MS);
+            self.extra_at = now + RESULT_TIMEOUT;
             self.is_stuck = true;
         }
     }
 
     /// A counted connection is about to be opened.
-    pub(super) fn await_greeting(&mut self, now_ms: u64) {
-        self.ungreeted_since_ms.get_or_insert(now_ms);
+    pub(super) fn await_greeting(&mut self, now: ScheduleTime) {
+        self.ungreeted_since.get_or_insert(now);
     }
 
     pub(super) fn greeted(&mut self) {
-        self.ungreeted_since_ms = None;
+        self.ungreeted_since = None;
     }
 
     /// A transaction or connection has ended with a result.
-    pub(super) fn answered(&mut self, now_ms: u64) {
-        self.extra_ms = now_ms.saturating_add(RESULT_TIMEOUT_MS);
+    pub(super) fn answered(&mut self, now: ScheduleTime) {
+        self.extra_at = now + RESULT_TIMEOUT;
         self.is_stuck = false;
-        self.ungreeted_since_ms = None;
+        self.ungreeted_since = None;
     }
 
     /// Whether a counted connection may try the server, which may have failed in the meantime.
-    pub(super) fn may_try(&mut self, serial: u64, now_ms: u64) -> bool {
+    pub(super) fn may_try(&mut self, serial: u64, now: ScheduleTime) -> bool {
         let is_allowed = self.connections <= self.connections_max();
         let Some(failing) = &mut self.failing else { return is_allowed };
-        if failing.may_probe(now_ms) {
+        if failing.may_probe(now) {
             failing.prober = Some(serial);
         }
         failing.prober == Some(serial)
@@ -246,18 +247,18 @@ impl ConcurrencyWindow {
         }
     }
 
-    pub(super) fn close(&mut self, serial: u64, now_ms: u64) {
+    pub(super) fn close(&mut self, serial: u64, now: ScheduleTime) {
         self.connections -= 1;
         if let Some(failing) = self.failing.as_mut().filter(|f| f.prober == Some(serial)) {
             // The probe ended without a result.
             failing.prober = None;
-            failing.probe_ms = now_ms.saturating_add(failing.pause_ms);
+            failing.probe_at = now + failing.pause;
         }
     }
 
     /// The server works. Returns whether it failed before.
-    pub(super) fn success(&mut self, serial: u64, now_ms: u64) -> bool {
-        self.answered(now_ms);
+    pub(super) fn success(&mut self, serial: u64, now: ScheduleTime) -> bool {
+        self.answered(now);
         let failing = self.failing.take();
         if let Some(failing) = &failing {
             self.credit = 0;
@@ -267,20 +268,20 @@ impl ConcurrencyWindow {
             } else {
                 // Older connections work: it only refuses more of them.
                 self.threshold = self.window;
-                self.growth_ms = now_ms.saturating_add(GROWTH_PAUSE_MS);
+                self.growth_at = now + GROWTH_PAUSE;
             }
         }
-        self.grow(now_ms);
+        self.grow(now);
         failing.is_some()
     }
 
-    fn grow(&mut self, now_ms: u64) {
+    fn grow(&mut self, now: ScheduleTime) {
         let is_slow_start = self.window < self.threshold;
         if !is_slow_start && self.connections < self.window {
             return; // fewer connections do not prove that more would work
         }
         self.credit += 1;
-        let is_earned = self.credit >= self.window && now_ms >= self.growth_ms;
+        let is_earned = self.credit >= self.window && now >= self.growth_at;
         if (is_slow_start || is_earned) && self.window < self.limit.connections() {
             self.credit = 0;
             self.window += 1;
@@ -289,8 +290,8 @@ impl ConcurrencyWindow {
 
     /// The connection `serial` failed because of the server.
     pub(super) fn failure(&mut self, serial: u64, newest_serial: u64, event: &Setback<'_>) {
-        let Setback { bounds, error, now_ms, entropy } = *event;
-        self.answered(now_ms);
+        let Setback { bounds, error, now, entropy } = *event;
+        self.answered(now);
         let window_before = self.failing().map_or(self.window, |failing| failing.window_before);
         self.window = self.window.min(self.connections.saturating_sub(1)).max(1);
         if let Some(failing) = &self.failing
@@ -298,18 +299,17 @@ impl ConcurrencyWindow {
         {
             return; // it was open when the server failed: the same failure
         }
-        let (count, since_ms) = match &self.failing {
-            Some(failing) => (failing.count.saturating_add(1), failing.since_ms),
-            None => (1, now_ms),
+        let (count, since) = match &self.failing {
+            Some(failing) => (failing.count.saturating_add(1), failing.since),
+            None => (1, now),
         };
         let pause = retry::pause(count, bounds.probe_pause_min, bounds.probe_pause_max, entropy);
-        let pause_ms = super::ceil_ms(pause);
         self.failing = Some(Failing {
             count,
-            since_ms,
-            last_ms: now_ms,
-            probe_ms: now_ms.saturating_add(pause_ms),
-            pause_ms,
+            since,
+            last_at: now,
+            probe_at: now + pause,
+            pause,
             prober: None,
             last_serial: newest_serial,
             window_before,
@@ -318,16 +318,16 @@ impl ConcurrencyWindow {
     }
 
     /// Probe at once, whatever the pause.
-    pub(super) fn probe_now(&mut self, now_ms: u64) {
+    pub(super) fn probe_now(&mut self, now: ScheduleTime) {
         if let Some(failing) = &mut self.failing {
-            failing.probe_ms = failing.probe_ms.min(now_ms);
+            failing.probe_at = failing.probe_at.min(now);
         }
     }
 
     /// How long the failures matter although no mail waits for the server: another pause after the
     /// next probe is due, so that the pauses double.
-    pub(super) fn remembered_until_ms(&self) -> u64 {
-        self.failing().map_or(self.growth_ms, |f| f.probe_ms.saturating_add(2 * f.pause_ms))
+    pub(super) fn remembered_until(&self) -> ScheduleTime {
+        self.failing().map_or(self.growth_at, |f| f.probe_at + 2 * f.pause)
     }
 }
 
@@ -335,12 +335,14 @@ impl ConcurrencyWindow {
 pub(super) struct Setback<'a> {
     pub(super) bounds: &'a PaceBounds,
     pub(super) error: &'a Failure,
-    pub(super) now_ms: u64,
+    pub(super) now: ScheduleTime,
     pub(super) entropy: u64,
 }
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_cluster::duration::{MINUTE, millis};
+
     use super::*;
     use crate::schedule::tests::REFUSED;
 
@@ -350,24 +352,30 @@ mod tests {
         probe_pause_max: Duration::from_mins(5),
     };
 
-    fn failure(now_ms: u64) -> Setback<'static> {
-        Setback { bounds: &BOUNDS, error: &REFUSED, now_ms, entropy: now_ms }
+    fn failure(now: ScheduleTime) -> Setback<'static> {
+        Setback {
+            bounds: &BOUNDS,
+            error: &REFUSED,
+            now,
+            entropy: millis(now - ScheduleTime::EPOCH),
+        }
     }
 
     fn busy(connections: u32, limit: u32) -> ConcurrencyWindow {
         let mut concurrency = ConcurrencyWindow::new(&BOUNDS, Limit::Default(limit));
-        (0..u64::from(connections)).for_each(|serial| concurrency.open(serial, 0));
+        (0..u64::from(connections))
+            .for_each(|serial| concurrency.open(serial, ScheduleTime::EPOCH));
         concurrency
     }
 
     #[test]
     fn the_window_grows_when_it_is_fully_used() {
         let mut concurrency = busy(4, 20);
-        (0..3).for_each(|_| _ = concurrency.success(0, 0));
+        (0..3).for_each(|_| _ = concurrency.success(0, ScheduleTime::EPOCH));
         assert_eq!(concurrency.window(), 4);
-        concurrency.success(0, 0);
+        concurrency.success(0, ScheduleTime::EPOCH);
         assert_eq!(concurrency.window(), 5);
-        (0..100).for_each(|_| _ = concurrency.success(0, 0));
+        (0..100).for_each(|_| _ = concurrency.success(0, ScheduleTime::EPOCH));
         assert_eq!(concurrency.window(), 5, "four connections do not prove that six work");
     }
 
@@ -375,9 +383,9 @@ mod tests {
     fn the_window_never_exceeds_the_limit_or_the_share() {
         let mut concurrency = busy(4, 6);
         for serial in 4..100 {
-            (0..50).for_each(|_| _ = concurrency.success(0, 0));
-            if concurrency.may_open(0) {
-                concurrency.open(serial, 0);
+            (0..50).for_each(|_| _ = concurrency.success(0, ScheduleTime::EPOCH));
+            if concurrency.may_open(ScheduleTime::EPOCH) {
+                concurrency.open(serial, ScheduleTime::EPOCH);
             }
         }
         assert_eq!((concurrency.window(), concurrency.connections), (6, 6));
@@ -392,10 +400,10 @@ mod tests {
     #[test]
     fn a_host_asks_for_a_connection_to_probe_a_failing_server() {
         let mut concurrency = busy(1, 2);
-        concurrency.failure(0, 0, &failure(1000));
+        concurrency.failure(0, 0, &failure(ScheduleTime::from_ms(1000)));
         concurrency.set_share(1);
         assert!(!concurrency.is_short());
-        concurrency.close(0, 1000);
+        concurrency.close(0, ScheduleTime::from_ms(1000));
         concurrency.set_share(0);
         assert!(concurrency.is_short());
     }
@@ -404,8 +412,8 @@ mod tests {
     fn connections_that_fail_together_are_one_failure() {
         let mut concurrency = busy(16, 20);
         for serial in 0..16 {
-            concurrency.failure(serial, 15, &failure(1000));
-            concurrency.close(serial, 1000);
+            concurrency.failure(serial, 15, &failure(ScheduleTime::from_ms(1000)));
+            concurrency.close(serial, ScheduleTime::from_ms(1000));
         }
         assert_eq!(concurrency.window(), 1);
         assert_eq!(concurrency.failing().map(|f| f.count), Some(1));
@@ -415,63 +423,65 @@ mod tests {
     fn a_refused_connection_shrinks_the_window_to_those_that_work() {
         let mut concurrency = busy(5, 20);
         for serial in 3..5 {
-            concurrency.failure(serial, 4, &failure(1000));
-            concurrency.close(serial, 1000);
+            concurrency.failure(serial, 4, &failure(ScheduleTime::from_ms(1000)));
+            concurrency.close(serial, ScheduleTime::from_ms(1000));
         }
-        assert!(concurrency.success(0, 1000));
+        assert!(concurrency.success(0, ScheduleTime::from_ms(1000)));
         assert_eq!((concurrency.window(), concurrency.connections), (3, 3));
-        for now_ms in 1000..60_000 {
-            concurrency.success(0, now_ms);
+        for now in 1000..60_000 {
+            concurrency.success(0, ScheduleTime::from_ms(now));
         }
         assert_eq!(concurrency.window(), 3, "it does not ask for more within a minute");
-        concurrency.success(0, 61_000);
+        concurrency.success(0, ScheduleTime::from_ms(61_000));
         assert_eq!(concurrency.window(), 4);
     }
 
     #[test]
     fn a_failing_server_gets_one_connection_after_each_pause() {
         let mut concurrency = busy(1, 20);
-        concurrency.failure(0, 0, &failure(0));
-        concurrency.close(0, 0);
-        assert!(!concurrency.may_open(3999));
-        let mut now_ms = 0;
+        concurrency.failure(0, 0, &failure(ScheduleTime::EPOCH));
+        concurrency.close(0, ScheduleTime::EPOCH);
+        assert!(!concurrency.may_open(ScheduleTime::from_ms(3999)));
+        let mut now = ScheduleTime::EPOCH;
         for serial in 1..12 {
-            let probe_ms = concurrency.failing().unwrap().probe_ms;
-            assert!(!concurrency.may_open(probe_ms - 1));
-            assert!(concurrency.may_open(probe_ms));
-            concurrency.open(serial, probe_ms);
-            assert!(!concurrency.may_open(u64::MAX), "one at a time");
-            assert!(probe_ms - now_ms <= 360_000, "the pause is limited");
-            now_ms = probe_ms;
-            concurrency.failure(serial, serial, &failure(now_ms));
-            concurrency.close(serial, now_ms);
+            let probe_at = concurrency.failing().unwrap().probe_at;
+            assert!(
+                !concurrency.may_open(ScheduleTime::EPOCH + (probe_at - ScheduleTime::from_ms(1)))
+            );
+            assert!(concurrency.may_open(probe_at));
+            concurrency.open(serial, probe_at);
+            assert!(!concurrency.may_open(ScheduleTime::MAX), "one at a time");
+            assert!(probe_at - now <= 6 * MINUTE, "the pause is limited");
+            now = probe_at;
+            concurrency.failure(serial, serial, &failure(now));
+            concurrency.close(serial, now);
             assert_eq!(concurrency.is_dead(), serial >= 2);
         }
-        assert!(concurrency.failing().unwrap().probe_ms - now_ms >= 240_000);
+        assert!(concurrency.failing().unwrap().probe_at - now >= 4 * MINUTE);
     }
 
     #[test]
     fn a_probe_without_a_result_is_repeated_after_a_pause() {
         let mut concurrency = busy(1, 20);
-        concurrency.failure(0, 0, &failure(0));
-        concurrency.close(0, 0);
-        concurrency.open(1, 6000);
-        concurrency.close(1, 10_000);
-        assert!(!concurrency.may_open(13_000));
-        assert!(concurrency.may_open(16_000));
+        concurrency.failure(0, 0, &failure(ScheduleTime::EPOCH));
+        concurrency.close(0, ScheduleTime::EPOCH);
+        concurrency.open(1, ScheduleTime::from_ms(6000));
+        concurrency.close(1, ScheduleTime::from_ms(10_000));
+        assert!(!concurrency.may_open(ScheduleTime::from_ms(13_000)));
+        assert!(concurrency.may_open(ScheduleTime::from_ms(16_000)));
     }
 
     #[test]
     fn a_server_that_recovers_starts_with_one_connection() {
         let mut concurrency = busy(4, 20);
         for serial in 0..4 {
-            concurrency.failure(serial, 3, &failure(0));
-            concurrency.close(serial, 0);
+            concurrency.failure(serial, 3, &failure(ScheduleTime::EPOCH));
+            concurrency.close(serial, ScheduleTime::EPOCH);
         }
-        concurrency.open(4, 9000);
-        assert!(concurrency.success(4, 9000));
-        assert!(!concurrency.success(4, 9000), "it recovers once");
+        concurrency.open(4, ScheduleTime::from_ms(9000));
+        assert!(concurrency.success(4, ScheduleTime::from_ms(9000)));
+        assert!(!concurrency.success(4, ScheduleTime::from_ms(9000)), "it recovers once");
         assert_eq!(concurrency.window(), 2, "it grows with each success");
-        assert!(concurrency.may_open(9000));
+        assert!(concurrency.may_open(ScheduleTime::from_ms(9000)));
     }
 }

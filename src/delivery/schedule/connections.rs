@@ -9,6 +9,7 @@ use mxfleet_base::smtp::Failure;
 use super::concurrency::{ConcurrencyWindow, Setback};
 use super::server::Server;
 use super::suspension::entropy;
+use super::time::ScheduleTime;
 use super::{Id, Next, Permit, Schedule, Start};
 
 /// Messages that a connection may deliver while other destinations wait for a connection.
@@ -38,22 +39,22 @@ impl<I: Id> Schedule<I> {
         share: impl Fn(SocketAddr, u32) -> u32,
         now: Instant,
     ) -> Option<usize> {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let old = server_at(&self.open, permit)?;
         let queue = self.jobs.destinations.get(permit.number)?;
         let (limit, numbers) = (queue.limit, self.servers.find(servers, queue, share));
         let mut in_order: Vec<(usize, u32)> = numbers.iter().copied().enumerate().collect();
-        let hangs = |server: &Server| server.concurrency.hangs(now_ms);
+        let hangs = |server: &Server| server.concurrency.hangs(now);
         in_order.sort_by_key(|(_, number)| self.servers.rows.get(*number).is_some_and(hangs));
         let (mut chosen, mut full, mut failing) = (None, None, None);
         for (at, number) in in_order {
             let Some(server) = self.servers.rows.get_mut(number) else { continue };
             let may_open = match number == old {
-                true => server.concurrency.may_try(permit.serial, now_ms),
+                true => server.concurrency.may_try(permit.serial, now),
                 // An extra connection must not exceed the limit.
                 false => {
                     full.is_none()
-                        && server.may_open(now_ms)
+                        && server.may_open(now)
                         && server.concurrency.connections < server.concurrency.connections_max()
                 }
             };
@@ -72,25 +73,25 @@ impl<I: Id> Schedule<I> {
             self.servers.unknown(current, limit)
         });
         if number != old && (chosen.is_some() || servers.is_empty()) {
-            self.servers.occupy(number, permit.serial, now_ms);
+            self.servers.occupy(number, permit.serial, now);
             let connection = Connection { destination: permit.number, server: number };
             self.open.insert(permit.serial, connection);
-            self.servers.vacate(old, |server| server.concurrency.leave(permit.serial), now_ms);
+            self.servers.vacate(old, |server| server.concurrency.leave(permit.serial), now);
         }
         if let Some(server) = self.servers.rows.get_mut(number).filter(|_| chosen.is_some()) {
-            server.concurrency.await_greeting(now_ms);
+            server.concurrency.await_greeting(now);
         }
         let is_failing = self.servers.rows.get(number).is_some_and(Server::is_failing);
         let next = self.servers.soonest(&numbers).filter(|_| is_failing).unwrap_or(number);
-        self.lead(permit.number, next, now_ms);
-        self.update(permit.number, now_ms);
-        numbers.into_iter().for_each(|number| self.servers.update(number, now_ms));
+        self.lead(permit.number, next, now);
+        self.update(permit.number, now);
+        numbers.into_iter().for_each(|number| self.servers.update(number, now));
         chosen.map(|(at, _)| at)
     }
 
     /// What a connection does next, after it has delivered `carried` messages.
     pub fn take(&mut self, permit: &Permit, carried: u32, now: Instant) -> Next<I> {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let number = permit.number;
         let scarce = self.open.len() >= self.connections_max;
         let Some(destination) = self.jobs.destinations.get(number) else { return Next::Close };
@@ -121,7 +122,7 @@ impl<I: Id> Schedule<I> {
         {
             return Next::Close;
         }
-        if let Some(ticket) = self.start(number, now_ms, false) {
+        if let Some(ticket) = self.start(number, now, false) {
             return Next::Deliver(ticket);
         }
         if others_wait || rivals_wait {
@@ -174,103 +175,98 @@ impl<I: Id> Schedule<I> {
     /// The server works for this destination, whatever it replied. If one of them failed before,
     /// everything that waited for it is due now.
     pub(crate) fn record_success(&mut self, permit: &Permit, now: Instant) {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
-            destination.deferred_since_ms = None;
+            destination.deferred_since = None;
             if destination
                 .concurrency_mut()
-                .is_some_and(|concurrency| concurrency.success(permit.serial, now_ms))
+                .is_some_and(|concurrency| concurrency.success(permit.serial, now))
             {
-                destination.wake_blocked(&mut self.jobs.slab, now_ms);
+                destination.wake_blocked(&mut self.jobs.slab, now);
                 self.dead.remove(&permit.number);
             }
         }
-        record_answer(
-            self,
-            permit,
-            |concurrency| concurrency.success(permit.serial, now_ms),
-            now_ms,
-        );
+        record_answer(self, permit, |concurrency| concurrency.success(permit.serial, now), now);
     }
 
     /// The server answered, but accepted nothing and gave no reason that concerns a recipient. That
     /// may be about this destination, so others no longer wait if the server failed before.
     pub(crate) fn record_deferral(&mut self, permit: &Permit, now: Instant) {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
-            destination.deferred_since_ms.get_or_insert(now_ms);
+            destination.deferred_since.get_or_insert(now);
         }
         let record = |concurrency: &mut ConcurrencyWindow| {
-            concurrency.answered(now_ms);
-            concurrency.failing().is_some() && concurrency.success(permit.serial, now_ms)
+            concurrency.answered(now);
+            concurrency.failing().is_some() && concurrency.success(permit.serial, now)
         };
-        record_answer(self, permit, record, now_ms);
+        record_answer(self, permit, record, now);
     }
 
     /// The server cannot be reached, or does not greet. All its destinations may see `error`, so it
     /// must not contain the name that one of them has for the server.
     pub(crate) fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let entropy = entropy(self, permit);
         let Some(number) = server_at(&self.open, permit) else { return };
         let newest = self.serial;
         self.servers.record(number, |concurrency, bounds| {
-            let failure = Setback { bounds, error, now_ms, entropy };
+            let failure = Setback { bounds, error, now, entropy };
             concurrency.failure(permit.serial, newest, &failure);
         });
         // The destination may wait for another server in the meantime.
-        self.update(permit.number, now_ms);
-        self.servers.update(number, now_ms);
+        self.update(permit.number, now);
+        self.servers.update(number, now);
     }
 
     /// A connection was closed.
     #[expect(clippy::needless_pass_by_value, reason = "a permit is used once")]
     pub fn closed(&mut self, permit: Permit, now: Instant) {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let Some(Connection { server, .. }) = self.open.remove(&permit.serial) else { return };
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
             destination.connections -= 1;
             if let Some(concurrency) = destination.concurrency_mut() {
-                concurrency.close(permit.serial, now_ms);
+                concurrency.close(permit.serial, now);
             }
         }
         let close = |server: &mut Server| {
             server.closing.retain(|serial| *serial != permit.serial);
-            server.concurrency.close(permit.serial, now_ms);
+            server.concurrency.close(permit.serial, now);
         };
-        self.servers.vacate(server, close, now_ms);
-        self.update(permit.number, now_ms);
+        self.servers.vacate(server, close, now);
+        self.update(permit.number, now);
     }
 
     /// Open a connection to a server, or close an idle one that is in the way.
-    pub(super) fn start_at(&mut self, number: u32, now_ms: u64) -> Option<Start<I>> {
+    pub(super) fn start_at(&mut self, number: u32, now: ScheduleTime) -> Option<Start<I>> {
         let server = self.servers.rows.get_mut(number)?;
         server.is_ready = false;
         if let Some(serial) = server.excess() {
-            return Some(self.close_idle(number, serial, now_ms));
+            return Some(self.close_idle(number, serial, now));
         }
-        let destination = self.servers.first_waiting(number, &mut self.jobs, now_ms)?;
+        let destination = self.servers.first_waiting(number, &mut self.jobs, now)?;
         let server = self.servers.rows.get_mut(number)?;
-        if server.may_open(now_ms) {
+        if server.may_open(now) {
             server.waiting.pop_front();
             let queue = self.jobs.destinations.get_mut(destination)?;
             queue.is_waiting = false;
             let is_probe = server.is_failing() || queue.is_suspended();
-            let ticket = self.start(destination, now_ms, is_probe)?;
-            let permit = open_at(self, destination, number, now_ms)?;
-            self.update(destination, now_ms);
+            let ticket = self.start(destination, now, is_probe)?;
+            let permit = open_at(self, destination, number, now)?;
+            self.update(destination, now);
             return Some(Start::Open(permit, ticket));
         }
         let serial = server.in_the_way()?;
-        Some(self.close_idle(number, serial, now_ms))
+        Some(self.close_idle(number, serial, now))
     }
 
-    fn close_idle(&mut self, number: u32, serial: u64, now_ms: u64) -> Start<I> {
+    fn close_idle(&mut self, number: u32, serial: u64, now: ScheduleTime) -> Start<I> {
         if let Some(server) = self.servers.rows.get_mut(number) {
             server.closing.push(serial);
         }
         self.stop_idling(serial);
-        self.servers.update(number, now_ms);
+        self.servers.update(number, now);
         Start::Close(serial)
     }
 }
@@ -280,24 +276,24 @@ fn record_answer<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
     record: impl FnOnce(&mut ConcurrencyWindow) -> bool,
-    now_ms: u64,
+    now: ScheduleTime,
 ) {
     let Some(number) = server_at(&schedule.open, permit) else { return };
     if schedule.servers.record(number, |concurrency, _| record(concurrency)) == Some(true) {
         // During the probe, it waited for the next server, which may fail as well.
-        schedule.lead(permit.number, number, now_ms);
+        schedule.lead(permit.number, number, now);
         let waiting = schedule.servers.rows.get(number).map(|server| server.waiting.iter());
         // All destinations with such jobs are in this queue, to probe the server.
         for number in waiting.into_iter().flatten().chain([&permit.number]) {
             let destination = schedule.jobs.destinations.get_mut(*number);
             if let Some(destination) = destination.filter(|found| !found.is_suspended()) {
-                destination.wake_blocked(&mut schedule.jobs.slab, now_ms);
+                destination.wake_blocked(&mut schedule.jobs.slab, now);
             }
         }
     }
     // The destination may wait for another server in the meantime.
-    schedule.update(permit.number, now_ms);
-    schedule.servers.update(number, now_ms);
+    schedule.update(permit.number, now);
+    schedule.servers.update(number, now);
 }
 
 /// Count a new connection of this destination to this server.
@@ -305,17 +301,17 @@ fn open_at<I: Id>(
     schedule: &mut Schedule<I>,
     number: u32,
     server: u32,
-    now_ms: u64,
+    now: ScheduleTime,
 ) -> Option<Permit> {
     let destination = schedule.jobs.destinations.get_mut(number)?;
     schedule.serial += 1;
     destination.connections += 1;
     if let Some(concurrency) = destination.concurrency_mut() {
-        concurrency.open(schedule.serial, now_ms);
+        concurrency.open(schedule.serial, now);
     }
     let (serial, destination) = (schedule.serial, destination.destination.clone());
     schedule.open.insert(serial, Connection { destination: number, server });
-    schedule.servers.occupy(server, serial, now_ms);
+    schedule.servers.occupy(server, serial, now);
     Some(Permit { number, serial, destination })
 }
 

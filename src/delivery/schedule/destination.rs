@@ -10,6 +10,7 @@ use super::concurrency::ConcurrencyWindow;
 use super::heap::{Heap, Order};
 use super::job::{Lane, Slab};
 use super::terms::{Addressing, Limit};
+use super::time::ScheduleTime;
 
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
 const TURNS: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
@@ -43,7 +44,7 @@ pub(super) struct DestinationQueue {
     age: Heap,
     turn: usize,
     /// When the last pause after an unconfirmed delivery ends.
-    pub(super) unconfirmed_until_ms: u64,
+    pub(super) unconfirmed_until: ScheduleTime,
     pub(super) held: u32,
     pub(super) running: u32,
     pub(super) recipients: u64,
@@ -56,11 +57,11 @@ pub(super) struct DestinationQueue {
     /// Idle connections among them, oldest first.
     pub(super) idle: Vec<u64>,
     /// When a job was last started.
-    pub(super) started_ms: u64,
+    pub(super) started_at: ScheduleTime,
     /// Since when the server has deferred everything.
-    pub(super) deferred_since_ms: Option<u64>,
+    pub(super) deferred_since: Option<ScheduleTime>,
     /// The time of its next alarm.
-    pub(super) alarm_ms: u64,
+    pub(super) alarm_at: ScheduleTime,
     /// It waits for a new connection.
     pub(super) is_waiting: bool,
     /// It has an idle connection and due jobs.
@@ -81,7 +82,7 @@ impl DestinationQueue {
             blocked: Heap::new(Order::Lane(Lane::Blocked)),
             age: Heap::new(Order::Age),
             turn: 0,
-            unconfirmed_until_ms: 0,
+            unconfirmed_until: ScheduleTime::EPOCH,
             held: 0,
             running: 0,
             recipients: 0,
@@ -89,9 +90,9 @@ impl DestinationQueue {
             bytes: 0,
             connections: 0,
             idle: Vec::new(),
-            started_ms: 0,
-            deferred_since_ms: None,
-            alarm_ms: u64::MAX,
+            started_at: ScheduleTime::EPOCH,
+            deferred_since: None,
+            alarm_at: ScheduleTime::MAX,
             is_waiting: false,
             is_resumable: false,
         }
@@ -132,10 +133,15 @@ impl DestinationQueue {
 
     /// The next job that is due. It stays in its lane. A probe may use the jobs that were deferred
     /// because of the server before they are due.
-    pub(super) fn choose<K>(&mut self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> Option<u32> {
+    pub(super) fn choose<K>(
+        &mut self,
+        slab: &Slab<K>,
+        now: ScheduleTime,
+        is_probe: bool,
+    ) -> Option<u32> {
         for step in 0..TURNS.len() {
             let turn = (self.turn + step) % TURNS.len();
-            if let Some(slot) = self.head(slab, TURNS[turn], now_ms, is_probe) {
+            if let Some(slot) = self.head(slab, TURNS[turn], now, is_probe) {
                 self.turn = (turn + 1) % TURNS.len();
                 return Some(slot);
             }
@@ -144,10 +150,10 @@ impl DestinationQueue {
     }
 
     /// Whether [`DestinationQueue::choose`] finds a job.
-    pub(super) fn has_due<K>(&self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> bool {
+    pub(super) fn has_due<K>(&self, slab: &Slab<K>, now: ScheduleTime, is_probe: bool) -> bool {
         !self.fresh.is_empty()
             || !self.backlog.is_empty()
-            || self.head(slab, Lane::Waiting, now_ms, is_probe).is_some()
+            || self.head(slab, Lane::Waiting, now, is_probe).is_some()
     }
 
     /// Its own window and failures, if it has been suspended.
@@ -164,34 +170,45 @@ impl DestinationQueue {
     }
 
     /// Whether it has a job for a new connection, and may have one. `is_probe`: its server fails.
-    pub(super) fn needs_connection<K>(&self, slab: &Slab<K>, now_ms: u64, is_probe: bool) -> bool {
-        self.concurrency().is_none_or(|concurrency| concurrency.may_open(now_ms))
-            && self.has_due(slab, now_ms, is_probe || self.is_suspended())
+    pub(super) fn needs_connection<K>(
+        &self,
+        slab: &Slab<K>,
+        now: ScheduleTime,
+        is_probe: bool,
+    ) -> bool {
+        self.concurrency().is_none_or(|concurrency| concurrency.may_open(now))
+            && self.has_due(slab, now, is_probe || self.is_suspended())
     }
 
     /// When it may need a connection if nothing changes before: a job or a probe is due.
-    pub(super) fn next_alarm_ms<K>(&self, slab: &Slab<K>, now_ms: u64) -> Option<u64> {
-        let probe_ms =
-            self.concurrency().and_then(ConcurrencyWindow::failing).map(|failing| failing.probe_ms);
-        self.next_due_ms(slab).into_iter().chain(probe_ms).filter(|at_ms| *at_ms > now_ms).min()
+    pub(super) fn next_alarm<K>(&self, slab: &Slab<K>, now: ScheduleTime) -> Option<ScheduleTime> {
+        let probe_at =
+            self.concurrency().and_then(ConcurrencyWindow::failing).map(|failing| failing.probe_at);
+        self.next_due(slab).into_iter().chain(probe_at).filter(|at| *at > now).min()
     }
 
     /// The first `count` due jobs of each lane.
     pub(super) fn upcoming<K: Ord>(
         &self,
         slab: &Slab<K>,
-        now_ms: u64,
+        now: ScheduleTime,
         count: usize,
     ) -> impl Iterator<Item = u32> {
         let due = [&self.fresh, &self.backlog].map(|lane| lane.first(slab, count));
         let waiting = [&self.waiting, &self.blocked].map(|lane| lane.first(slab, count));
-        let is_due = move |slot: &u32| slab[*slot].due_ms <= now_ms;
+        let is_due = move |slot: &u32| slab[*slot].due_at <= now;
         due.into_iter().flatten().chain(waiting.into_iter().flatten().filter(is_due))
     }
 
     /// The first job of a lane, if it is due. Blocked jobs take the turns of waiting ones.
-    fn head<K>(&self, slab: &Slab<K>, lane: Lane, now_ms: u64, is_probe: bool) -> Option<u32> {
-        let is_due = |slot: &u32| slab[*slot].due_ms <= now_ms;
+    fn head<K>(
+        &self,
+        slab: &Slab<K>,
+        lane: Lane,
+        now: ScheduleTime,
+        is_probe: bool,
+    ) -> Option<u32> {
+        let is_due = |slot: &u32| slab[*slot].due_at <= now;
         match lane {
             Lane::Fresh => self.fresh.peek(),
             Lane::Waiting => {
@@ -203,21 +220,30 @@ impl DestinationQueue {
     }
 
     /// Make all waiting jobs due.
-    pub(super) fn wake_all<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, now_ms: u64) {
+    pub(super) fn wake_all<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, now: ScheduleTime) {
         let waiting = std::mem::replace(&mut self.waiting, Heap::new(Order::Lane(Lane::Waiting)));
-        self.make_due(&waiting, slab, now_ms);
-        self.wake_blocked(slab, now_ms);
+        self.make_due(&waiting, slab, now);
+        self.wake_blocked(slab, now);
     }
 
     /// Make the jobs due that were deferred because of the server.
-    pub(super) fn wake_blocked<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, now_ms: u64) {
+    pub(super) fn wake_blocked<K: Copy + Ord + Hash>(
+        &mut self,
+        slab: &mut Slab<K>,
+        now: ScheduleTime,
+    ) {
         let blocked = std::mem::replace(&mut self.blocked, Heap::new(Order::Lane(Lane::Blocked)));
-        self.make_due(&blocked, slab, now_ms);
+        self.make_due(&blocked, slab, now);
     }
 
-    fn make_due<K: Copy + Ord + Hash>(&mut self, jobs: &Heap, slab: &mut Slab<K>, now_ms: u64) {
+    fn make_due<K: Copy + Ord + Hash>(
+        &mut self,
+        jobs: &Heap,
+        slab: &mut Slab<K>,
+        now: ScheduleTime,
+    ) {
         for slot in jobs.iter() {
-            slab[slot].due_ms = slab[slot].due_ms.min(now_ms);
+            slab[slot].due_at = slab[slot].due_at.min(now);
             self.backlog.push(slab, slot);
         }
     }
@@ -251,19 +277,19 @@ impl DestinationQueue {
     }
 
     /// When the first waiting job is due.
-    pub(super) fn next_due_ms<K>(&self, slab: &Slab<K>) -> Option<u64> {
+    pub(super) fn next_due<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
         let heads = [&self.waiting, &self.blocked].into_iter().filter_map(Heap::peek);
-        heads.map(|slot| slab[slot].due_ms).min()
+        heads.map(|slot| slab[slot].due_at).min()
     }
 
     /// Since when no mail has been delivered although the server answers: due jobs are not started,
     /// or all are deferred. This is in the future while no job is due.
-    pub(super) fn stuck_since_ms<K>(&self, slab: &Slab<K>) -> Option<u64> {
+    pub(super) fn stuck_since<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
         let heads = [&self.fresh, &self.backlog, &self.waiting, &self.blocked];
-        let due_ms = heads.into_iter().filter_map(Heap::peek).map(|slot| slab[slot].due_ms).min();
-        let not_started = due_ms.map(|due_ms| due_ms.max(self.started_ms));
+        let due_at = heads.into_iter().filter_map(Heap::peek).map(|slot| slab[slot].due_at).min();
+        let not_started = due_at.map(|due_at| due_at.max(self.started_at));
         let is_several = self.waiting.len() + self.blocked.len() >= DEFERRED_MIN;
-        let deferred = self.deferred_since_ms.filter(|_| is_several);
+        let deferred = self.deferred_since.filter(|_| is_several);
         not_started.into_iter().chain(deferred).min()
     }
 

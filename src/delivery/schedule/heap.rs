@@ -4,6 +4,7 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
 use super::job::{Lane, Place, Slab};
+use super::time::ScheduleTime;
 
 /// The order of a heap, which also selects the position that a job stores for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,11 +114,11 @@ impl Heap {
         self.key(slab, self.slots[a]).cmp(&self.key(slab, self.slots[b]))
     }
 
-    fn key<'a, K>(&self, slab: &'a Slab<K>, slot: u32) -> (u64, &'a K) {
+    fn key<'a, K>(&self, slab: &'a Slab<K>, slot: u32) -> (ScheduleTime, &'a K) {
         let job = &slab[slot];
         match self.order {
-            Order::Lane(Lane::Waiting | Lane::Blocked) => (job.due_ms, &job.id),
-            Order::Lane(_) | Order::Age => (0, &job.id),
+            Order::Lane(Lane::Waiting | Lane::Blocked) => (job.due_at, &job.id),
+            Order::Lane(_) | Order::Age => (ScheduleTime::EPOCH, &job.id),
         }
     }
 
@@ -148,7 +149,9 @@ mod tests {
         let mut heap = Heap::new(Order::Lane(Lane::Waiting));
         let slots: Vec<u32> = numbers(500)
             .enumerate()
-            .map(|(id, due_ms)| slab.insert(id, 0, Recipients::One(0), 0, due_ms))
+            .map(|(id, due_at)| {
+                slab.insert(id, 0, Recipients::One(0), 0, ScheduleTime::from_ms(due_at))
+            })
             .collect();
         for slot in &slots {
             heap.push(&mut slab, *slot);
@@ -156,13 +159,13 @@ mod tests {
         for slot in slots.iter().step_by(3) {
             heap.remove(&mut slab, *slot);
         }
-        let (mut last, mut first) = (0, heap.first(&slab, 50).into_iter());
+        let (mut last, mut first) = (ScheduleTime::EPOCH, heap.first(&slab, 50).into_iter());
         assert_eq!(first.len(), 50);
         while let Some(slot) = heap.peek() {
             assert!(first.next().is_none_or(|first| first == slot));
             heap.remove(&mut slab, slot);
-            assert!(slab[slot].due_ms >= last);
-            last = slab[slot].due_ms;
+            assert!(slab[slot].due_at >= last);
+            last = slab[slot].due_at;
         }
     }
 }

@@ -6,52 +6,53 @@ use mxfleet_base::smtp::Destination;
 
 use super::destination::DestinationQueue;
 use super::obstacle::Obstacle;
+use super::time::ScheduleTime;
 use super::{Id, Limit, Schedule};
 
 impl<I: Id> Schedule<I> {
     /// After a change of a destination: queue it for a connection if it needs one, set its alarm,
     /// or remove it if it is empty.
-    pub(super) fn update(&mut self, number: u32, now_ms: u64) {
+    pub(super) fn update(&mut self, number: u32, now: ScheduleTime) {
         let slab = &self.jobs.slab;
         let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
         if destination.is_empty() {
-            return self.remove_destination(number, now_ms);
+            return self.remove_destination(number, now);
         }
         let is_idle = !destination.idle.is_empty() && !destination.is_resumable;
-        if is_idle && destination.has_due(slab, now_ms, false) {
+        if is_idle && destination.has_due(slab, now, false) {
             destination.is_resumable = true;
             self.resumable.push_back(number);
         }
         if let Some(server) = self.servers.rows.get_mut(destination.server)
             && !destination.is_waiting
-            && destination.needs_connection(slab, now_ms, server.is_failing())
+            && destination.needs_connection(slab, now, server.is_failing())
         {
             destination.is_waiting = true;
             server.waiting.push_back(number);
         }
-        if let Some(at_ms) = destination.next_alarm_ms(slab, now_ms)
-            && at_ms < destination.alarm_ms
+        if let Some(at) = destination.next_alarm(slab, now)
+            && at < destination.alarm_at
         {
-            destination.alarm_ms = at_ms;
-            self.alarms.push(Reverse((at_ms, number)));
+            destination.alarm_at = at;
+            self.alarms.push(Reverse((at, number)));
         }
-        self.servers.update(destination.server, now_ms);
+        self.servers.update(destination.server, now);
     }
 
     /// Update the destinations and servers whose alarm time has passed.
-    pub(super) fn fire_alarms(&mut self, now_ms: u64) {
-        while let Some(Reverse((at_ms, number))) = self.alarms.peek().copied()
-            && at_ms <= now_ms
+    pub(super) fn fire_alarms(&mut self, now: ScheduleTime) {
+        while let Some(Reverse((at, number))) = self.alarms.peek().copied()
+            && at <= now
         {
             self.alarms.pop();
             // Alarms that an earlier one replaced, or of removed destinations, are ignored.
             let destination = self.jobs.destinations.get_mut(number);
-            if let Some(destination) = destination.filter(|found| found.alarm_ms == at_ms) {
-                destination.alarm_ms = u64::MAX;
-                self.update(number, now_ms);
+            if let Some(destination) = destination.filter(|found| found.alarm_at == at) {
+                destination.alarm_at = ScheduleTime::MAX;
+                self.update(number, now);
             }
         }
-        self.servers.fire_alarms(now_ms);
+        self.servers.fire_alarms(now);
     }
 
     /// Why the mail of a destination waits, if it or its server fails.
@@ -60,13 +61,13 @@ impl<I: Id> Schedule<I> {
     }
 
     /// The destination leads to this server from now on.
-    pub(super) fn lead(&mut self, number: u32, server: u32, now_ms: u64) {
+    pub(super) fn lead(&mut self, number: u32, server: u32, now: ScheduleTime) {
         let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
         let old = std::mem::replace(&mut destination.server, server);
         if old != server {
             let was_waiting = std::mem::take(&mut destination.is_waiting);
             self.servers.attach(server);
-            self.servers.detach(old, was_waiting.then_some(number), now_ms);
+            self.servers.detach(old, was_waiting.then_some(number), now);
         }
     }
 
@@ -83,13 +84,13 @@ impl<I: Id> Schedule<I> {
         number
     }
 
-    fn remove_destination(&mut self, number: u32, now_ms: u64) {
+    fn remove_destination(&mut self, number: u32, now: ScheduleTime) {
         let Some(queue) = self.jobs.destinations.remove(number) else { return };
         self.jobs.numbers.remove(&queue.destination);
         self.dead.remove(&number);
         if queue.is_resumable {
             self.resumable.retain(|other| *other != number);
         }
-        self.servers.detach(queue.server, queue.is_waiting.then_some(number), now_ms);
+        self.servers.detach(queue.server, queue.is_waiting.then_some(number), now);
     }
 }

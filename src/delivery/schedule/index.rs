@@ -112,6 +112,7 @@ impl Index {
 #[cfg(test)]
 mod tests {
     use super::super::job::Recipients;
+    use super::super::time::ScheduleTime;
     use super::*;
 
     #[test]
@@ -120,7 +121,7 @@ mod tests {
         let mut index = Index::new();
         let mut slots = Vec::new();
         for id in 0..2000_u32 {
-            let slot = slab.insert(id / 2, id % 2, Recipients::One(0), 0, 0);
+            let slot = slab.insert(id / 2, id % 2, Recipients::One(0), 0, ScheduleTime::EPOCH);
             index.insert(&slab, slot);
             slots.push(slot);
         }

@@ -5,6 +5,8 @@
 
 use std::collections::HashMap;
 
+use super::time::ScheduleTime;
+
 /// Indexes of recipients in the message's envelope; never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Recipients {
@@ -90,7 +92,7 @@ impl Place {
 pub(super) struct Job<K> {
     pub(super) id: K,
     /// Since when it is due, or when it will be.
-    pub(super) due_ms: u64,
+    pub(super) due_at: ScheduleTime,
     pub(super) destination: u32,
     /// The recipient's index, or [`MANY`].
     recipient: u32,
@@ -133,11 +135,11 @@ impl<K> Slab<K> {
         destination: u32,
         recipients: Recipients,
         bytes: u64,
-        due_ms: u64,
+        due_at: ScheduleTime,
     ) -> u32 {
         let place = Place::new(Lane::Running, 0);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let row = Job { id, due_ms, destination, recipient: MANY, place, age_position: 0, bytes };
+        let row = Job { id, due_at, destination, recipient: MANY, place, age_position: 0, bytes };
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.rows[slot as usize] = row;
@@ -238,14 +240,18 @@ mod tests {
     #[test]
     fn one_or_several_recipients_are_stored() {
         let mut slab = Slab::new();
-        let one = slab.insert(1, 0, Recipients::One(7), 0, 0);
-        let many = slab.insert(2, 0, Recipients::new(&[1, 2, 3]).unwrap(), 0, 0);
+        let one = slab.insert(1, 0, Recipients::One(7), 0, ScheduleTime::EPOCH);
+        let many = slab.insert(2, 0, Recipients::new(&[1, 2, 3]).unwrap(), 0, ScheduleTime::EPOCH);
         assert_eq!(slab.recipients(one).as_slice(), [7]);
         assert_eq!(slab.recipients(many).as_slice(), [1, 2, 3]);
         slab.set_recipients(many, Recipients::One(2));
         assert_eq!(slab.recipients(many).as_slice(), [2]);
         assert!(slab.many.is_empty());
         slab.remove(one);
-        assert_eq!(slab.insert(3, 0, Recipients::One(0), 0, 0), one, "slots are reused");
+        assert_eq!(
+            slab.insert(3, 0, Recipients::One(0), 0, ScheduleTime::EPOCH),
+            one,
+            "slots are reused"
+        );
     }
 }

@@ -11,6 +11,7 @@ use super::index::Index;
 use super::job::{Lane, Place, Recipients, Slab};
 use super::summary::{JobState, JobSummary};
 use super::table::Table;
+use super::time::ScheduleTime;
 use super::{Arrival, Epoch, Id, Ticket};
 
 /// All jobs, by destination.
@@ -59,7 +60,7 @@ impl<I: Id> Jobs<I> {
         number: u32,
         arrival: Arrival<'_, I>,
         lane: Lane,
-        due_ms: u64,
+        due_at: ScheduleTime,
     ) -> bool {
         let Arrival { id, recipients, bytes, .. } = arrival;
         if self.index.find(&self.slab, id, number).is_some() {
@@ -71,7 +72,7 @@ impl<I: Id> Jobs<I> {
             Some((_, messages)) => *messages += 1,
             None => destination.origins.push((id.origin(), 1)),
         }
-        let slot = self.slab.insert(id, number, recipients, bytes, due_ms);
+        let slot = self.slab.insert(id, number, recipients, bytes, due_at);
         destination.bytes += u64::from(self.slab[slot].bytes);
         self.index.insert(&self.slab, slot);
         destination.enter(&mut self.slab, slot, lane);
@@ -80,16 +81,16 @@ impl<I: Id> Jobs<I> {
 
     /// Move a job to another lane.
     pub(super) fn place(&mut self, slot: u32, lane: Lane) {
-        self.place_due(slot, lane, self.slab[slot].due_ms);
+        self.place_due(slot, lane, self.slab[slot].due_at);
     }
 
     /// The same, with a new time at which the job is due.
-    pub(super) fn place_due(&mut self, slot: u32, lane: Lane, due_ms: u64) {
+    pub(super) fn place_due(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime) {
         let number = self.slab[slot].destination;
         let Some(destination) = self.destinations.get_mut(number) else { return };
         destination.leave(&mut self.slab, slot);
         // Not earlier: the lane that the job leaves is sorted by this time.
-        self.slab[slot].due_ms = due_ms;
+        self.slab[slot].due_at = due_at;
         destination.enter(&mut self.slab, slot, lane);
     }
 
@@ -99,7 +100,7 @@ impl<I: Id> Jobs<I> {
             slot,
             id: job.id,
             recipients: self.slab.recipients(slot),
-            due: self.epoch.instant(job.due_ms),
+            due: self.epoch.instant(job.due_at),
             is_blocked: job.place.lane() == Lane::Blocked,
         };
         self.place(slot, Lane::Running);
@@ -127,11 +128,11 @@ impl<I: Id> Jobs<I> {
     }
 
     /// A running job waits again: in `lane`, unless an operator has held it.
-    pub(super) fn stop(&mut self, slot: u32, lane: Lane, due_ms: u64) {
+    pub(super) fn stop(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime) {
         self.running.remove(&slot);
         self.repeated.remove(&slot);
         let is_held = self.slab[slot].place.lane() == Lane::RunningToHold;
-        self.place_due(slot, if is_held { Lane::Held } else { lane }, due_ms);
+        self.place_due(slot, if is_held { Lane::Held } else { lane }, due_at);
     }
 
     pub(super) fn set_recipients(&mut self, slot: u32, recipients: Recipients) {
@@ -196,7 +197,7 @@ impl<I: Id> Jobs<I> {
         let mut active: HashSet<I> = jobs.into_iter().map(|(id, _)| id).collect();
         for (number, count) in ahead {
             let Some(destination) = self.destinations.get(number) else { continue };
-            let next = destination.upcoming(&self.slab, self.epoch.floor_ms(now), count);
+            let next = destination.upcoming(&self.slab, self.epoch.floor(now), count);
             active.extend(next.map(|slot| self.slab[slot].id));
         }
         active
@@ -265,7 +266,7 @@ impl<I: Id> Jobs<I> {
         let queue = self.destinations.get(job.destination)?;
         let state = match job.place.lane() {
             Lane::Fresh | Lane::Backlog => JobState::Due,
-            Lane::Waiting | Lane::Blocked => JobState::Waiting(self.epoch.instant(job.due_ms)),
+            Lane::Waiting | Lane::Blocked => JobState::Waiting(self.epoch.instant(job.due_at)),
             Lane::Held => JobState::Held,
             Lane::Running | Lane::RunningToHold | Lane::Vacant => JobState::Running,
         };

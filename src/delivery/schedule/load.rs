@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::server::Server;
+use super::time::ScheduleTime;
 use super::{Id, Jobs, Schedule};
 
 /// The connections to a server that this host needs.
@@ -26,8 +27,8 @@ pub struct ServerLoad {
 
 /// The servers of customers that mail is queued for or that have connections.
 pub fn loads<I: Id>(schedule: &Schedule<I>, now: Instant) -> Vec<ServerLoad> {
-    let now_ms = schedule.epoch.floor_ms(now);
-    let all = schedule.servers.rows.iter().filter_map(|row| load(&schedule.jobs, row, now_ms));
+    let now = schedule.epoch.floor(now);
+    let all = schedule.servers.rows.iter().filter_map(|row| load(&schedule.jobs, row, now));
     let mut by_address = BTreeMap::<SocketAddr, ServerLoad>::new();
     for load in all {
         // There are two if only some destinations use the PROXY protocol.
@@ -44,7 +45,7 @@ impl ServerLoad {
     }
 }
 
-fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now_ms: u64) -> Option<ServerLoad> {
+fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now: ScheduleTime) -> Option<ServerLoad> {
     let address = server.key.filter(|key| !key.is_generated)?.address;
     let (concurrency, limit) = (&server.concurrency, server.concurrency.limit());
     let busy = concurrency.connections as usize - server.idle.len();
@@ -54,12 +55,12 @@ fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now_ms: u64) -> Option<ServerLoa
             break;
         }
         let Some(destination) = jobs.destinations.get(*number) else { continue };
-        if destination.needs_connection(&jobs.slab, now_ms, server.is_failing()) {
+        if destination.needs_connection(&jobs.slab, now, server.is_failing()) {
             needed += if destination.is_suspended() { 1 } else { destination.due().max(1) };
         }
     }
     // A failing server gets only a probe, and other hosts may be able to reach it.
-    let most = concurrency.failing().map_or(limit, |failing| u32::from(now_ms >= failing.probe_ms));
+    let most = concurrency.failing().map_or(limit, |failing| u32::from(now >= failing.probe_at));
     Some(ServerLoad {
         address,
         limit,

@@ -38,10 +38,11 @@ mod table;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod time;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use mxfleet_base::smtp::Destination;
 
@@ -49,6 +50,7 @@ use concurrency::PaceBounds;
 use connections::Connection;
 use job::Lane;
 use servers::Servers;
+use time::{Epoch, ScheduleTime};
 
 pub(crate) use backup::avoid_failing;
 pub use job::Recipients;
@@ -88,7 +90,7 @@ pub struct Schedule<I> {
     /// Destinations with due jobs and an idle connection.
     resumable: VecDeque<u32>,
     /// When to update a destination.
-    alarms: BinaryHeap<Reverse<(u64, u32)>>,
+    alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
     /// The destination at which [`Schedule::expired`] continues.
     expiry_cursor: u32,
 }
@@ -120,42 +122,42 @@ impl<I: Id> Schedule<I> {
 
     /// Add a job; `false` if the message is already queued for this destination.
     pub fn add(&mut self, arrival: Arrival<'_, I>, now: Instant) -> bool {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let number = self.intern(arrival.destination, arrival.limit);
-        let due_ms = match arrival.due {
-            Due::At(at) => self.epoch.ceil_ms(at),
-            Due::Fresh | Due::Held => now_ms,
+        let due_at = match arrival.due {
+            Due::At(at) => self.epoch.ceil(at),
+            Due::Fresh | Due::Held => now,
         };
         let is_failing = self.obstacle(number).is_some();
         let lane = match arrival.due {
             Due::Held => Lane::Held,
             Due::Fresh if !is_failing => Lane::Fresh,
-            _ if due_ms > now_ms => Lane::Waiting,
+            _ if due_at > now => Lane::Waiting,
             _ => Lane::Backlog,
         };
-        let is_new = self.jobs.add(number, arrival, lane, due_ms);
-        self.update(number, now_ms);
+        let is_new = self.jobs.add(number, arrival, lane, due_at);
+        self.update(number, now);
         is_new
     }
 
     /// What to start next. Call this after each change until it returns `None`.
     pub fn next(&mut self, now: Instant) -> Option<Start<I>> {
-        let now_ms = self.epoch.floor_ms(now);
-        self.fire_alarms(now_ms);
+        let now = self.epoch.floor(now);
+        self.fire_alarms(now);
         while let Some(number) = self.resumable.pop_front() {
             let Some(destination) = self.jobs.destinations.get_mut(number) else { continue };
             destination.is_resumable = false;
             // The newest: servers close connections that have been idle for long.
             let Some(serial) = destination.idle.last().copied() else { continue };
-            if let Some(ticket) = self.start(number, now_ms, false) {
+            if let Some(ticket) = self.start(number, now, false) {
                 self.stop_idling(serial);
-                self.update(number, now_ms);
+                self.update(number, now);
                 return Some(Start::Resume(serial, ticket));
             }
         }
         while self.open.len() < self.connections_max {
             let server = self.servers.ready.pop_front()?;
-            let started = self.start_at(server, now_ms);
+            let started = self.start_at(server, now);
             if started.is_some() {
                 return started;
             }
@@ -166,26 +168,26 @@ impl<I: Id> Schedule<I> {
     /// Remove a job, or keep what is left of it.
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
     pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<Rest>, now: Instant) {
-        let (number, now_ms) = (self.jobs.slab[ticket.slot].destination, self.epoch.floor_ms(now));
+        let (number, now) = (self.jobs.slab[ticket.slot].destination, self.epoch.floor(now));
         if let Some(Rest { recipients, due, deferred_by }) = rest {
             let is_repeated = self.jobs.is_repeated(ticket.slot);
-            let (lane, due_ms) = match deferred_by {
+            let (lane, due_at) = match deferred_by {
                 DeferredBy::Unconfirmed => {
-                    let due_ms = self.epoch.ceil_ms(due);
+                    let due_at = self.epoch.ceil(due);
                     if let Some(queue) = self.jobs.destinations.get_mut(number) {
-                        queue.unconfirmed_until_ms = queue.unconfirmed_until_ms.max(due_ms);
+                        queue.unconfirmed_until = queue.unconfirmed_until.max(due_at);
                     }
-                    (Lane::Waiting, due_ms)
+                    (Lane::Waiting, due_at)
                 }
-                _ if is_repeated => (Lane::Backlog, now_ms),
-                DeferredBy::Message => (Lane::Waiting, self.epoch.ceil_ms(due)),
-                DeferredBy::Server => (Lane::Blocked, self.epoch.ceil_ms(due)),
+                _ if is_repeated => (Lane::Backlog, now),
+                DeferredBy::Message => (Lane::Waiting, self.epoch.ceil(due)),
+                DeferredBy::Server => (Lane::Blocked, self.epoch.ceil(due)),
             };
             self.jobs.set_recipients(ticket.slot, recipients);
-            self.stop(ticket.slot, lane, due_ms, now_ms);
+            self.stop(ticket.slot, lane, due_at, now);
         } else {
             self.jobs.remove(ticket.slot);
-            self.update(number, now_ms);
+            self.update(number, now);
         }
     }
 
@@ -202,27 +204,27 @@ impl<I: Id> Schedule<I> {
 
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
     fn put_back(&mut self, ticket: Ticket<I>, lane: Lane, now: Instant) {
-        let due_ms = self.jobs.slab[ticket.slot].due_ms;
-        self.stop(ticket.slot, lane, due_ms, self.epoch.floor_ms(now));
+        let due_at = self.jobs.slab[ticket.slot].due_at;
+        self.stop(ticket.slot, lane, due_at, self.epoch.floor(now));
     }
 
     /// An attempt has ended, and the job waits again.
-    fn stop(&mut self, slot: u32, lane: Lane, due_ms: u64, now_ms: u64) {
+    fn stop(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime, now: ScheduleTime) {
         let number = self.jobs.slab[slot].destination;
         if self.jobs.is_repeated(slot)
             && let Some(queue) = self.jobs.destinations.get_mut(number)
         {
-            self.servers.probe_now(queue, now_ms);
+            self.servers.probe_now(queue, now);
         }
-        self.jobs.stop(slot, lane, due_ms);
-        self.update(number, now_ms);
+        self.jobs.stop(slot, lane, due_at);
+        self.update(number, now);
     }
 
     /// When to call [`Schedule::next`] again if nothing changes before.
     pub fn next_wake(&self) -> Option<Instant> {
-        let destination_ms = self.alarms.peek().map(|Reverse((at_ms, _))| *at_ms);
-        let next_ms = destination_ms.into_iter().chain(self.servers.next_alarm_ms()).min();
-        next_ms.map(|at_ms| self.epoch.instant(at_ms))
+        let destination_alarm = self.alarms.peek().map(|Reverse((at, _))| *at);
+        let next_time = destination_alarm.into_iter().chain(self.servers.next_alarm()).min();
+        next_time.map(|at| self.epoch.instant(at))
     }
 
     /// Start the jobs that have expired, so that they can be ended. Looks at up to `budget`
@@ -270,33 +272,10 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Start the next job of a destination.
-    fn start(&mut self, number: u32, now_ms: u64, is_probe: bool) -> Option<Ticket<I>> {
+    fn start(&mut self, number: u32, now: ScheduleTime, is_probe: bool) -> Option<Ticket<I>> {
         let destination = self.jobs.destinations.get_mut(number)?;
-        let slot = destination.choose(&self.jobs.slab, now_ms, is_probe)?;
-        destination.started_ms = now_ms;
+        let slot = destination.choose(&self.jobs.slab, now, is_probe)?;
+        destination.started_at = now;
         Some(self.jobs.start(slot))
     }
-}
-
-/// The beginning of the schedule's time, which it counts in milliseconds.
-#[derive(Debug, Clone, Copy)]
-struct Epoch(Instant);
-
-impl Epoch {
-    fn floor_ms(self, at: Instant) -> u64 {
-        u64::try_from(at.saturating_duration_since(self.0).as_millis()).unwrap_or(u64::MAX)
-    }
-
-    fn ceil_ms(self, at: Instant) -> u64 {
-        ceil_ms(at.saturating_duration_since(self.0))
-    }
-
-    fn instant(self, at_ms: u64) -> Instant {
-        self.0.checked_add(Duration::from_millis(at_ms)).unwrap_or(self.0)
-    }
-}
-
-/// Rounded up, so that no job is due too early.
-fn ceil_ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
 }

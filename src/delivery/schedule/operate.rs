@@ -24,31 +24,31 @@ impl<I: Id> Schedule<I> {
     /// Everything that waits for a destination is due now, and its server is probed now if it
     /// fails. Returns the numbers of due and of held jobs.
     pub fn retry_destination(&mut self, destination: &Destination, now: Instant) -> (usize, usize) {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let Some(number) = self.jobs.numbers.get(destination).copied() else { return (0, 0) };
         let Some(queue) = self.jobs.destinations.get_mut(number) else { return (0, 0) };
-        queue.wake_all(&mut self.jobs.slab, now_ms);
+        queue.wake_all(&mut self.jobs.slab, now);
         let counts = (queue.queued(), queue.held as usize);
-        self.servers.probe_now(queue, now_ms);
+        self.servers.probe_now(queue, now);
         self.jobs.repeat_all(number);
-        self.update(number, now_ms);
+        self.update(number, now);
         counts
     }
 
     /// A retry that cannot end the pause after an unconfirmed delivery: during one, it wakes only
     /// what waits for a connection.
     pub(crate) fn retry_for_client(&mut self, wanted: &Destination, now: Instant) {
-        let now_ms = self.epoch.floor_ms(now);
+        let (instant, now) = (now, self.epoch.floor(now));
         for number in self.jobs.numbers_of(wanted) {
             let Some(queue) = self.jobs.destinations.get_mut(number) else { continue };
-            if queue.unconfirmed_until_ms <= now_ms {
+            if queue.unconfirmed_until <= now {
                 let destination = queue.destination.clone();
-                self.retry_destination(&destination, now);
+                self.retry_destination(&destination, instant);
                 continue;
             }
-            queue.wake_blocked(&mut self.jobs.slab, now_ms);
-            self.servers.probe_now(queue, now_ms);
-            self.update(number, now_ms);
+            queue.wake_blocked(&mut self.jobs.slab, now);
+            self.servers.probe_now(queue, now);
+            self.update(number, now);
         }
     }
 
@@ -73,32 +73,32 @@ impl<I: Id> Schedule<I> {
 
     /// One job is due now; `false` if there is none, or it is held.
     pub fn retry(&mut self, id: I, destination: &Destination, now: Instant) -> bool {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let Some(slot) = self.jobs.find(id, destination) else { return false };
         match self.jobs.slab[slot].place.lane() {
             Lane::Held | Lane::RunningToHold => return false,
-            Lane::Waiting | Lane::Blocked => self.jobs.place_due(slot, Lane::Backlog, now_ms),
+            Lane::Waiting | Lane::Blocked => self.jobs.place_due(slot, Lane::Backlog, now),
             Lane::Running => self.jobs.repeat(slot),
             Lane::Fresh | Lane::Backlog | Lane::Vacant => {}
         }
         let number = self.jobs.slab[slot].destination;
         if let Some(queue) = self.jobs.destinations.get_mut(number) {
-            self.servers.probe_now(queue, now_ms);
+            self.servers.probe_now(queue, now);
         }
-        self.update(number, now_ms);
+        self.update(number, now);
         true
     }
 
     /// A held job is due now; `false` if there is none, or it is not held.
     pub fn release(&mut self, id: I, destination: &Destination, now: Instant) -> bool {
-        let now_ms = self.epoch.floor_ms(now);
+        let now = self.epoch.floor(now);
         let Some(slot) = self.jobs.find(id, destination) else { return false };
         match self.jobs.slab[slot].place.lane() {
-            Lane::Held => self.jobs.place_due(slot, Lane::Backlog, now_ms),
+            Lane::Held => self.jobs.place_due(slot, Lane::Backlog, now),
             Lane::RunningToHold => self.jobs.slab[slot].place = Place::new(Lane::Running, 0),
             _ => return false,
         }
-        self.update(self.jobs.slab[slot].destination, now_ms);
+        self.update(self.jobs.slab[slot].destination, now);
         true
     }
 
@@ -111,7 +111,7 @@ impl<I: Id> Schedule<I> {
         }
         let (number, recipients) = (job.destination, self.jobs.slab.recipients(slot));
         self.jobs.remove(slot);
-        self.update(number, self.epoch.floor_ms(now));
+        self.update(number, self.epoch.floor(now));
         Removal::Removed(recipients)
     }
 
@@ -132,7 +132,7 @@ impl<I: Id> Schedule<I> {
             if let Some(server) = self.servers.rows.get_mut(number) {
                 server.concurrency.set_limit(limit);
                 server.update_share(&share);
-                self.servers.update(number, self.epoch.floor_ms(now));
+                self.servers.update(number, self.epoch.floor(now));
             }
         }
     }

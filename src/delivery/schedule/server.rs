@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use super::concurrency::{ConcurrencyWindow, PaceBounds};
 use super::terms::Limit;
+use super::time::ScheduleTime;
 
 /// What identifies a server. Generated mail has separate connections, so that it does not delay the
 /// mail of customers.
@@ -34,7 +35,7 @@ pub(super) struct Server {
     /// It may get a new connection.
     pub(super) is_ready: bool,
     /// The time of its next alarm.
-    pub(super) alarm_ms: u64,
+    pub(super) alarm_at: ScheduleTime,
 }
 
 impl Server {
@@ -47,7 +48,7 @@ impl Server {
             idle: Vec::new(),
             closing: Vec::new(),
             is_ready: false,
-            alarm_ms: u64::MAX,
+            alarm_at: ScheduleTime::MAX,
         }
     }
 
@@ -75,38 +76,38 @@ impl Server {
     }
 
     /// Whether a connection may be started.
-    pub(super) fn may_open(&self, now_ms: u64) -> bool {
-        self.concurrency.may_open(now_ms) || self.extra_ms().is_some_and(|at_ms| at_ms <= now_ms)
+    pub(super) fn may_open(&self, now: ScheduleTime) -> bool {
+        self.concurrency.may_open(now) || self.extra_at().is_some_and(|at| at <= now)
     }
 
     /// When another connection may be started although the window is full: not while one is idle,
     /// which can make room.
-    fn extra_ms(&self) -> Option<u64> {
-        self.concurrency.extra_ms().filter(|_| self.idle.is_empty())
+    fn extra_at(&self) -> Option<ScheduleTime> {
+        self.concurrency.extra_at().filter(|_| self.idle.is_empty())
     }
 
     /// Whether something can be done here.
-    pub(super) fn has_work(&self, now_ms: u64) -> bool {
-        let can_start = self.may_open(now_ms) || self.in_the_way().is_some();
+    pub(super) fn has_work(&self, now: ScheduleTime) -> bool {
+        let can_start = self.may_open(now) || self.in_the_way().is_some();
         (!self.waiting.is_empty() && can_start) || self.excess().is_some()
     }
 
     /// Whether nothing uses the server and nothing must be remembered about it.
-    pub(super) fn is_obsolete(&self, now_ms: u64) -> bool {
-        self.is_unused() && (self.key.is_none() || self.concurrency.remembered_until_ms() <= now_ms)
+    pub(super) fn is_obsolete(&self, now: ScheduleTime) -> bool {
+        self.is_unused() && (self.key.is_none() || self.concurrency.remembered_until() <= now)
     }
 
     /// When the server must be updated if nothing changes before.
-    pub(super) fn next_alarm_ms(&self) -> Option<u64> {
+    pub(super) fn next_alarm(&self) -> Option<ScheduleTime> {
         if self.is_unused() {
-            return Some(self.concurrency.remembered_until_ms());
+            return Some(self.concurrency.remembered_until());
         }
         if self.waiting.is_empty() {
             return None;
         }
         match self.concurrency.failing() {
-            Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_ms),
-            None => self.extra_ms(),
+            Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_at),
+            None => self.extra_at(),
         }
     }
 

@@ -8,6 +8,7 @@ use super::concurrency::{ConcurrencyWindow, PaceBounds};
 use super::destination::DestinationQueue;
 use super::server::{Server, ServerKey};
 use super::table::Table;
+use super::time::ScheduleTime;
 use super::{Id, Jobs, Limit};
 
 /// Servers by number.
@@ -18,7 +19,7 @@ pub(super) struct Servers {
     pub(super) bounds: PaceBounds,
     /// Servers that may get a connection for a due job, in order.
     pub(super) ready: VecDeque<u32>,
-    alarms: BinaryHeap<Reverse<(u64, u32)>>,
+    alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
     /// Servers with a connection.
     pub(super) connected: usize,
     /// Destinations whose server is dead.
@@ -87,7 +88,7 @@ impl Servers {
 
     /// A destination leads to this server no longer. `waiting`: its number, if it waits for a
     /// connection.
-    pub(super) fn detach(&mut self, number: u32, waiting: Option<u32>, now_ms: u64) {
+    pub(super) fn detach(&mut self, number: u32, waiting: Option<u32>, now: ScheduleTime) {
         if let Some(server) = self.rows.get_mut(number) {
             server.destinations -= 1;
             self.dead -= usize::from(server.concurrency.is_dead());
@@ -95,35 +96,40 @@ impl Servers {
                 server.waiting.retain(|other| *other != destination);
             }
         }
-        self.update(number, now_ms);
+        self.update(number, now);
     }
 
     /// Count a connection to a server.
-    pub(super) fn occupy(&mut self, number: u32, serial: u64, now_ms: u64) {
+    pub(super) fn occupy(&mut self, number: u32, serial: u64, now: ScheduleTime) {
         if let Some(server) = self.rows.get_mut(number) {
             self.connected += usize::from(server.concurrency.connections == 0);
-            server.concurrency.open(serial, now_ms);
+            server.concurrency.open(serial, now);
         }
     }
 
     /// A connection to a server ends, which `leave` records.
-    pub(super) fn vacate(&mut self, number: u32, leave: impl FnOnce(&mut Server), now_ms: u64) {
+    pub(super) fn vacate(
+        &mut self,
+        number: u32,
+        leave: impl FnOnce(&mut Server),
+        now: ScheduleTime,
+    ) {
         if let Some(server) = self.rows.get_mut(number) {
             leave(server);
             self.connected -= usize::from(server.concurrency.connections == 0);
         }
-        self.update(number, now_ms);
+        self.update(number, now);
     }
 
     /// The first of these servers that accepts connections, or else the one that is probed first.
     /// Not one that is being probed: that may take minutes.
     pub(super) fn soonest(&self, numbers: &[u32]) -> Option<u32> {
-        let probe_ms = |number: u32| match self.rows.get(number)?.concurrency.failing() {
-            Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_ms),
-            None => Some(0),
+        let probe_at = |number: u32| match self.rows.get(number)?.concurrency.failing() {
+            Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_at),
+            None => Some(ScheduleTime::EPOCH),
         };
-        let candidates = numbers.iter().filter_map(|number| Some((probe_ms(*number)?, *number)));
-        candidates.min_by_key(|(at_ms, _)| *at_ms).map(|(_, number)| number)
+        let candidates = numbers.iter().filter_map(|number| Some((probe_at(*number)?, *number)));
+        candidates.min_by_key(|(at, _)| *at).map(|(_, number)| number)
     }
 
     /// The destination that gets the next connection to this server, which is then the first that
@@ -133,7 +139,7 @@ impl Servers {
         &mut self,
         number: u32,
         jobs: &mut Jobs<I>,
-        now_ms: u64,
+        now: ScheduleTime,
     ) -> Option<u32> {
         let server = self.rows.get_mut(number)?;
         loop {
@@ -143,7 +149,7 @@ impl Servers {
             let place = server.waiting.iter().position(has_none).unwrap_or(0);
             let first = server.waiting.remove(place)?;
             let destination = jobs.destinations.get_mut(first)?;
-            if destination.needs_connection(&jobs.slab, now_ms, server.is_failing()) {
+            if destination.needs_connection(&jobs.slab, now, server.is_failing()) {
                 server.waiting.push_front(first);
                 return Some(first);
             }
@@ -158,12 +164,12 @@ impl Servers {
     }
 
     /// An operator wants a destination and its server to be probed now, if they fail.
-    pub(super) fn probe_now(&mut self, queue: &mut DestinationQueue, now_ms: u64) {
+    pub(super) fn probe_now(&mut self, queue: &mut DestinationQueue, now: ScheduleTime) {
         let server = self.rows.get_mut(queue.server).map(|server| &mut server.concurrency);
         server
             .into_iter()
             .chain(queue.concurrency_mut())
-            .for_each(|concurrency| concurrency.probe_now(now_ms));
+            .for_each(|concurrency| concurrency.probe_now(now));
     }
 
     /// Record a success or failure of a server.
@@ -181,42 +187,42 @@ impl Servers {
 
     /// After a change of a server: queue it for a connection if it needs one, set its alarm, or
     /// remove it if nothing must be remembered about it.
-    pub(super) fn update(&mut self, number: u32, now_ms: u64) {
+    pub(super) fn update(&mut self, number: u32, now: ScheduleTime) {
         let Some(server) = self.rows.get_mut(number) else { return };
-        if server.is_obsolete(now_ms) {
+        if server.is_obsolete(now) {
             return self.remove(number);
         }
-        if !server.is_ready && server.has_work(now_ms) {
+        if !server.is_ready && server.has_work(now) {
             server.is_ready = true;
             self.ready.push_back(number);
         }
-        if let Some(at_ms) = server.next_alarm_ms()
-            && at_ms > now_ms
-            && at_ms < server.alarm_ms
+        if let Some(at) = server.next_alarm()
+            && at > now
+            && at < server.alarm_at
         {
-            server.alarm_ms = at_ms;
-            self.alarms.push(Reverse((at_ms, number)));
+            server.alarm_at = at;
+            self.alarms.push(Reverse((at, number)));
         }
     }
 
     /// Update the servers whose alarm time has passed.
-    pub(super) fn fire_alarms(&mut self, now_ms: u64) {
-        while let Some(Reverse((at_ms, number))) = self.alarms.peek().copied()
-            && at_ms <= now_ms
+    pub(super) fn fire_alarms(&mut self, now: ScheduleTime) {
+        while let Some(Reverse((at, number))) = self.alarms.peek().copied()
+            && at <= now
         {
             self.alarms.pop();
             // Alarms that an earlier one replaced, or of removed servers, are ignored.
             let server = self.rows.get_mut(number);
-            if let Some(server) = server.filter(|server| server.alarm_ms == at_ms) {
-                server.alarm_ms = u64::MAX;
-                self.update(number, now_ms);
+            if let Some(server) = server.filter(|server| server.alarm_at == at) {
+                server.alarm_at = ScheduleTime::MAX;
+                self.update(number, now);
             }
         }
     }
 
     /// When [`Servers::fire_alarms`] has something to do.
-    pub(super) fn next_alarm_ms(&self) -> Option<u64> {
-        self.alarms.peek().map(|Reverse((at_ms, _))| *at_ms)
+    pub(super) fn next_alarm(&self) -> Option<ScheduleTime> {
+        self.alarms.peek().map(|Reverse((at, _))| *at)
     }
 
     fn remove(&mut self, number: u32) {

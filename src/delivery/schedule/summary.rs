@@ -138,7 +138,7 @@ impl<I: Id> Schedule<I> {
     pub fn last_failure(&self, destination: &Destination) -> Option<Instant> {
         let number = *self.jobs.numbers.get(destination)?;
         let Obstacle { failing, concurrency, .. } = self.obstacle(number)?;
-        (failing.is_dead() && !concurrency.is_in_use()).then(|| self.epoch.instant(failing.last_ms))
+        (failing.is_dead() && !concurrency.is_in_use()).then(|| self.epoch.instant(failing.last_at))
     }
 }
 
@@ -148,7 +148,7 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
     jobs.destinations.iter().map(|queue| {
         let server = servers.rows.get(queue.server);
         let obstacle = Obstacle::of(queue, &servers.rows);
-        let stuck_since_ms = queue.stuck_since_ms(&jobs.slab).filter(|_| obstacle.is_none());
+        let stuck_since = queue.stuck_since(&jobs.slab).filter(|_| obstacle.is_none());
         DestinationSummary {
             destination: queue.destination.clone(),
             messages: queue.queued() + queue.held as usize + queue.running as usize,
@@ -158,14 +158,14 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
             held: queue.held,
             running: queue.running,
             oldest: queue.oldest().map(|slot| jobs.slab[slot].id),
-            next_due: queue.next_due_ms(&jobs.slab).map(|ms| epoch.instant(ms)),
+            next_due: queue.next_due(&jobs.slab).map(|ms| epoch.instant(ms)),
             connections: queue.connections,
             server: server.and_then(server_summary),
-            stuck_since: stuck_since_ms.map(|ms| epoch.instant(ms)),
+            stuck_since: stuck_since.map(|ms| epoch.instant(ms)),
             failing: obstacle.map(|obstacle| FailingSummary {
-                since: epoch.instant(obstacle.failing.since_ms),
+                since: epoch.instant(obstacle.failing.since),
                 dead: obstacle.failing.is_dead(),
-                next_probe: epoch.instant(obstacle.failing.probe_ms),
+                next_probe: epoch.instant(obstacle.failing.probe_at),
                 failure: obstacle.failing.error.clone(),
                 error: obstacle.error(),
             }),
@@ -179,16 +179,15 @@ pub(crate) fn census<I: Id>(
     now: Instant,
     stalled_after: Duration,
 ) -> Census {
-    let now_ms = schedule.epoch.floor_ms(now);
-    let after_ms = super::ceil_ms(stalled_after);
+    let now = schedule.epoch.floor(now);
     let mut census = Census::default();
     for queue in schedule.jobs.destinations.iter() {
         census.all += 1;
         if let Some(obstacle) = Obstacle::of(queue, &schedule.servers.rows) {
             census.throttled += 1;
             census.dead += usize::from(obstacle.failing.is_dead());
-        } else if let Some(since_ms) = queue.stuck_since_ms(&schedule.jobs.slab) {
-            census.stalled += usize::from(now_ms.saturating_sub(since_ms) >= after_ms);
+        } else if let Some(since) = queue.stuck_since(&schedule.jobs.slab) {
+            census.stalled += usize::from(now - since >= stalled_after);
         }
     }
     census

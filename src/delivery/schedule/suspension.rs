@@ -33,7 +33,7 @@ pub fn suspend<I: Id>(
     (relay, error): (Option<Arc<str>>, &Failure),
     now: Instant,
 ) {
-    let now_ms = schedule.epoch.floor_ms(now);
+    let now = schedule.epoch.floor(now);
     let (entropy, bounds) = (entropy(schedule, permit), schedule.servers.bounds);
     let Some(destination) = schedule.jobs.destinations.get_mut(permit.number) else { return };
     let new = || Throttle {
@@ -41,14 +41,14 @@ pub fn suspend<I: Id>(
         relay: None,
     };
     let mut throttle = destination.throttle.take().unwrap_or_else(|| Box::new(new()));
-    let failure = Setback { bounds: &bounds, error, now_ms, entropy };
+    let failure = Setback { bounds: &bounds, error, now, entropy };
     throttle.concurrency.failure(permit.serial, schedule.serial, &failure);
     throttle.relay = relay;
     if throttle.concurrency.is_dead() {
         schedule.dead.insert(permit.number);
     }
     destination.throttle = Some(throttle);
-    schedule.update(permit.number, now_ms);
+    schedule.update(permit.number, now);
 }
 
 /// Varies the pause after a failure of this connection.

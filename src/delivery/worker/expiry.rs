@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_base::system::clock::{self, wall_ms, wall_us};
+use mxfleet_base::system::clock::{self, wall_time, wall_us};
 use mxfleet_cluster::settings;
 use mxfleet_spool::EntryId;
 use tokio::task::JoinSet;
@@ -53,7 +53,7 @@ impl Expiry {
         let lifetime = view.settings().get(settings::queue::LIFETIME);
         engine.update(|state, now| state.drop_stale(now));
         // The age of a message is in its ID, and the local clock may be years behind.
-        engine.parts.clock.catch_up(engine.parts.cluster.clock(wall_ms()).agreed());
+        engine.parts.clock.catch_up(engine.parts.cluster.clock(wall_time()).agreed());
         engine.parts.spool.skip_ids_to(engine.parts.clock.now());
         if !engine.parts.cluster.is_current() {
             return; // the fleet may have extended the lifetime meanwhile

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Destination, Enhanced, Failure};
-use mxfleet_base::system::clock::{self, moment, wall_ms};
-use mxfleet_cluster::Cluster;
+use mxfleet_base::system::clock::{self, moment, wall_time};
+use mxfleet_cluster::{Cluster, UnixTime};
 
 use super::Engine;
 use super::state::Job;
@@ -18,13 +18,15 @@ const WAIT_MAX: Duration = Duration::from_mins(15);
 /// RFC 3463 section 3.4: system not accepting network messages.
 const NOT_ACCEPTING: Enhanced = Enhanced(4, 3, 2);
 
-/// How long the maintenance of a destination's servers will take, and its end: milliseconds since
-/// 1970, UTC.
-pub(super) fn maintenance(cluster: &Cluster, destination: &Destination) -> Option<(Duration, u64)> {
-    let now = cluster.clock(wall_ms()).agreed();
+/// How long the maintenance of a destination's servers will take, and its end.
+pub(super) fn maintenance(
+    cluster: &Cluster,
+    destination: &Destination,
+) -> Option<(Duration, UnixTime)> {
+    let now = cluster.clock(wall_time()).agreed();
     let view = cluster.view();
-    let ends_ms = view.incidents().maintenance_until(&destination.row(&view)?.name, now)?;
-    Some((Duration::from_millis(ends_ms.saturating_sub(now.ms())), ends_ms))
+    let ends_at = view.incidents().maintenance_until(&destination.row(&view)?.name, now)?;
+    Some((ends_at - now.time(), ends_at))
 }
 
 impl Engine {
@@ -33,14 +35,14 @@ impl Engine {
         self: &Arc<Self>,
         permit: &Permit,
         mut job: Job,
-        (left, ends_ms): (Duration, u64),
+        (left, ends_at): (Duration, UnixTime),
     ) {
         let message = match self.load(&mut job).await {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
         let attempt = self.attempt_of(&job, message, None, clock::now());
-        let text = format!("the customer announced maintenance until {}", moment(ends_ms));
+        let text = format!("the customer announced maintenance until {}", moment(ends_at));
         let why =
             Verdict::Retry { scope: Scope::Message, failure: Failure::local(NOT_ACCEPTING, text) };
         let recipients = job.ticket.recipients.as_slice();

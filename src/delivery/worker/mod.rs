@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Destination, Enhanced};
-use mxfleet_base::system::clock::{self, micros, wall_ms};
+use mxfleet_base::system::clock::{self, micros, wall_time};
 use mxfleet_base::system::queue_clock::{QueueClock, Timeline};
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::attempts;
@@ -184,7 +184,7 @@ impl QueueManager {
                 _ = reread.tick() => {
                     self.reread().await;
                     self.forget_suspects();
-                    engine.health().expire(wall_ms());
+                    engine.health().expire(wall_time());
                     self.save_clock().await;
                 }
                 Ok(()) = tables.changed() => {

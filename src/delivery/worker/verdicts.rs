@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Address, Response};
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{State, domain_of};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{State, UnixTime, domain_of};
 use mxfleet_spool::Queued;
 
 use super::Engine;
@@ -29,23 +29,23 @@ impl Engine {
         // Nobody repairs a stranger's server for our bounces, so they do not wait for that.
         let accepts_relay = domain.is_none()
             || responses.iter().any(|(_, one)| matches!(one, Response::Accepted { .. }));
-        let watched_since_ms = domain.and_then(|to| health.watched_since_ms(to));
+        let watched_since = domain.and_then(|to| health.watched_since(to));
         let last_us = |recipient| message.state(recipient)?.at_us;
         let mut judged = AttemptResults::judge(responses, |recipient| FailureContext {
             attempt: message.attempts(recipient).saturating_add(1),
             last: message.last_failure(recipient),
             accepts_relay,
             rejects_everybody: domain.is_some_and(|to| health.would_reject_everybody(to, sender)),
-            has_watched: watched_since_ms
+            has_watched: watched_since
                 .zip(last_us(recipient))
-                .is_some_and(|(since_ms, last_us)| since_ms <= last_us / 1000),
+                .is_some_and(|(since, last_us)| since <= UnixTime::from_us(last_us)),
             has_other_server: has_other_server(recipient),
             sees_client,
             is_smarthost: attempt.is_smarthost,
         });
         let verdicts: Vec<&Verdict> = judged.results.iter().map(|result| &result.verdict).collect();
         judged.effect = match domain {
-            Some(domain) => health.record(domain, sender, &verdicts, wall_ms()),
+            Some(domain) => health.record(domain, sender, &verdicts, wall_time()),
             None => Effect::of(&verdicts),
         };
         judged
@@ -72,7 +72,7 @@ impl Engine {
             if reporter.is_forged(&attempt.message).await {
                 results.iter_mut().for_each(|result| revise(&mut result.verdict, Later::Forged));
             } else if let Some(domain) = &attempt.domain {
-                self.health().record_spf_rejection(domain, failure, wall_ms());
+                self.health().record_spf_rejection(domain, failure, wall_time());
             }
         }
         let reported = reporter.report(attempt, results).await;
@@ -94,18 +94,18 @@ impl Engine {
         let Some(recipient) = message.envelope.recipients.get(result.recipient as usize) else {
             return;
         };
-        let (address, now_ms) = (&recipient.address, wall_ms());
+        let (address, now) = (&recipient.address, wall_time());
         let is_unknown =
             matches!(result.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
         let seen = Observation {
             recipient: address.as_str(),
-            is_valid: !is_unknown || is_valid(&self.parts.cluster.view(), &recipient.key(), now_ms),
+            is_valid: !is_unknown || is_valid(&self.parts.cluster.view(), &recipient.key(), now),
             verdict: &result.verdict,
-            age_ms: delays.total_us() / 1000,
+            age: Duration::from_micros(delays.total_us()),
             bytes: message.bytes,
             took: Duration::from_micros(delays.connect_us.saturating_add(delays.transmit_us)),
         };
-        self.health().observe(domain, &seen, now_ms);
+        self.health().observe(domain, &seen, now);
     }
 }
 
@@ -115,8 +115,8 @@ fn is_spf_rejection(result: &RecipientResult) -> bool {
 
 /// Whether a recipient exists as far as the fleet knows: its customer listed it, or it accepted
 /// mail recently.
-fn is_valid(view: &State, address: &str, now_ms: u64) -> bool {
-    let entry = || view.blacklist().entry(address, now_ms);
-    let is_trusted = || entry().is_some_and(|entry| entry.trusted_until_ms > Some(now_ms));
+fn is_valid(view: &State, address: &str, now: UnixTime) -> bool {
+    let entry = || view.blacklist().entry(address, now);
+    let is_trusted = || entry().is_some_and(|entry| entry.trusted_until > Some(now));
     view.recipients().list(domain_of(address)).is_some() || is_trusted()
 }

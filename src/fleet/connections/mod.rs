@@ -11,7 +11,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command, HostId};
 use mxfleet_delivery::schedule;
 use mxfleet_delivery::worker::{ConnectionShares, QueueManager};
@@ -71,7 +71,7 @@ impl FleetConnections {
         }
         for reports in step_result.reports.chunks(CONNECTION_REPORTS_MAX) {
             let command = Command::Connections { host, reports: reports.to_vec() };
-            if let Err(error) = self.cluster.change(ACTOR, wall_ms(), command).await {
+            if let Err(error) = self.cluster.change(ACTOR, wall_time(), command).await {
                 tracing::debug!(%error, "cannot report the connections that this host needs yet");
             }
         }

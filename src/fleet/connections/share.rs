@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::{ConnectionReport, ConnectionShare, HostId, State};
+use mxfleet_cluster::{ConnectionReport, ConnectionShare, HostId, State, UnixTime};
 use mxfleet_delivery::schedule::ServerLoad;
 
 /// A host asks for more connections after mail has waited for this time.
@@ -148,7 +148,8 @@ impl Need {
             && current.held == 0
             && since.is_none_or(|since| since >= REPEAT_PAUSE);
         let gives_up = pledge.as_ref().is_some_and(|pledge| !pledge.is_reported || may_report);
-        let must_renew = current.seen_ms > 0 && since.is_none_or(|since| since >= RENEWAL_PAUSE);
+        let must_renew =
+            current.seen_at > UnixTime::EPOCH && since.is_none_or(|since| since >= RENEWAL_PAUSE);
         let must_report = gives_up || waits_for_turn || must_renew || (is_changed && may_report);
         if !must_report {
             return None;

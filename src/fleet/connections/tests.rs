@@ -1,6 +1,6 @@
 //! Three hosts whose views of the replicated state lag behind, and whose reports are delayed.
 
-use mxfleet_cluster::{ClusterCommand, HostCommand, HostId, NewHost, Request};
+use mxfleet_cluster::{ClusterCommand, HostCommand, HostId, NewHost, Request, UnixTime};
 use mxfleet_delivery::schedule::ServerLoad;
 use mxfleet_delivery::schedule::retry::mix;
 
@@ -62,7 +62,10 @@ impl World {
         world.apply(ClusterCommand::Bootstrap { host: new_host(1), seed: 9 }.into());
         for n in 2..=HOSTS {
             let (hash, name) = ([u8::try_from(n).unwrap(); 32], format!("mx{n}"));
-            world.apply(ClusterCommand::IssueToken { hash, name, expires_ms: 60_000 }.into());
+            world.apply(
+                ClusterCommand::IssueToken { hash, name, expires_at: UnixTime::from_ms(60_000) }
+                    .into(),
+            );
             world.apply(ClusterCommand::Join { token: hash, host: new_host(n) }.into());
         }
         for n in 1..=HOSTS {
@@ -84,8 +87,8 @@ impl World {
 
     fn apply(&mut self, command: Command) {
         self.index += 1;
-        let at_ms = 1000 + u64::try_from(self.elapsed.as_millis()).unwrap();
-        let request = Request::new(self.index.into(), "test", at_ms, command);
+        let at = UnixTime::from_secs(1) + self.elapsed;
+        let request = Request::new(self.index.into(), "test", at, command);
         self.state.apply(self.index, &request).unwrap();
     }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostState, LossCommand};
 use mxfleet_cluster::{HostId, settings};
@@ -94,7 +94,7 @@ impl Inner {
         }
         let name = &host.name;
         let command = LossCommand::Declare { name: name.clone() };
-        match self.cluster.change(ACTOR, wall_ms(), command).await {
+        match self.cluster.change(ACTOR, wall_time(), command).await {
             Ok(Ok(_)) => tracing::warn!("host {name} is lost: other hosts deliver its mail"),
             Ok(Err(refusal)) => tracing::warn!(%refusal, "host {name} does not answer"),
             Err(error) => tracing::debug!(%error, "cannot declare host {name} lost yet"),

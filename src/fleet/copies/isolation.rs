@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Host, HostId, LossCommand, State};
@@ -227,7 +227,7 @@ async fn rejoin(inner: &Inner, loss: Loss, count: usize) {
         true => LossCommand::Return { name, epoch: loss.epoch },
         false => LossCommand::Succeed { name, removed: loss.host },
     };
-    match inner.cluster.change(ACTOR, wall_ms(), command).await {
+    match inner.cluster.change(ACTOR, wall_time(), command).await {
         Ok(Ok(_)) => {
             tracing::info!("this host has returned; others took over {count} messages");
             inner.review.notify_one(); // the mail that it has accepted meanwhile needs copies

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mxfleet_base::system::private;
-use mxfleet_cluster::HostId;
+use mxfleet_cluster::{HostId, UnixTime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -30,8 +30,7 @@ pub struct Takeover {
     pub from: String,
     /// The name of the host that delivers them.
     pub by: String,
-    /// Milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    pub at: UnixTime,
     /// The number of messages.
     pub messages: u64,
     /// The number of those that their first host may have delivered already.

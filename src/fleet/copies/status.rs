@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{HostId, Member, MemberState};
 use mxfleet_spool::Hold;
 use tokio::time::timeout;
@@ -15,8 +16,8 @@ use super::messages::{Call, CallAnswer, Status};
 use super::record::Takeover;
 use super::{Copies, Inner, detection};
 
-/// How long a takeover is shown, in milliseconds.
-const SHOWN_MS: u64 = 86_400_000;
+/// How long a takeover is shown.
+const SHOWN_FOR: Duration = days(1);
 /// Time for the answer of a host. Somebody waits for it.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -51,7 +52,7 @@ impl Copies {
                 all.takeovers.extend(takeovers);
             }
         }
-        all.takeovers.sort_by_key(|takeover| std::cmp::Reverse(takeover.at_ms));
+        all.takeovers.sort_by_key(|takeover| std::cmp::Reverse(takeover.at));
         all
     }
 
@@ -103,7 +104,7 @@ impl Inner {
     pub(super) fn status(&self) -> Status {
         let without_copy = u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0);
         let mut takeovers = self.takeovers.lock().clone();
-        takeovers.retain(|takeover| wall_ms().saturating_sub(takeover.at_ms) < SHOWN_MS);
+        takeovers.retain(|takeover| wall_time() - takeover.at < SHOWN_FOR);
         let (process, room_bytes) = (self.process.load(Ordering::Relaxed), self.spool.room_bytes());
         let version = self.version.load(Ordering::Relaxed);
         let listed = self.listed.lock().iter().map(|(host, at)| (*host, at.process)).collect();

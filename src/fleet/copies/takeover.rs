@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{HostId, Presence};
 use mxfleet_spool::{EntryId, Hold, ReadError, SpoolError};
@@ -235,11 +235,11 @@ impl Holder {
 
     /// Count a takeover, and keep it for the status.
     async fn note_takeover(&self, from: String, messages: u64, possible_duplicates: u64) {
-        let (by, at_ms) = (self.inner.name_of(self.inner.node), wall_ms());
+        let (by, at) = (self.inner.name_of(self.inner.node), wall_time());
         let _turn = self.recording.lock().await;
         let takeovers = {
             let mut takeovers = self.inner.takeovers.lock();
-            takeovers.insert(0, Takeover { from, by, at_ms, messages, possible_duplicates });
+            takeovers.insert(0, Takeover { from, by, at, messages, possible_duplicates });
             takeovers.truncate(SHOWN_MAX);
             takeovers.clone()
         };

@@ -3,8 +3,9 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::testing::{envelope, wait_until, with_host_2};
+use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{Command, HostCommand, HostId, Request};
 use mxfleet_spool::RecipientState;
 use mxfleet_spool::sim_fs::{EIO, SimFs};
@@ -63,7 +64,7 @@ fn deliver(id: EntryId) -> Call {
 async fn lose_host_2(world: &World) -> u64 {
     let (name, moves) = ("mx2".to_owned(), Vec::new());
     let retire = Command::Host(HostCommand::Retire { name, force: true, moves });
-    let request = Request::new(7, "test", wall_ms(), retire);
+    let request = Request::new(7, "test", wall_time(), retire);
     world.cluster.propose(request).await.unwrap().unwrap();
     world.cluster.view().losses().epoch(2).unwrap()
 }
@@ -175,7 +176,7 @@ async fn a_lost_owners_mail_is_delivered_with_its_history_and_marked_if_it_may_b
     let sent = [1, 2, 3].map(|n| message(n, TEXT.len() as u64));
     let copies = store(sent.clone());
     assert!(failed(call(&holder, 2, &copies, &[TEXT, TEXT, TEXT].concat()).await).is_empty());
-    let later_us = (wall_ms() + 3_600_000) * 1000;
+    let later_us = (wall_time() + HOUR).us();
     let state = |due_us| RecipientState { attempts: 2, due_us, ..RecipientState::default() };
     let waiting =
         |at: usize, due_us| Waiting { id: sent[at].id, held: false, states: vec![state(due_us)] };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostId};
 use mxfleet_delivery::worker::QueueManager;
@@ -151,11 +151,11 @@ impl<'a> Transfer<'a> {
 
     /// The host in service with the shortest queue; one with a copy, if possible.
     fn choose(&mut self, id: EntryId) -> Option<HostId> {
-        let (state, now_ms) = (self.inner.cluster.view(), wall_ms());
+        let (state, now) = (self.inner.cluster.view(), wall_time());
         let (others, holders) = (self.inner.others(), self.inner.ledger.lock().holders(id));
         let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
         // Customers' servers may not know the addresses of a new host yet.
-        let is_allowed = |host: &Host| state.allowed_from_ms(host) <= now_ms;
+        let is_allowed = |host: &Host| state.allowed_from(host) <= now;
         let has_allowed = state.hosts().iter().filter(serves).any(is_allowed);
         let hosts = state.hosts().iter().filter(serves);
         let hosts = hosts.filter(|host| !has_allowed || is_allowed(host)).map(|host| host.id);

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Instant;
 
+use mxfleet_cluster::duration::MINUTE;
 use mxfleet_cluster::{CLUSTER_VERSION, ClusterConfig};
 
 use super::*;
@@ -38,7 +39,7 @@ fn config(dir: &std::path::Path, name: &str) -> ClusterConfig {
         resolver: mxfleet_cluster::no_resolver(),
         version: "0.1.0".to_owned(),
         protocol_version: CLUSTER_VERSION,
-        clock: Arc::new(mxfleet_base::system::clock::wall_ms),
+        clock: Arc::new(mxfleet_base::system::clock::wall_time),
         observer: Arc::new(|_| ()),
         segmentation_offload: false,
         on_failure: Default::default(),
@@ -53,7 +54,7 @@ async fn fleet(dir: &std::path::Path, names: &[&str]) -> Vec<Cluster> {
         let config = config(dir, name);
         let token = loop {
             // A fleet that has just changed may need a moment.
-            match fleet[0].token(name, 60_000, "test").await {
+            match fleet[0].token(name, MINUTE, "test").await {
                 Ok(token) => break token,
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }

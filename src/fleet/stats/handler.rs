@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_cluster::{Cluster, Host, HostId, OwnerId, Topic};
+use mxfleet_cluster::{Cluster, Host, HostId, OwnerId, Topic, UnixTime};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::stats::{Changes, Period, Row, Scope, Stats};
 use serde::{Deserialize, Serialize};
@@ -38,8 +38,8 @@ pub struct Subject {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StatsQuery {
-    /// The rows of a period that ends at `now_ms`.
-    Rows { subject: Subject, period: Period, now_ms: u64 },
+    /// The rows of a period that ends at `now`.
+    Rows { subject: Subject, period: Period, now: UnixTime },
     /// The queued recipients of all scopes.
     Sample,
     /// The rows that have changed after a position, for the host `by`.
@@ -89,12 +89,12 @@ impl StatsHandler {
     fn read(&self, query: StatsQuery) -> io::Result<StatsAnswer> {
         let (state, mut answer) = (self.cluster.view(), StatsAnswer::default());
         match query {
-            StatsQuery::Rows { subject, period, now_ms } => {
+            StatsQuery::Rows { subject, period, now } => {
                 answer.unwritten = self.stats.flush().err().map(|error| error.to_string());
                 let scope = subject.scope();
-                answer.rows = self.stats.read(Scope::FLEET, period, now_ms)?;
+                answer.rows = self.stats.read(Scope::FLEET, period, now)?;
                 if scope != Scope::FLEET {
-                    answer.rows.extend(self.stats.read(scope, period, now_ms)?);
+                    answer.rows.extend(self.stats.read(scope, period, now)?);
                 }
                 let queued = self.queue.destinations(|to| subject.includes(to));
                 answer.queued = vec![(scope, queued.iter().map(|view| view.recipients).sum())];

@@ -41,7 +41,7 @@ pub(super) async fn tidy(inner: &Inner) {
         let (state, is_due) = (inner.cluster.view(), round.is_multiple_of(TIDY_ROUNDS));
         let mut results = Vec::new();
         for host in state.trace_log().tenures().filter(|host| host.id != inner.node) {
-            let (origin, has_left) = (host.id, host.left_ms.is_some());
+            let (origin, has_left) = (host.id, host.left_at.is_some());
             let is_back =
                 is_due && !has_left && inner.ask(origin, Call::Kept, Vec::new()).await.is_ok();
             let work = inner.blocking(move |trace| {

@@ -17,7 +17,7 @@ use mxfleet_base::authentication::Client;
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Address, Envelope, Recipient};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, MessageKey, RecipientEvent, Request, Route, random_id,
@@ -65,7 +65,7 @@ fn address(n: usize) -> String {
 }
 
 async fn propose(cluster: &Cluster, command: Command) {
-    let request = Request::new(random_id(), "bench", wall_ms(), command);
+    let request = Request::new(random_id(), "bench", wall_time(), command);
     cluster.propose(request).await.unwrap().unwrap();
 }
 
@@ -83,11 +83,11 @@ async fn tables(cluster: &Cluster) {
 }
 
 async fn fill(cluster: &Cluster, keys: usize) {
-    let at_ms = wall_ms();
+    let at = wall_time();
     for (sequence, first) in (1..).zip((0..keys).step_by(EVENTS / 2)) {
         let rejected = |n| RecipientEvent::Rejected {
             address: address(n),
-            at_ms,
+            at,
             reply: "550 5.1.1 User unknown".to_owned(),
             message: MessageKey { node: 1, accepted_us: 0 },
         };
@@ -108,12 +108,12 @@ fn ask(policy: &Policy, what: &str, keys: usize, which: impl Fn(usize) -> usize)
     let asked: Vec<Recipient> = (0..ASKED)
         .map(|n| Recipient::new(Address::parse(&address(which(n * 7919 % keys)), false).unwrap()))
         .collect();
-    let now_ms = wall_ms();
+    let now = wall_time();
     let start = Instant::now();
     let refused = asked
         .iter()
         .filter(|address| {
-            matches!(black_box(policy.rcpt(&None, address, now_ms)), Decision::Reject { .. })
+            matches!(black_box(policy.rcpt(&None, address, now)), Decision::Reject { .. })
         })
         .count();
     let each = start.elapsed() / u32::try_from(ASKED).unwrap();

@@ -8,7 +8,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use mxfleet_base::smtp::Recipient;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::State;
 
 use super::{Callout, Finding};
@@ -53,8 +53,8 @@ impl Doubts {
 
     /// The next listed recipient to ask for.
     fn next(&mut self, domain: &str, state: &State) -> Option<String> {
-        let (doubts, now_ms) = (self.0.get_mut(domain)?, wall_ms());
-        doubts.rejected.retain(|key| state.blacklist().is_listed(key, now_ms));
+        let (doubts, now) = (self.0.get_mut(domain)?, wall_time());
+        doubts.rejected.retain(|key| state.blacklist().is_listed(key, now));
         doubts.asked = doubts.rejected.pop_front();
         doubts.asked.clone()
     }
@@ -93,7 +93,7 @@ impl Callout {
         }
         let left = doubts.lock().0.remove(&domain).filter(|_| is_repaired).unwrap_or_default();
         for key in left.rejected {
-            if parts.cluster.view().blacklist().is_listed(&key, wall_ms()) {
+            if parts.cluster.view().blacklist().is_listed(&key, wall_time()) {
                 self.verify_again(&key).await;
                 tokio::time::sleep(parts.limits.blacklist_check_pause).await;
             }

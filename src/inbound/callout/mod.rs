@@ -204,7 +204,7 @@ impl Callout {
         {
             return Some(is_catch_all);
         }
-        if let Some(is_catch_all) = view.recipients().is_catch_all(row, clock::wall_ms()) {
+        if let Some(is_catch_all) = view.recipients().is_catch_all(row, clock::wall_time()) {
             return Some(is_catch_all);
         }
         let random = valid.with_local_part(&format!("{:016x}-nobody", random_u64()))?;
@@ -227,7 +227,7 @@ impl Callout {
         {
             return is_known;
         }
-        match view.recipients().verification(key, clock::wall_ms()) {
+        match view.recipients().verification(key, clock::wall_time()) {
             Verification::Passes => Some(true),
             Verification::Unknown => Some(false),
             Verification::Ask => None,

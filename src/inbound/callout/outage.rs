@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Recipient;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::quota::Window;
 use mxfleet_cluster::{Finding, settings};
 use mxfleet_delivery::check::ServerCheck;
@@ -133,7 +133,7 @@ impl Callout {
             || cluster
                 .view()
                 .incidents()
-                .is_down(recipient.row(), cluster.clock(wall_ms()).agreed())
+                .is_down(recipient.row(), cluster.clock(wall_time()).agreed())
             || (inner.parts.is_failing)(&recipient.destination())
     }
 

@@ -142,9 +142,9 @@ impl Callout {
             return;
         }
         let address = recipient.key();
-        let interval_ms = clock::millis(self.inner.parts.limits.blacklist_check_interval);
+        let interval = self.inner.parts.limits.blacklist_check_interval;
         let last = view.recipients().last_answer(&address);
-        let is_recent = last.is_some_and(|last| last.is_recent(clock::wall_ms(), interval_ms));
+        let is_recent = last.is_some_and(|last| last.is_recent(clock::wall_time(), interval));
         if is_recent || !queue.has_room(server, last.is_some()) {
             return;
         }
@@ -175,11 +175,9 @@ impl Callout {
 
     /// The rest of the time that must pass after the last rejection.
     fn delay(&self, address: &str) -> Duration {
-        let delay_ms = clock::millis(self.inner.parts.limits.blacklist_check_delay);
-        let rejected_ms =
-            self.inner.parts.cluster.view().blacklist().last_rejection(address).unwrap_or(0);
-        let due_ms = rejected_ms.saturating_add(delay_ms);
-        Duration::from_millis(due_ms.saturating_sub(clock::wall_ms()).min(delay_ms))
+        let delay = self.inner.parts.limits.blacklist_check_delay;
+        let rejected_at = self.inner.parts.cluster.view().blacklist().last_rejection(address);
+        (rejected_at.unwrap_or_default() + delay - clock::wall_time()).min(delay)
     }
 
     /// Verify one recipient, unless it has left its domain. The result is reported like that of any
@@ -195,7 +193,7 @@ impl Callout {
         }
         let finding = self.verify(&recipient, key.to_owned()).await;
         METRICS.blacklist_rechecks_total.with_label_values(&[finding.as_str()]).inc();
-        if finding == Finding::Valid && view.blacklist().is_listed(key, clock::wall_ms()) {
+        if finding == Finding::Valid && view.blacklist().is_listed(key, clock::wall_time()) {
             tracing::info!(address, "removed from the blacklist because its server accepts it now");
         }
         Some(finding)

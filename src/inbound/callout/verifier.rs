@@ -50,23 +50,23 @@ impl Verifier {
         let view = self.inner.parts.cluster.view();
         let version = view.domains().version(recipient.row());
         let (finding, reply) = self.ask(&recipient.address).await;
-        let (is_known, at_ms) = (finding.is_known(), clock::wall_ms());
+        let (is_known, at) = (finding.is_known(), clock::wall_time());
         // An unclear reply explains to operators why a recipient is still listed.
-        let explains = || finding == Finding::Unclear && view.blacklist().is_listed(key, at_ms);
+        let explains = || finding == Finding::Unclear && view.blacklist().is_listed(key, at);
         let observation = if key == recipient.row() {
             METRICS.callouts_total.with_label_values(&["random"]).inc();
             is_known.map(|is_catch_all| RecipientObservation::CatchAll {
                 domain: key.to_owned(),
                 is_catch_all,
                 version,
-                at_ms,
+                at,
             })
         } else {
             (is_known.is_some() || explains()).then(|| RecipientObservation::Answered {
                 address: key.to_owned(),
                 is_known,
                 version,
-                at_ms,
+                at,
                 reply: excerpt(&reply),
             })
         };

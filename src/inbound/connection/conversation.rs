@@ -13,7 +13,7 @@ use futures_util::poll;
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::command::Rcpt;
 use mxfleet_base::smtp::{Recipient, Reply};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::gate::Pass;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::Instant;
@@ -248,7 +248,7 @@ where
         let policy = &self.inbound.policy;
         let decision = match policy.target(to) {
             Ok(mut to) => {
-                let mut decision = policy.rcpt(self.session.sender(), &to, wall_ms());
+                let mut decision = policy.rcpt(self.session.sender(), &to, wall_time());
                 if to.has_own_mx && matches!(decision, Decision::Accept | Decision::Callout) {
                     // In a box, because few sessions need this large future.
                     Box::pin(policy.share_queue(&mut to)).await;
@@ -256,7 +256,7 @@ where
                 if decision == Decision::Callout {
                     // The callout takes time; send the earlier replies first.
                     self.send().await?;
-                    decision = self.inbound.policy.verify(&to, wall_ms()).await;
+                    decision = self.inbound.policy.verify(&to, wall_time()).await;
                 }
                 let address = to.given();
                 let rejection = match decision {

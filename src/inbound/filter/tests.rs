@@ -11,7 +11,7 @@ use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::command::Mail;
 use mxfleet_base::smtp::dots::Stuffer;
 use mxfleet_base::smtp::{Address, Envelope};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange, DomainCommand,
     Request, Route, SenderRule, SettingCommand, random_id,
@@ -23,7 +23,7 @@ use super::*;
 async fn set(filters: &Filters, name: &str, value: &str) {
     let (name, value) = (name.to_owned(), Some(value.to_owned()));
     let command = Command::Setting(SettingCommand::Set { name, value });
-    let request = Request::new(random_id(), "test", wall_ms(), command);
+    let request = Request::new(random_id(), "test", wall_time(), command);
     filters.cluster.propose(request).await.unwrap().unwrap();
 }
 
@@ -59,7 +59,7 @@ async fn filters(url: &str, changes: &[(&str, DomainChange)]) -> Filters {
         Command::Domain(DomainCommand::Set { name: (*name).to_owned(), change })
     }));
     for command in commands {
-        let request = Request::new(random_id(), "test", wall_ms(), command);
+        let request = Request::new(random_id(), "test", wall_time(), command);
         cluster.propose(request).await.unwrap().unwrap();
     }
     let dns = Dns::new(&["127.0.0.1:1".parse().unwrap()], &Limits::default());
@@ -182,7 +182,7 @@ async fn a_customer_cannot_change_the_rules_for_accepted_recipients_of_another()
     let senders = vec![("192.0.2.9".to_owned(), Some(SenderRule::Allow))];
     let change = DomainChange { senders, ..DomainChange::default() };
     let command = Command::Domain(DomainCommand::Set { name: "a.test".to_owned(), change });
-    let request = Request::new(random_id(), "test", wall_ms(), command);
+    let request = Request::new(random_id(), "test", wall_time(), command);
     filters.cluster.propose(request).await.unwrap().unwrap();
     assert_eq!(transaction.data(TEXT).await.unwrap_err().reply.code, 550);
 }

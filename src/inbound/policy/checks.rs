@@ -83,7 +83,7 @@ fn valid_return_path(input: &CheckInput<'_>) -> Option<Reply> {
         let why = "the return path cannot be verified yet, try again later";
         return Some(rejection(450, Enhanced(4, 3, 0), input, why));
     };
-    let forged = VerpToken::open_at(&keys, local_part, input.clock.earliest_ms() / 1000).err()?;
+    let forged = VerpToken::open_at(&keys, local_part, input.clock.earliest().secs()).err()?;
     Some(rejection(550, Enhanced(5, 7, 1), input, &format!("invalid return path: {forged}")))
 }
 
@@ -176,7 +176,7 @@ fn not_blacklisted(input: &CheckInput<'_>) -> Option<Reply> {
     if recipient.is_postmaster() {
         return None;
     }
-    let listed = input.state.blacklist().is_listed(input.key(), input.clock.latest_ms())
+    let listed = input.state.blacklist().is_listed(input.key(), input.clock.latest())
         || input.blacklisted_mailbox().is_some();
     let text = || format!("<{recipient}>... too many failures for this recipient");
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
@@ -206,7 +206,7 @@ pub(super) fn verification(input: &CheckInput<'_>) -> Verification {
     if is_listed == Some(true) {
         return Verification::Passes;
     }
-    match input.state.recipients().verification(input.key(), input.clock.latest_ms()) {
+    match input.state.recipients().verification(input.key(), input.clock.latest()) {
         Verification::Unknown => Verification::Unknown,
         // Only a server that rejects somebody can overrule the list.
         _ if is_listed == Some(false) && input.catch_all() != Some(false) => Verification::Ask,

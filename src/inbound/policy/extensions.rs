@@ -29,18 +29,18 @@ impl CheckInput<'_> {
     /// The mailbox of a recipient with an extension, if it is blacklisted and nothing shows that
     /// the full address works.
     pub(super) fn blacklisted_mailbox(&self) -> Option<Recipient> {
-        let (blacklist, now_ms) = (self.state.blacklist(), self.clock.latest_ms());
+        let (blacklist, now) = (self.state.blacklist(), self.clock.latest());
         let mailbox = self.to.mailbox(self.delimiters())?;
-        if !blacklist.is_listed(&mailbox.key(), now_ms) {
+        if !blacklist.is_listed(&mailbox.key(), now) {
             return None;
         }
-        let entry = blacklist.entry(self.key(), now_ms);
+        let entry = blacklist.entry(self.key(), now);
         let answer = self.state.recipients().last_answer(self.key());
         // A pattern that also matches the mailbox shows nothing.
         let is_named = |list: &RecipientList| {
             list.has(&list::folded(&self.to.address)) && !list.has(&list::folded(&mailbox.address))
         };
-        let works = entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until_ms.is_some())
+        let works = entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until.is_some())
             || answer.is_some_and(|answer| answer.is_known == Some(true))
             || self.list().is_some_and(is_named);
         (!works).then_some(mailbox)
@@ -49,7 +49,7 @@ impl CheckInput<'_> {
     /// Whether a callout has shown that the recipient's mailbox accepts any extension.
     pub(super) fn accepts_any_extension(&self) -> bool {
         self.to.with_any_extension(self.delimiters()).is_some_and(|any| {
-            let found = self.state.recipients().verification(&any.key(), self.clock.latest_ms());
+            let found = self.state.recipients().verification(&any.key(), self.clock.latest());
             found == Verification::Passes
         })
     }

@@ -20,7 +20,7 @@ use std::time::Instant;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath, Role};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, Domain, State, settings};
+use mxfleet_cluster::{Cluster, Domain, State, UnixTime, settings};
 use mxfleet_delivery::route::resolve;
 use prometheus::IntCounter;
 
@@ -141,10 +141,10 @@ impl Policy {
     }
 
     /// Decide about one recipient, and count it. The sender matters only for return paths: anybody
-    /// may write to customers. `now_ms`: milliseconds since 1970, UTC.
-    pub fn rcpt(&self, sender: &ReversePath, recipient: &Recipient, now_ms: u64) -> Decision {
+    /// may write to customers.
+    pub fn rcpt(&self, sender: &ReversePath, recipient: &Recipient, now: UnixTime) -> Decision {
         let state = self.cluster.view();
-        match self.check(&state, sender, recipient, now_ms) {
+        match self.check(&state, sender, recipient, now) {
             Checked::Rejected(index, _)
                 if self.is_in_outage(&state, recipient, CHECKS[index].name) =>
             {
@@ -189,10 +189,10 @@ impl Policy {
 
     /// What [`Policy::target`] and [`Policy::rcpt`] would decide about an address. Nothing is
     /// counted, and no server is asked.
-    pub fn explain(&self, sender: &ReversePath, address: Address, now_ms: u64) -> Explained {
+    pub fn explain(&self, sender: &ReversePath, address: Address, now: UnixTime) -> Explained {
         let state = self.cluster.view();
         let recipient = self.recipient(&state, address);
-        let decision = match self.check(&state, sender, &recipient, now_ms) {
+        let decision = match self.check(&state, sender, &recipient, now) {
             Checked::Rejected(index, _)
                 if self.is_in_outage(&state, &recipient, CHECKS[index].name) =>
             {
@@ -209,7 +209,7 @@ impl Policy {
         Explained { decision, recipient, state }
     }
 
-    fn input<'a>(&'a self, state: &'a State, to: &'a Recipient, now_ms: u64) -> CheckInput<'a> {
+    fn input<'a>(&'a self, state: &'a State, to: &'a Recipient, now: UnixTime) -> CheckInput<'a> {
         let recipient = to.given();
         CheckInput {
             cluster: &self.cluster,
@@ -220,13 +220,13 @@ impl Policy {
             to,
             row: state.domains().get(to.row()),
             key: OnceCell::new(),
-            clock: self.cluster.clock(now_ms),
+            clock: self.cluster.clock(now),
         }
     }
 
-    fn check(&self, state: &State, sender: &ReversePath, to: &Recipient, now_ms: u64) -> Checked {
+    fn check(&self, state: &State, sender: &ReversePath, to: &Recipient, now: UnixTime) -> Checked {
         let recipient = to.given();
-        let input = self.input(state, to, now_ms);
+        let input = self.input(state, to, now);
         let mut checks = CHECKS.iter().enumerate();
         match checks.find_map(|(index, check)| Some((index, (check.run)(&input)?))) {
             Some((index, reply)) => {

@@ -1,5 +1,6 @@
 //! Which recipients are accepted, and which check rejects the others.
 
+use mxfleet_cluster::duration::DAY;
 use mxfleet_cluster::{
     BlacklistCommand, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, MessageKey, RecipientEvent, RecipientsCommand, Request, Route, SettingCommand,
@@ -8,7 +9,7 @@ use mxfleet_cluster::{
 use super::*;
 
 /// A year after 1970.
-const NOW_MS: u64 = 31_536_000_000;
+const NOW: UnixTime = UnixTime::from_ms(31_536_000_000);
 
 async fn policy() -> Policy {
     let cluster = Cluster::detached();
@@ -26,7 +27,7 @@ async fn policy() -> Policy {
         domain("late.test", "late"),
     ];
     for (id, command) in commands.into_iter().enumerate() {
-        let request = Request::new(id as u128, "test", 0, command);
+        let request = Request::new(id as u128, "test", UnixTime::EPOCH, command);
         cluster.propose(request).await.unwrap().unwrap();
     }
     let hostnames = vec!["mx1.relay.test".to_owned()];
@@ -42,7 +43,7 @@ fn target(policy: &Policy, given: Option<Address>) -> Result<Address, Reply> {
 }
 
 fn decide(policy: &Policy, recipient: &str) -> String {
-    match policy.rcpt(&None, &resolve(&policy.view(), address(recipient)), NOW_MS) {
+    match policy.rcpt(&None, &resolve(&policy.view(), address(recipient)), NOW) {
         Decision::Accept => "accept".to_owned(),
         Decision::Callout => "callout".to_owned(),
         Decision::Operators => "operators".to_owned(),
@@ -119,14 +120,14 @@ async fn a_blacklisted_recipient_is_rejected_unless_it_is_postmaster() {
         let (address, reply) = (address.to_owned(), "550 5.1.1 no".to_owned());
         let event = RecipientEvent::Rejected {
             address,
-            at_ms: NOW_MS,
+            at: NOW,
             reply,
             message: MessageKey { node: 1, accepted_us: 0 },
         };
         let (node, incarnation, events) = (1, 1, vec![event; 10]);
         let command =
             Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events });
-        policy.cluster.propose(Request::new(u128::from(sequence) + 99, "test", NOW_MS, command))
+        policy.cluster.propose(Request::new(u128::from(sequence) + 99, "test", NOW, command))
     };
     report(1, "jürgen.x@acme.test").await.unwrap().unwrap();
     report(2, "postmaster@acme.test").await.unwrap().unwrap();
@@ -140,19 +141,19 @@ async fn a_blacklisted_recipient_is_rejected_unless_it_is_postmaster() {
     assert_eq!(decide(&policy, "ınfo@acme.test"), "accept", "a look-alike is another mailbox");
     assert!(decide(&policy, "jürgen.x+tag@acme.test").starts_with("blacklist: 550"));
     assert_eq!(decide(&policy, "Postmaster@acme.test"), "accept");
-    let explained = policy.explain(&None, address("jürgen.x@acme.test"), NOW_MS).decision;
+    let explained = policy.explain(&None, address("jürgen.x@acme.test"), NOW).decision;
     assert!(matches!(explained, Decision::Reject { check: "blacklist", .. }));
     let to = Recipient::new(address("jürgen.x@acme.test"));
-    let later = policy.rcpt(&None, &to, NOW_MS + 5 * 86_400_000);
+    let later = policy.rcpt(&None, &to, NOW + 5 * DAY);
     assert_eq!(later, Decision::Accept);
 }
 
 #[tokio::test]
 async fn a_recipient_must_be_on_the_recipient_list_unless_it_is_postmaster() {
     let policy = policy().await;
-    let clock: mxfleet_cluster::Clock = Arc::new(|| NOW_MS);
+    let clock: mxfleet_cluster::Clock = Arc::new(|| NOW);
     let entries = ["jürgen.x", "sales-*"].map(str::to_owned);
-    let request = |command| Request::new(77, "test", NOW_MS, command);
+    let request = |command| Request::new(77, "test", NOW, command);
     let done = policy
         .cluster
         .edit_atomically(
@@ -182,7 +183,7 @@ async fn rejections_are_temporary_while_the_state_is_out_of_date() {
     let policy = policy().await;
     let report = |address: &str| RecipientEvent::Rejected {
         address: address.to_owned(),
-        at_ms: NOW_MS,
+        at: NOW,
         reply: "550 5.1.1 no".to_owned(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };
@@ -206,7 +207,7 @@ async fn rejections_are_temporary_while_the_state_is_out_of_date() {
         parts: 1,
     });
     for (id, command) in (100..).zip([report, stage, commit]) {
-        let request = Request::new(id, "test", NOW_MS, command);
+        let request = Request::new(id, "test", NOW, command);
         policy.cluster.propose(request).await.unwrap().unwrap();
     }
     let forged = format!("rp-{}@mx1.relay.test", "b".repeat(56));
@@ -234,7 +235,12 @@ async fn set(policy: &Policy, name: &str, value: &str) {
         value: Some(value.to_owned()),
     });
     let id = mxfleet_base::system::random::random_u64();
-    policy.cluster.propose(Request::new(id.into(), "test", 0, command)).await.unwrap().unwrap();
+    policy
+        .cluster
+        .propose(Request::new(id.into(), "test", UnixTime::EPOCH, command))
+        .await
+        .unwrap()
+        .unwrap();
 }
 
 #[tokio::test]
@@ -304,12 +310,12 @@ async fn name(policy: &Policy, name: &str) {
     for (id, command) in [
         Command::Cluster(ClusterCommand::Bootstrap { host, seed: 1 }),
         Command::Host(HostCommand::Set { name: home.clone(), addresses }),
-        Command::Name(NameCommand::Add { name: name.to_owned(), host: home, from_ms: None }),
+        Command::Name(NameCommand::Add { name: name.to_owned(), host: home, starts_at: None }),
     ]
     .into_iter()
     .enumerate()
     {
-        let request = Request::new(id as u128 + 700, "test", 0, command);
+        let request = Request::new(id as u128 + 700, "test", UnixTime::EPOCH, command);
         policy.cluster.propose(request).await.unwrap().unwrap();
     }
 }

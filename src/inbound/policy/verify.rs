@@ -3,7 +3,7 @@
 
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply, extension};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{OutageRecipients, State, Verification, Verify};
+use mxfleet_cluster::{OutageRecipients, State, UnixTime, Verification, Verify};
 
 use super::checks::{self, BLACKLIST, CALLOUT, CHECKS, CheckInput, LIST};
 use super::{Decision, Policy};
@@ -57,13 +57,13 @@ impl CheckInput<'_> {
 
     /// Whether the server accepts everybody, if a callout has shown that.
     pub(super) fn catch_all(&self) -> Option<bool> {
-        self.state.recipients().is_catch_all(self.to.row(), self.clock.latest_ms())
+        self.state.recipients().is_catch_all(self.to.row(), self.clock.latest())
     }
 
     /// Whether the recipient received mail, with or without its extension. Its record is kept if
     /// this host's clock is ahead.
     fn is_known(&self) -> bool {
-        let is_known = |key: &str| self.state.recipients().is_known(key, self.clock.earliest_ms());
+        let is_known = |key: &str| self.state.recipients().is_known(key, self.clock.earliest());
         let local = self.to.address.plain_local_part();
         let mailbox = || self.to.with_local_part(extension::split(&local, self.delimiters())?.0);
         is_known(self.key()) || mailbox().is_some_and(|mailbox| is_known(&mailbox.key()))
@@ -72,10 +72,9 @@ impl CheckInput<'_> {
 
 impl Policy {
     /// Decide about a recipient with the help of its server, and count the result. Takes at most
-    /// twice `callout_timeout`, and never returns [`Decision::Callout`]. `now_ms`: milliseconds
-    /// since 1970, UTC.
-    pub async fn verify(&self, to: &Recipient, now_ms: u64) -> Decision {
-        let doubt = Doubt::of(&self.input(&self.cluster.view(), to, now_ms));
+    /// twice `callout_timeout`, and never returns [`Decision::Callout`].
+    pub async fn verify(&self, to: &Recipient, now: UnixTime) -> Decision {
+        let doubt = Doubt::of(&self.input(&self.cluster.view(), to, now));
         let rejection = match (&self.callout, doubt) {
             (Some(callout), Some(doubt)) => self.resolve(callout, to, doubt).await,
             (None, _) | (_, None) => None,

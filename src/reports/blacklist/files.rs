@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use mxfleet_cluster::UnixTime;
+
 use super::record::{Batch, Event, EventKey, Record};
 
 pub(super) const SUFFIX: &str = ".outbox";
@@ -136,13 +138,13 @@ impl OutboxContent {
     }
 }
 
-/// The number of this run of the process: synced, and higher than all before. `now_ms` makes it
+/// The number of this run of the process: synced, and higher than all before. `now` makes it
 /// increase even if the file is lost. The file is overwritten in place, because on a full disk
 /// there is no space for another.
-pub(super) fn next_incarnation(dir: &Path, now_ms: u64) -> Result<u64, OutboxError> {
+pub(super) fn next_incarnation(dir: &Path, now: UnixTime) -> Result<u64, OutboxError> {
     let path = dir.join(INCARNATION_FILE);
     let last = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-    let incarnation = last.map_or(0, |last: u64| last + 1).max(now_ms);
+    let incarnation = last.map_or(0, |last: u64| last + 1).max(now.ms());
     let write = || {
         let mut file = File::options().write(true).create(true).truncate(false).open(&path)?;
         // The length is constant and fits into a sector: a crash leaves the old or the new number.

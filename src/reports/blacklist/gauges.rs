@@ -27,7 +27,7 @@ fn update(cluster: &Cluster, before: BlacklistCounts) -> BlacklistCounts {
     {
         METRICS.blacklist_entries.with_label_values(&[kind]).set(gauge(entries));
     }
-    let frozen = view.blacklist().frozen(clock::wall_ms()).count();
+    let frozen = view.blacklist().frozen(clock::wall_time()).count();
     METRICS.blacklist_frozen_domains.set(gauge(frozen as u64));
     METRICS.blacklist_freezes_total.inc_by(now.freezes.saturating_sub(before.freezes));
     METRICS.blacklist_withheld_total.inc_by(now.withheld.saturating_sub(before.withheld));

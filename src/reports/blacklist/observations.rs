@@ -102,7 +102,7 @@ impl Observations {
             tokio::time::sleep(self.shared.linger).await;
             let batch = self.next_batch();
             let command = Command::Observations { observations: batch.clone() };
-            match cluster.change(ACTOR, clock::wall_ms(), command).await {
+            match cluster.change(ACTOR, clock::wall_time(), command).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused observations"),
                 Err(error @ ProposeError::TooLarge { .. }) => {
@@ -141,10 +141,12 @@ impl Observations {
 
 #[cfg(test)]
 mod tests {
+    use mxfleet_cluster::UnixTime;
+
     use super::*;
 
     fn taken(n: usize) -> RecipientObservation {
-        RecipientObservation::Accepted { address: format!("u{n}@x.test"), at_ms: clock::wall_ms() }
+        RecipientObservation::Accepted { address: format!("u{n}@x.test"), at: clock::wall_time() }
     }
 
     #[tokio::test]
@@ -174,7 +176,10 @@ mod tests {
             Observations::new(&Limits { observations_waiting_max: 2, ..Limits::default() });
         (0..3).for_each(|n| observations.report(taken(n)));
         assert!(observations.get("u2@x.test").is_none());
-        let newer = RecipientObservation::Accepted { address: "u1@x.test".into(), at_ms: 7 };
+        let newer = RecipientObservation::Accepted {
+            address: "u1@x.test".into(),
+            at: UnixTime::from_ms(7),
+        };
         observations.report(newer.clone());
         assert_eq!(observations.get("u1@x.test"), Some(newer));
     }

@@ -1,7 +1,7 @@
 //! The lines of the outbox: `crc32 json`, one record each, so that an operator can read them.
 
 use mxfleet_base::smtp::is_unprintable;
-use mxfleet_cluster::{MessageKey, RecipientEvent};
+use mxfleet_cluster::{MessageKey, RecipientEvent, UnixTime};
 use mxfleet_spool::EntryId;
 use serde::{Deserialize, Serialize};
 
@@ -28,11 +28,11 @@ impl Event {
         entry: EntryId,
         recipient: u32,
         address: String,
-        at_ms: u64,
+        at: UnixTime,
         reply: &str,
     ) -> Self {
         let (reply, message) = (excerpt(reply), message_key(entry));
-        let event = RecipientEvent::Rejected { address, at_ms, reply, message };
+        let event = RecipientEvent::Rejected { address, at, reply, message };
         Self { entry, recipient, event }
     }
 
@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn a_record_is_read_back_unless_its_line_is_damaged() {
         let id = EntryId::new(1_700_000_000_000_000, 1).unwrap();
-        let event = Event::rejected(id, 7, "a@b.test".into(), 5, "550 5.1.1 \r\nno ü");
+        let event =
+            Event::rejected(id, 7, "a@b.test".into(), UnixTime::from_ms(5), "550 5.1.1 \r\nno ü");
         for record in [
             Record::Event(3, event),
             Record::Done(9),

@@ -12,7 +12,7 @@ use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{
     BlacklistCommand, Cluster, Command, HostId, ProposeError, RecipientEvent, RecipientObservation,
-    Request, State, random_id, settings,
+    Request, State, UnixTime, random_id, settings,
 };
 use mxfleet_spool::{EntryId, Spool};
 use parking_lot::Mutex;
@@ -69,8 +69,8 @@ impl EventRecorder {
             tracing::error!("{error}; rejections may not count for the blacklist");
         };
         let mut found = find(dir).inspect_err(report).unwrap_or_default();
-        let now_ms = clock::wall_ms();
-        let incarnation = next_incarnation(dir, now_ms).inspect_err(report).unwrap_or(now_ms);
+        let now = clock::wall_time();
+        let incarnation = next_incarnation(dir, now).inspect_err(report).unwrap_or(now.ms());
         let queued: HashSet<EntryId> = queued.iter().copied().collect();
         let mut earlier = std::mem::take(&mut found.earlier);
         earlier.retain(|(entry, _), _| queued.contains(entry));
@@ -114,17 +114,22 @@ impl EventRecorder {
     /// A server may reject `jane+x` and accept `jane`, so that is the full address. But an attacker
     /// would then get a new count with each extension. So the server is asked about the mailbox,
     /// and while its answer is that there is none, rejections count for the mailbox.
-    pub(crate) fn rejected_key(&self, state: &State, recipient: &Recipient, now_ms: u64) -> String {
+    pub(crate) fn rejected_key(
+        &self,
+        state: &State,
+        recipient: &Recipient,
+        now: UnixTime,
+    ) -> String {
         let delimiters = state.settings().get(settings::recipient::DELIMITER);
         let Some(mailbox) = recipient.mailbox(delimiters) else { return recipient.key() };
         let key = mailbox.key();
-        let entry = state.blacklist().entry(&key, now_ms);
-        if entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until_ms > Some(now_ms)) {
+        let entry = state.blacklist().entry(&key, now);
+        if entry.is_some_and(|it| it.exemption.is_some() || it.trusted_until > Some(now)) {
             return recipient.key();
         }
-        let lasts_ms = state.settings().ms(settings::callout::NEGATIVE_LIFETIME);
+        let lifetime = state.settings().get(settings::callout::NEGATIVE_LIFETIME);
         let answer = state.recipients().last_answer(&key);
-        if answer.is_some_and(|it| it.is_known == Some(false) && it.is_recent(now_ms, lasts_ms)) {
+        if answer.is_some_and(|it| it.is_known == Some(false) && it.is_recent(now, lifetime)) {
             return key;
         }
         self.observations.verify(&mailbox, super::Trigger::Extension);
@@ -148,11 +153,11 @@ impl EventRecorder {
 
     /// Report that mail was accepted for an address without rejections, unless the fleet knows
     /// that.
-    pub(crate) fn observe_accepted(&self, state: &State, address: String, at_ms: u64) {
-        if state.recipients().wants_accepted(&address, at_ms)
+    pub(crate) fn observe_accepted(&self, state: &State, address: String, at: UnixTime) {
+        if state.recipients().wants_accepted(&address, at)
             && self.observations.get(&address).is_none()
         {
-            self.observations.report(RecipientObservation::Accepted { address, at_ms });
+            self.observations.report(RecipientObservation::Accepted { address, at });
         }
     }
 
@@ -266,7 +271,7 @@ impl EventRecorder {
         });
         let id = u128::from_str_radix(&batch.request, 16).unwrap_or_else(|_| random_id());
         loop {
-            let request = Request::new(id, ACTOR, clock::wall_ms(), command.clone());
+            let request = Request::new(id, ACTOR, clock::wall_time(), command.clone());
             let error = match cluster.propose(request).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(refusal)) => refusal.to_string(),

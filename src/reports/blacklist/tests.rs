@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::config::Limits;
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::Cluster;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Cluster, UnixTime};
 use mxfleet_spool::{EntryId, OsFs, Spool, SpoolConfig};
 use tokio_util::sync::CancellationToken;
 
@@ -58,8 +58,8 @@ impl World {
     }
 
     fn counted(&self, address: &str) -> usize {
-        let entry = self.cluster.view().blacklist().entry(address, wall_ms());
-        entry.map_or(0, |entry| entry.rejections_ms.len())
+        let entry = self.cluster.view().blacklist().entry(address, wall_time());
+        entry.map_or(0, |entry| entry.rejections.len())
     }
 }
 
@@ -68,7 +68,7 @@ fn id(number: u64) -> EntryId {
 }
 
 fn rejection(number: u64, address: &str) -> Event {
-    Event::rejected(id(number), 0, address.to_owned(), wall_ms(), "550 5.1.1 unknown")
+    Event::rejected(id(number), 0, address.to_owned(), wall_time(), "550 5.1.1 unknown")
 }
 
 fn copy(from: &Path, to: &Path, size: usize) {
@@ -100,7 +100,7 @@ async fn events_on_disk_are_counted_after_a_restart() {
 async fn rejections_count_after_a_rollback_although_the_clock_was_ahead() {
     let mut world = World::new();
     std::fs::create_dir(&world.outbox).unwrap();
-    std::fs::write(world.outbox.join("incarnation"), (2 * wall_ms()).to_string()).unwrap();
+    std::fs::write(world.outbox.join("incarnation"), (2 * wall_time().ms()).to_string()).unwrap();
     for number in 1..=2 {
         let recorder = world.open(&[]);
         recorder.record(vec![rejection(number, "a@acme.test")]).await;
@@ -206,8 +206,15 @@ async fn files_are_deleted_when_all_their_events_are_counted() {
     let recorder = world.open(&[]);
     let reply = "x".repeat(120);
     for number in 0..40 {
-        let event =
-            |n: u64| Event::rejected(id(number * 1000 + n), 0, format!("u{n}@x.test"), 1, &reply);
+        let event = |n: u64| {
+            Event::rejected(
+                id(number * 1000 + n),
+                0,
+                format!("u{n}@x.test"),
+                UnixTime::from_ms(1),
+                &reply,
+            )
+        };
         recorder.record((0..200).map(event).collect()).await;
     }
     let files = || std::fs::read_dir(&world.outbox).unwrap().count();

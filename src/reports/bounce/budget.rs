@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use mxfleet_base::system::clock::millis;
+use mxfleet_cluster::UnixTime;
 use mxfleet_cluster::settings::Rate;
 
 /// Maximum number of domains. If there are more, the others receive no bounces.
@@ -19,22 +19,21 @@ pub(crate) struct Budget {
 /// Bounces in a period that began with the first of them.
 #[derive(Debug, Clone, Copy)]
 struct Spent {
-    since_ms: u64,
+    since: UnixTime,
     reports: u64,
 }
 
 impl Budget {
     /// Count one bounce to `domain`, if the rate allows it.
-    pub(crate) fn spend(&mut self, domain: &str, rate: Rate, now_ms: u64) -> bool {
-        let period_ms = millis(rate.period);
-        let is_over = |spent: &Spent| now_ms.saturating_sub(spent.since_ms) >= period_ms;
+    pub(crate) fn spend(&mut self, domain: &str, rate: Rate, now: UnixTime) -> bool {
+        let is_over = |spent: &Spent| now - spent.since >= rate.period;
         if self.spent.len() >= DOMAINS_MAX && !self.spent.contains_key(domain) {
             self.spent.retain(|_, spent| !is_over(spent));
             if self.spent.len() >= DOMAINS_MAX {
                 return false;
             }
         }
-        let fresh = Spent { since_ms: now_ms, reports: 0 };
+        let fresh = Spent { since: now, reports: 0 };
         let spent = self.spent.entry(domain.into()).or_insert(fresh);
         if is_over(spent) {
             *spent = fresh;
@@ -49,42 +48,54 @@ impl Budget {
 mod tests {
     use std::time::Duration;
 
+    use mxfleet_cluster::duration::{MILLISECOND, SECOND};
+
     use super::*;
 
-    fn rate(count: u64, period_ms: u64) -> Rate {
-        Rate { count, period: Duration::from_millis(period_ms) }
+    fn rate(count: u64, period: Duration) -> Rate {
+        Rate { count, period }
     }
 
     #[test]
     fn the_rate_limits_each_domain_separately() {
         let mut budget = Budget::default();
-        let mut spend = |domain, now_ms| budget.spend(domain, rate(2, 1000), now_ms);
-        assert!(spend("a.test", 5) && spend("a.test", 900) && !spend("a.test", 1004));
-        assert!(spend("b.test", 1004));
-        assert!(spend("a.test", 1005) && spend("a.test", 1006) && !spend("a.test", 2004));
-        assert!(!budget.spend("c.test", rate(0, 1000), 0));
+        let mut spend = |domain, now| budget.spend(domain, rate(2, SECOND), now);
+        assert!(
+            spend("a.test", UnixTime::from_ms(5))
+                && spend("a.test", UnixTime::from_ms(900))
+                && !spend("a.test", UnixTime::from_ms(1004))
+        );
+        assert!(spend("b.test", UnixTime::from_ms(1004)));
+        assert!(
+            spend("a.test", UnixTime::from_ms(1005))
+                && spend("a.test", UnixTime::from_ms(1006))
+                && !spend("a.test", UnixTime::from_ms(2004))
+        );
+        assert!(!budget.spend("c.test", rate(0, SECOND), UnixTime::EPOCH));
     }
 
     #[test]
     fn a_new_rate_counts_what_was_spent_before() {
         let mut budget = Budget::default();
         assert!(
-            budget.spend("a.test", rate(1, 1000), 0) && !budget.spend("a.test", rate(1, 1000), 1)
+            budget.spend("a.test", rate(1, SECOND), UnixTime::EPOCH)
+                && !budget.spend("a.test", rate(1, SECOND), UnixTime::from_ms(1))
         );
         assert!(
-            budget.spend("a.test", rate(2, 1000), 2) && !budget.spend("a.test", rate(2, 10), 3)
+            budget.spend("a.test", rate(2, SECOND), UnixTime::from_ms(2))
+                && !budget.spend("a.test", rate(2, 10 * MILLISECOND), UnixTime::from_ms(3))
         );
-        assert!(budget.spend("a.test", rate(2, 10), 10));
+        assert!(budget.spend("a.test", rate(2, 10 * MILLISECOND), UnixTime::from_ms(10)));
     }
 
     #[test]
     fn memory_is_bounded() {
         let mut budget = Budget::default();
         for n in 0..DOMAINS_MAX {
-            assert!(budget.spend(&format!("{n}.test"), rate(1, 1000), 0));
+            assert!(budget.spend(&format!("{n}.test"), rate(1, SECOND), UnixTime::EPOCH));
         }
-        assert!(!budget.spend("late.test", rate(1, 1000), 999));
-        assert!(budget.spend("late.test", rate(1, 1000), 1000));
+        assert!(!budget.spend("late.test", rate(1, SECOND), UnixTime::from_ms(999)));
+        assert!(budget.spend("late.test", rate(1, SECOND), UnixTime::from_ms(1000)));
         assert_eq!(budget.spent.len(), 1);
     }
 }

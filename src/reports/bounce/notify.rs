@@ -19,7 +19,7 @@ use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::smtp::{
     Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
 };
-use mxfleet_base::system::clock::{micros, wall_ms, wall_us};
+use mxfleet_base::system::clock::{micros, wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, settings};
 use mxfleet_delivery::attempt::LoadedMessage;
@@ -285,7 +285,7 @@ impl Notifier {
         let rate = self.cluster.view().settings().get(settings::bounce::BUDGET);
         let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
         let mut budget = self.budget.lock();
-        budget.spend(domain, rate, wall_ms())
+        budget.spend(domain, rate, wall_time())
     }
 
     async fn store_dsn(

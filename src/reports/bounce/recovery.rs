@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Generated, GeneratedKind};
-use mxfleet_base::system::clock::{wall_ms, wall_us};
+use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_cluster::{Cluster, RecipientEvent};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::verdict::{Class, DsnRecipient, classify_dsn};
@@ -180,7 +180,7 @@ fn result(
             let reply = reply.unwrap_or_else(|| REPORTED.to_owned());
             let is_unknown = report.is_some_and(|found| found.class == Class::UnknownUser);
             let event = is_unknown
-                .then(|| Event::rejected(id, recipient, address, wall_ms(), &reply).event);
+                .then(|| Event::rejected(id, recipient, address, wall_time(), &reply).event);
             (Outcome::Failed, dsn, reply, event)
         }
         (None, None) => {

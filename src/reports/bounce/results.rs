@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::authentication::Finding;
 use mxfleet_base::smtp::generated::GeneratedKind;
 use mxfleet_base::smtp::{self, Authentication, Enhanced, Recipient};
-use mxfleet_base::system::clock::{wall_ms, wall_us};
+use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
@@ -64,10 +64,10 @@ impl ResultReporter {
         if attempt.domain.is_none() || envelope.first_spelling(recipient) != recipient {
             return None;
         }
-        let (to, now_ms) = (envelope.recipients.get(recipient as usize)?, wall_ms());
-        let key = self.blacklist.rejected_key(&self.cluster.view(), to, now_ms);
+        let (to, now) = (envelope.recipients.get(recipient as usize)?, wall_time());
+        let key = self.blacklist.rejected_key(&self.cluster.view(), to, now);
         self.blacklist.observations().verify(to, Trigger::Rejection);
-        Some(Event::rejected(attempt.id, recipient, key, now_ms, &failure.text))
+        Some(Event::rejected(attempt.id, recipient, key, now, &failure.text))
     }
 }
 
@@ -136,7 +136,7 @@ impl Reporter for ResultReporter {
                 address,
             )]));
         } else {
-            self.blacklist.observe_accepted(&view, address, wall_ms());
+            self.blacklist.observe_accepted(&view, address, wall_time());
         }
     }
 

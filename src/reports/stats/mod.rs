@@ -14,13 +14,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mxfleet_cluster::{Cluster, HostId};
+use mxfleet_cluster::{Cluster, HostId, UnixTime};
 use parking_lot::Mutex;
 
 pub use row::{Key, Measure, Period, Reason, Row, Scope, Values};
 pub use store::Changes;
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::Observer;
 
 use self::store::Store;
@@ -61,9 +61,9 @@ struct Copies {
 }
 
 impl Unwritten {
-    fn add(&mut self, scope: Scope, at_ms: u64, values: &Values) {
+    fn add(&mut self, scope: Scope, at: UnixTime, values: &Values) {
         for period in Period::ALL {
-            let key = Key(period, at_ms / period.interval_ms(), scope);
+            let key = Key(period, at.periods(period.interval()), scope);
             self.0.entry(key).or_default().add(values);
         }
     }
@@ -90,16 +90,16 @@ impl Stats {
 
     /// Record the recipients that all hosts have queued now. Blocks while rows are written.
     pub fn sample(&self, queued: impl IntoIterator<Item = (Scope, u64)>) {
-        let (now_ms, mut unwritten) = (wall_ms(), self.inner.unwritten.lock());
+        let (now, mut unwritten) = (wall_time(), self.inner.unwritten.lock());
         for (scope, recipients) in queued.into_iter().filter(|(_, recipients)| *recipients > 0) {
-            unwritten.add(scope, now_ms, &Values::of(Measure::Queued, recipients));
+            unwritten.add(scope, now, &Values::of(Measure::Queued, recipients));
         }
     }
 
     /// Write all that was counted so far. After an error, the next call tries again.
     pub fn flush(&self) -> io::Result<()> {
         let mut unwritten = self.inner.unwritten.lock();
-        self.inner.tally.take(|scope, at_ms, values| unwritten.add(scope, at_ms, values));
+        self.inner.tally.take(|scope, at, values| unwritten.add(scope, at, values));
         if unwritten.0.is_empty() {
             return Ok(());
         }
@@ -115,9 +115,9 @@ impl Stats {
         written
     }
 
-    /// The rows of a scope that this host has, from all hosts. `now_ms` is in the last interval.
-    pub fn read(&self, scope: Scope, period: Period, now_ms: u64) -> io::Result<Vec<Row>> {
-        self.with(|store| store.read(scope, period, now_ms))
+    /// The rows of a scope that this host has, from all hosts. `now` is in the last interval.
+    pub fn read(&self, scope: Scope, period: Period, now: UnixTime) -> io::Result<Vec<Row>> {
+        self.with(|store| store.read(scope, period, now))
     }
 
     /// The next changes for the host `by`, which has stored those up to the position `after`.
@@ -156,16 +156,16 @@ impl Stats {
     /// Store the changes of another host.
     pub fn merge(&self, host: HostId, changes: &Changes) -> io::Result<()> {
         self.check_space()?;
-        self.with(|store| store.merge(host, changes, self.passed_ms()))
+        self.with(|store| store.merge(host, changes, self.passed()))
     }
 
     /// Delete some of the rows that have expired.
     pub fn expire(&self) -> io::Result<()> {
-        self.with(|store| store.expire(self.passed_ms()))
+        self.with(|store| store.expire(self.passed()))
     }
 
-    fn passed_ms(&self) -> u64 {
-        self.inner.cluster.clock(wall_ms()).earliest_ms()
+    fn passed(&self) -> UnixTime {
+        self.inner.cluster.clock(wall_time()).earliest()
     }
 
     fn check_space(&self) -> io::Result<()> {

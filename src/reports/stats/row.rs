@@ -1,14 +1,14 @@
 //! What is counted, for whom, and in which intervals. Pure.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use mxfleet_cluster::OwnerId;
+use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::settings::FilterKind;
+use mxfleet_cluster::{OwnerId, UnixTime};
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-pub(super) const HOUR_MS: u64 = 3_600_000;
 
 /// The time that a graph covers. Its last interval is the present one.
 #[derive(
@@ -37,18 +37,18 @@ impl Period {
     pub(super) const ALL: [Self; 2] = [Self::Day, Self::Month];
 
     /// The length of an interval.
-    pub fn interval_ms(self) -> u64 {
+    pub fn interval(self) -> Duration {
         match self {
-            Self::Day => HOUR_MS,
-            Self::Month => 24 * HOUR_MS,
+            Self::Day => HOUR,
+            Self::Month => 24 * HOUR,
         }
     }
 
     /// The numbers of its intervals, counted from 1970.
-    pub fn intervals(self, now_ms: u64) -> RangeInclusive<u64> {
+    pub fn intervals(self, now: UnixTime) -> RangeInclusive<u64> {
         let (last, earlier) = match self {
-            Self::Day => (now_ms / self.interval_ms(), 23),
-            Self::Month => (now_ms / self.interval_ms(), 29),
+            Self::Day => (now.periods(self.interval()), 23),
+            Self::Month => (now.periods(self.interval()), 29),
         };
         last.saturating_sub(earlier)..=last
     }

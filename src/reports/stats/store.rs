@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use mxfleet_base::system::clock::wall_us;
-use mxfleet_cluster::{HostId, random_id};
+use mxfleet_cluster::{HostId, UnixTime, random_id};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};
 use serde::{Deserialize, Serialize};
@@ -87,9 +87,9 @@ impl Store {
         &mut self,
         host: HostId,
         changes: &Changes,
-        now_ms: u64,
+        now: UnixTime,
     ) -> rusqlite::Result<()> {
-        let is_kept = |Row(Key(period, at, _), ..): &Row| at >= period.intervals(now_ms).start();
+        let is_kept = |Row(Key(period, at, _), ..): &Row| at >= period.intervals(now).start();
         let rows = changes.rows.iter().copied().filter(is_kept);
         self.write(rows, Values::COUNT, Some((host, changes.position)))
     }
@@ -134,11 +134,11 @@ impl Store {
         &self,
         scope: Scope,
         period: Period,
-        now_ms: u64,
+        now: UnixTime,
     ) -> rusqlite::Result<Vec<Row>> {
         let find = "SELECT * FROM counts WHERE period = ? AND interval = ? AND scope = ?";
         let (mut find, mut rows) = (self.db.prepare_cached(find)?, Vec::new());
-        for interval in period.intervals(now_ms) {
+        for interval in period.intervals(now) {
             for found in find.query_map(params![period as i64, interval, scope.0], row)? {
                 rows.push(found?);
             }
@@ -168,11 +168,11 @@ impl Store {
     }
 
     /// Delete some of the rows that no graph shows any more.
-    pub(super) fn expire(&self, now_ms: u64) -> rusqlite::Result<()> {
+    pub(super) fn expire(&self, now: UnixTime) -> rusqlite::Result<()> {
         let delete = "DELETE FROM counts WHERE position IN \
                       (SELECT position FROM counts WHERE period = ? AND interval < ? LIMIT ?)";
         Period::ALL.into_iter().try_for_each(|period| {
-            let first = *period.intervals(now_ms).start();
+            let first = *period.intervals(now).start();
             self.db.execute(delete, params![period as i64, first, ROWS_MAX]).map(drop)
         })
     }
@@ -189,10 +189,12 @@ fn row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::row::{HOUR_MS, Measure};
+    use mxfleet_cluster::duration::HOUR;
+
+    use super::super::row::Measure;
     use super::*;
 
-    const NOW_MS: u64 = 1000 * HOUR_MS;
+    const NOW: UnixTime = UnixTime::from_ms(3_600_000_000);
     const KEY: Key = Key(Period::Day, 1000, Scope::FLEET);
 
     fn count(store: &mut Store, measure: Measure, value: u64) {
@@ -201,14 +203,14 @@ mod tests {
 
     fn total(store: &Store, measure: Measure) -> u64 {
         let mut sum = Values::default();
-        store.read(Scope::FLEET, Period::Day, NOW_MS).unwrap().iter().for_each(|r| sum.add(&r.2));
+        store.read(Scope::FLEET, Period::Day, NOW).unwrap().iter().for_each(|r| sum.add(&r.2));
         sum.get(measure)
     }
 
     /// Returns the number of rows that were sent.
     fn copy(from: &Store, to: &mut Store) -> usize {
         let changes = from.changes(to.position_of(1).unwrap()).unwrap();
-        to.merge(1, &changes, NOW_MS).unwrap();
+        to.merge(1, &changes, NOW).unwrap();
         changes.rows.len()
     }
 
@@ -244,11 +246,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut store = Store::open(&dir.path().join("one")).unwrap();
         count(&mut store, Measure::Accepted, 3);
-        store.expire(NOW_MS + 23 * HOUR_MS).unwrap();
+        store.expire(NOW + 23 * HOUR).unwrap();
         let changes = store.changes(0).unwrap();
         assert_eq!(changes.rows.len(), 1);
-        store.expire(NOW_MS + 24 * HOUR_MS).unwrap();
-        store.merge(2, &changes, NOW_MS + 24 * HOUR_MS).unwrap();
+        store.expire(NOW + 24 * HOUR).unwrap();
+        store.merge(2, &changes, NOW + 24 * HOUR).unwrap();
         assert_eq!(store.changes(0).unwrap().rows, []);
     }
 }

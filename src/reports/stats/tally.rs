@@ -5,14 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mxfleet_base::smtp::Recipient;
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
-use mxfleet_cluster::{Cluster, OwnerId, State, domain_of};
+use mxfleet_cluster::duration::HOUR;
+use mxfleet_cluster::{Cluster, OwnerId, State, UnixTime, domain_of};
 use parking_lot::Mutex;
 
-use super::row::{HOUR_MS, Measure, Reason, Scope, Values};
+use super::row::{Measure, Reason, Scope, Values};
 
 /// Each thread has a table of its own, unless there are more threads.
 const TABLES: usize = 16;
@@ -20,7 +21,7 @@ const TABLES: usize = 16;
 /// The counts for a domain in one hour, while it had one customer.
 struct Entry {
     owner: OwnerId,
-    hour: u64,
+    hour: UnixTime,
     values: Values,
 }
 
@@ -38,7 +39,7 @@ impl Tally {
 
     /// Record that earlier mail of this host is not in the statistics.
     pub(super) fn begin(&self) {
-        self.add(None, Values::of(Measure::Began, wall_ms()));
+        self.add(None, Values::of(Measure::Began, wall_time().ms()));
     }
 
     fn count(&self, row: Option<(&str, OwnerId)>, measure: Measure) {
@@ -50,7 +51,7 @@ impl Tally {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TABLES);
         let (name, owner) = row.unwrap_or_default();
-        let hour = wall_ms() / HOUR_MS;
+        let hour = wall_time().truncate(HOUR);
         let mut table = self.tables[TABLE.with(|index| *index)].lock();
         let last = table.get_mut(name).and_then(|entries| entries.last_mut());
         match last.filter(|last| last.hour == hour && last.owner == owner) {
@@ -63,7 +64,7 @@ impl Tally {
     }
 
     /// Pass all counts since the last call to `add`, with the start of their hour in milliseconds.
-    pub(super) fn take(&self, mut add: impl FnMut(Scope, u64, &Values)) {
+    pub(super) fn take(&self, mut add: impl FnMut(Scope, UnixTime, &Values)) {
         let mut taken = Vec::new();
         for table in &self.tables {
             table.lock().retain(|name, entries| {
@@ -75,10 +76,10 @@ impl Tally {
             });
         }
         for (name, owner, hour, values) in taken {
-            add(Scope::FLEET, hour * HOUR_MS, &values);
+            add(Scope::FLEET, hour, &values);
             if !name.is_empty() {
-                add(Scope::of(owner, None), hour * HOUR_MS, &values);
-                add(Scope::of(owner, Some(&name)), hour * HOUR_MS, &values);
+                add(Scope::of(owner, None), hour, &values);
+                add(Scope::of(owner, Some(&name)), hour, &values);
             }
         }
     }

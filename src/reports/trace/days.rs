@@ -6,7 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mxfleet_base::system::clock::{millis, timestamp};
+use mxfleet_base::system::clock::timestamp;
+use mxfleet_cluster::UnixTime;
 use mxfleet_spool::EntryId;
 
 pub(super) const DAY_US: u64 = 86_400 * 1_000_000;
@@ -25,7 +26,7 @@ pub(super) fn day_start(at_us: u64) -> u64 {
 
 /// The name of a day, such as `2010-05-31`.
 pub(super) fn name(start_us: u64) -> String {
-    let mut text = timestamp(start_us / 1000).to_string();
+    let mut text = timestamp(UnixTime::from_us(start_us)).to_string();
     text.truncate("2010-05-31".len());
     text
 }
@@ -80,8 +81,8 @@ pub(super) fn start(name: &str) -> Option<u64> {
 }
 
 /// The start of the first day whose records are kept: microseconds since 1970, UTC.
-pub fn first_kept_us(now_ms: u64, retention: Duration) -> u64 {
-    day_start(now_ms.saturating_sub(millis(retention)).saturating_mul(1000))
+pub fn first_kept_us(now: UnixTime, retention: Duration) -> u64 {
+    day_start((now - retention).us())
 }
 
 /// Fail unless the disk has more free space than is reserved for mail.

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::clock::millis;
 use mxfleet_cluster::{AgreedTime, Cause, Incident, ProblemKind, State};
 
 /// A customer is notified after this multiple of `incident.after`: a restart takes less.
-const NOTIFY_AFTER: u64 = 2;
+const NOTIFY_AFTER: u32 = 2;
 /// The same if other hosts reach the server, because most faults of the network are short.
-const NOTIFY_AFTER_PATH: u64 = 15;
+const NOTIFY_AFTER_PATH: u32 = 15;
 /// When a domain works again, others of the customer are expected to follow within this multiple.
 const OTHERS_FOLLOW: u32 = 15;
 
@@ -34,11 +33,11 @@ pub(super) fn started<'a>(
             // Some of our addresses are not allowed.
             (Cause::Path, _) | (Cause::Server | Cause::Host, _) => NOTIFY_AFTER,
         };
-        incident.since_ms.saturating_add(millis(after).saturating_mul(times)) <= agreed.ms()
+        incident.since + after.saturating_mul(times) <= agreed.time()
     };
     new.retain(|customer, incidents| {
         incidents.iter().any(is_due)
-            && state.incidents().notifications(customer).may_notify(agreed.ms())
+            && state.incidents().notifications(customer).may_notify(agreed.time())
     });
     new
 }

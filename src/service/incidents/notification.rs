@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_base::system::clock::millis;
-use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State, spell_duration};
+use mxfleet_cluster::duration::spell_duration;
+use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State};
 
 use crate::customers::mail::variables::{self, HostAddress, Incidents, KindVariables, Time};
 use crate::customers::mail::{Draft, NotificationKind};
@@ -14,14 +14,14 @@ const DOMAINS_MAX: usize = 20;
 /// The notification when incidents have started. They are not empty.
 pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> Draft {
     let kinds: BTreeSet<ProblemKind> = incidents.iter().map(|incident| incident.kind).collect();
-    let since_ms = incidents.iter().map(|incident| incident.since_ms).min().unwrap_or_default();
+    let since = incidents.iter().map(|incident| incident.since).min().unwrap_or_default();
     let lifetimes =
         incidents.iter().map(|i| state.incidents().lifetime(state.domains().get(i.domain)));
     let lifetime = lifetimes.min().unwrap_or_default();
     let listed = incidents.iter().take(DOMAINS_MAX).map(|incident| variables::Incident {
         domain: incident.domain.to_owned(),
         problem: incident.kind.as_str(),
-        since: Time(incident.since_ms),
+        since: Time(incident.since),
         details: incident.reply.to_owned(),
     });
     let addresses = state.hosts().delivering().flat_map(|(host, addresses)| {
@@ -34,11 +34,11 @@ pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> 
         problems: kinds.into_iter().map(ProblemKind::as_str).collect(),
         is_partial: incidents.iter().any(|incident| incident.cause == Cause::Path),
         addresses: addresses.collect(),
-        lifetime: spell_duration(millis(lifetime)),
+        lifetime: spell_duration(lifetime),
         lifetime_hours: lifetime.as_secs() / 3600,
-        expires: Time(since_ms.saturating_add(millis(lifetime))),
+        expires: Time(since + lifetime),
     });
-    let id = format!("incident-{since_ms}.{}", customer.id);
+    let id = format!("incident-{}.{}", since.ms(), customer.id);
     Draft::new(NotificationKind::Incident, id, state, customer, facts)
 }
 
@@ -49,8 +49,8 @@ pub(super) fn end(state: &State, customer: &Customer, domains: &[String]) -> Dra
         more_domains: domains.len().saturating_sub(DOMAINS_MAX),
     };
     let notifications = state.incidents().notifications(&customer.id);
-    let sent_ms = notifications.sent_ms.last().copied().unwrap_or_default();
-    let id = format!("incident-end-{sent_ms}.{}.{}", domains.len(), customer.id);
+    let sent_at = notifications.sent_at.last().copied().unwrap_or_default();
+    let id = format!("incident-end-{}.{}.{}", sent_at.ms(), domains.len(), customer.id);
     Draft::new(NotificationKind::IncidentEnded, id, state, customer, facts)
 }
 

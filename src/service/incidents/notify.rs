@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use mxfleet_base::smtp::Address;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random_id};
 use tokio::time::sleep;
 
@@ -33,7 +33,7 @@ impl IncidentNotifier {
             let state = self.cluster.view();
             let (after, interval) = pace(&state);
             if self.cluster.is_leader() {
-                let agreed = self.cluster.clock(wall_ms()).agreed();
+                let agreed = self.cluster.clock(wall_time()).agreed();
                 // Nothing is recorded meanwhile, so incidents that outlast a pilot are due then.
                 let new = match are_notifications_on(&state) {
                     true => started(&state, after, agreed),
@@ -121,7 +121,7 @@ impl IncidentNotifier {
     async fn record(&self, customer: &str, started: Vec<String>, ended: Vec<String>) {
         let customer = customer.to_owned();
         let command = IncidentCommand::Notified { customer, started, ended };
-        let request = Request::new(random_id(), ACTOR, wall_ms(), command);
+        let request = Request::new(random_id(), ACTOR, wall_time(), command);
         loop {
             match self.cluster.propose(request.clone()).await {
                 Ok(Ok(_)) => return,

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     AgreedTime, Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ProblemKind,
-    ServerReport, State,
+    ServerReport, State, UnixTime,
 };
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::queue::Silence;
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::pace;
 
 /// Reports are repeated after this time; the fleet forgets them after 30 minutes.
-const REPEAT_MS: u64 = 10 * 60_000;
+const REPEAT_AFTER: Duration = Duration::from_mins(10);
 /// Reports in one command. The others follow at the next check.
 const REPORTS_MAX: usize = 200;
 /// Connections at the same time.
@@ -63,7 +63,7 @@ impl IncidentReporter {
     }
 
     async fn report(&self, host: HostId, state: &State, after: Duration, checks: &mut Checks) {
-        let now = self.cluster.clock(wall_ms()).agreed();
+        let now = self.cluster.clock(wall_time()).agreed();
         let mut findings = self.queue.findings(state, after);
         let incidents = state.incidents();
         let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
@@ -72,7 +72,7 @@ impl IncidentReporter {
         let down = incidents.open(now).into_iter().filter(|i| i.kind == ProblemKind::Down);
         let is_unknown = |incident: &Incident<'_>| match findings.get(incident.domain) {
             None => true,
-            Some(Finding::Works { at_ms }) => *at_ms <= incident.since_ms,
+            Some(Finding::Works { at }) => *at <= incident.since,
             Some(Finding::Fails(_)) => false,
         };
         let unknown: Vec<_> = down.filter(is_unknown).collect();
@@ -92,7 +92,7 @@ impl IncidentReporter {
             return;
         }
         let command = IncidentCommand::Report { host, servers, reports };
-        match self.cluster.change(ACTOR, now.ms(), command).await {
+        match self.cluster.change(ACTOR, now.time(), command).await {
             Ok(Ok(_)) => {}
             Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused a report"),
             Err(error) => tracing::debug!(%error, "cannot report problems of servers yet"),
@@ -147,23 +147,23 @@ pub(super) fn changes(
     let is_change = |(domain, finding): &(String, Finding)| {
         let is_served = state.domains().get(domain).is_some();
         let is_maintained = state.incidents().maintenance_until(domain, now).is_some();
-        is_served && !is_maintained && is_new(finding, reported.get(domain.as_str()), now.ms())
+        is_served && !is_maintained && is_new(finding, reported.get(domain.as_str()), now.time())
     };
     let changed = findings.into_iter().filter(is_change).take(REPORTS_MAX);
     changed.map(|(domain, finding)| ServerReport { domain, finding }).collect()
 }
 
 /// Whether the fleet does not know this yet. `reported`: what it knows, if a host has a problem.
-fn is_new(finding: &Finding, reported: Option<&OwnReport<'_>>, now_ms: u64) -> bool {
-    let Some(OwnReport { since_ms, own }) = reported else {
+fn is_new(finding: &Finding, reported: Option<&OwnReport<'_>>, now: UnixTime) -> bool {
+    let Some(OwnReport { since, own }) = reported else {
         return matches!(finding, Finding::Fails(_));
     };
-    let is_current = own.is_some_and(|(at_ms, _)| now_ms < at_ms.saturating_add(REPEAT_MS));
+    let is_current = own.is_some_and(|(at, _)| now < at + REPEAT_AFTER);
     let known = own.map(|(_, known)| known).filter(|_| is_current);
     match (finding, known) {
         // That it worked before shows nothing.
-        (Finding::Works { at_ms }, _) if at_ms <= since_ms => false,
-        (Finding::Works { .. }, Some(Finding::Works { at_ms })) => at_ms <= since_ms,
+        (Finding::Works { at }, _) if at <= since => false,
+        (Finding::Works { .. }, Some(Finding::Works { at })) => at <= since,
         (Finding::Fails(new), Some(Finding::Fails(known))) => new.kind != known.kind,
         (Finding::Works { .. } | Finding::Fails(_), _) => true,
     }

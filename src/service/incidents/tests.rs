@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
 use mxfleet_base::testing::new_host;
+use mxfleet_cluster::duration::{MINUTE, SECOND};
 use mxfleet_cluster::{
     AgreedTime, CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand,
     CustomerStatus, Domain, DomainCommand, HostCommand, HostId, IncidentCommand, NewHost,
-    ProblemKind, Request, ServerProblem, State,
+    ProblemKind, Request, ServerProblem, State, UnixTime,
 };
 use mxfleet_delivery::health::{Observation, ServerHealth};
 use mxfleet_delivery::queue::add_problems;
@@ -21,9 +22,7 @@ use super::{contacts, notification};
 
 const CUSTOMERS: u64 = 500;
 const HOSTS: usize = 3;
-const SECOND: u64 = 1000;
-const MINUTE: u64 = 60 * SECOND;
-const START: u64 = 100 * MINUTE;
+const START: UnixTime = UnixTime::from_secs(100 * 60);
 const AFTER: Duration = Duration::from_mins(1);
 
 const DOWN: u64 = 17;
@@ -33,7 +32,7 @@ const REJECTING: u64 = 400;
 struct World {
     state: State,
     index: u64,
-    now_ms: u64,
+    now: UnixTime,
     hosts: [ServerHealth; HOSTS],
     /// Since when a host cannot reach a server or is rejected by it.
     problems: Vec<HashMap<u64, ServerProblem>>,
@@ -46,13 +45,13 @@ impl World {
         let new_host = |n| NewHost { protocol_version, ..new_host(n) };
         let hosts = Default::default();
         let problems = vec![HashMap::new(); HOSTS];
-        let (state, now_ms) = (State::default(), START);
-        let mut world = Self { state, index: 0, now_ms, hosts, problems, rng: 1 };
+        let (state, now) = (State::default(), START);
+        let mut world = Self { state, index: 0, now, hosts, problems, rng: 1 };
         world.apply(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 });
         for n in 2..=HOSTS {
             let host = new_host(u8::try_from(n).unwrap());
-            let (hash, name, expires_ms) = (host.key, host.name.clone(), START + MINUTE);
-            world.apply(ClusterCommand::IssueToken { hash, name, expires_ms });
+            let (hash, name, expires_at) = (host.key, host.name.clone(), START + MINUTE);
+            world.apply(ClusterCommand::IssueToken { hash, name, expires_at });
             world.apply(ClusterCommand::Join { token: hash, host });
         }
         let (name, addresses) = ("mx1".to_owned(), vec!["192.0.2.1".parse().unwrap()]);
@@ -77,7 +76,7 @@ impl World {
 
     fn apply(&mut self, command: impl Into<Command>) {
         self.index += 1;
-        let request = Request::new(self.index.into(), "test", self.now_ms, command);
+        let request = Request::new(self.index.into(), "test", self.now, command);
         self.state.apply(self.index, &request).unwrap();
     }
 
@@ -108,34 +107,34 @@ impl World {
             recipient: &recipient,
             is_valid: false,
             verdict: &verdict,
-            age_ms: 0,
+            age: Duration::ZERO,
             bytes: 4000,
             took,
         };
         let domain = format!("c{customer}.test");
-        self.hosts[host].observe(&domain, &seen, self.now_ms);
+        self.hosts[host].observe(&domain, &seen, self.now);
     }
 
     /// Ten seconds with a message each for a twentieth of the customers at each host.
     fn step(&mut self, failing: &[(u64, ProblemKind, &str)]) {
-        self.now_ms += 10 * SECOND;
+        self.now += 10 * SECOND;
         for host in 0..HOSTS {
             for _ in 0..CUSTOMERS / 20 {
                 let customer = self.roll(CUSTOMERS);
-                let now_ms = self.now_ms;
+                let now = self.now;
                 if let Some((_, kind, reply)) = failing.iter().find(|(n, ..)| *n == customer) {
                     let (kind, reply) = (*kind, (*reply).to_owned());
-                    let new = ServerProblem { kind, since_ms: now_ms, reply };
+                    let new = ServerProblem { kind, since: now, reply };
                     self.problems[host].entry(customer).or_insert(new);
                 } else {
                     self.deliver(host, customer);
                 }
             }
             // Some server restarts, and answers a probe 20 seconds later.
-            let restarting = CUSTOMERS - 1 - (self.now_ms / MINUTE) % 50;
-            if (self.now_ms / (10 * SECOND)) % 6 < 3 {
-                let (kind, since_ms) = (ProblemKind::Down, self.now_ms);
-                let new = ServerProblem { kind, since_ms, reply: "connection refused".to_owned() };
+            let restarting = CUSTOMERS - 1 - self.now.periods(MINUTE) % 50;
+            if self.now.periods(10 * SECOND) % 6 < 3 {
+                let (kind, since) = (ProblemKind::Down, self.now);
+                let new = ServerProblem { kind, since, reply: "connection refused".to_owned() };
                 self.problems[host].entry(restarting).or_insert(new);
             } else {
                 self.problems[host].retain(|n, _| failing.iter().any(|(m, ..)| n == m));
@@ -147,18 +146,18 @@ impl World {
     fn report(&mut self, host: usize) {
         let problems = self.problems[host].iter();
         let problems = problems.map(|(n, problem)| (format!("c{n}.test"), problem.clone()));
-        let mut found = self.hosts[host].findings(&BTreeSet::new(), AFTER, self.now_ms);
-        add_problems(&mut found, problems.collect(), AFTER, self.now_ms);
+        let mut found = self.hosts[host].findings(&BTreeSet::new(), AFTER, self.now);
+        add_problems(&mut found, problems.collect(), AFTER, self.now);
         let servers = self.state.incidents().servers(found.keys().map(String::as_str)) as u64;
         let id = HostId::try_from(host + 1).unwrap();
-        let reports = changes(&self.state, id, found, AgreedTime::from_ms(self.now_ms));
+        let reports = changes(&self.state, id, found, AgreedTime::new(self.now));
         if !reports.is_empty() {
             self.apply(IncidentCommand::Report { host: id, servers, reports });
         }
     }
 
     fn open(&self) -> Vec<String> {
-        let open = self.state.incidents().open(AgreedTime::from_ms(self.now_ms)).into_iter();
+        let open = self.state.incidents().open(AgreedTime::new(self.now)).into_iter();
         open.map(|i| format!("{} {} {}", i.domain, i.kind.as_str(), i.cause.as_str())).collect()
     }
 }
@@ -170,7 +169,7 @@ fn an_uneventful_hour_names_nobody() {
     for _ in 0..360 {
         world.step(&[]);
         assert_eq!(world.open(), Vec::<String>::new());
-        assert!(started(&world.state, AFTER, AgreedTime::from_ms(world.now_ms)).is_empty());
+        assert!(started(&world.state, AFTER, AgreedTime::new(world.now)).is_empty());
     }
     assert_eq!(world.index, before, "no command is sent");
 }
@@ -184,11 +183,11 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
     ];
     let before = world.index;
     (0..60).for_each(|_| world.step(&[]));
-    let began = world.now_ms;
+    let began = world.now;
     let mut notifications = Vec::new();
-    while world.now_ms < began + 5 * MINUTE {
+    while world.now < began + 5 * MINUTE {
         world.step(&failing);
-        let due = started(&world.state, AFTER, AgreedTime::from_ms(world.now_ms));
+        let due = started(&world.state, AFTER, AgreedTime::new(world.now));
         let due: Vec<_> = due
             .into_iter()
             .map(|(customer, incidents)| {
@@ -228,17 +227,15 @@ fn two_failing_servers_of_500_are_named_within_five_minutes() {
 /// The servers work again, and the customers are notified.
 fn recover(world: &mut World) {
     let (mut ended, started) = (Ended::default(), Instant::now());
-    let began = world.now_ms;
+    let began = world.now;
     for problems in &mut world.problems {
         problems.clear();
     }
     let mut notified = Vec::new();
-    while notified.len() < 2 && world.now_ms < began + 60 * MINUTE {
+    while notified.len() < 2 && world.now < began + 60 * MINUTE {
         world.step(&[]);
-        let now = started + Duration::from_millis(world.now_ms - began);
-        for (customer, ended) in
-            ended.due(&world.state, AFTER, now, AgreedTime::from_ms(world.now_ms))
-        {
+        let now = started + (world.now - began);
+        for (customer, ended) in ended.due(&world.state, AFTER, now, AgreedTime::new(world.now)) {
             let row = world.state.customers().get(&customer).unwrap();
             let notification =
                 notification::end(&world.state, row, &ended).notification(&world.state).unwrap();

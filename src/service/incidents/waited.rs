@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{Cluster, Finding, HostId, IncidentCommand, State, WaitedMail};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Cluster, Finding, HostId, IncidentCommand, State, UnixTime, WaitedMail};
 use mxfleet_delivery::worker::QueueManager;
 use tokio::time::sleep;
 
@@ -20,7 +20,7 @@ const COUNTS_MAX: usize = 500;
 const ACTOR: &str = "node";
 
 /// The largest counts that the fleet lacks, by domain, start of the outage and accepting host.
-type Peaks = BTreeMap<(String, u64, HostId), WaitedMail>;
+type Peaks = BTreeMap<(String, UnixTime, HostId), WaitedMail>;
 
 /// Reports how much mail has waited.
 #[derive(Clone)]
@@ -48,16 +48,16 @@ impl WaitedCounter {
 
     fn sample(&self, state: &State, host: HostId, peaks: &mut Peaks) {
         for (domain, report) in state.incidents().reported(host) {
-            let Some(began_ms) = state.outages().ongoing_since_ms(domain) else { continue };
-            if matches!(report.own, Some((_, Finding::Works { at_ms })) if *at_ms > began_ms) {
+            let Some(began_at) = state.outages().ongoing_since(domain) else { continue };
+            if matches!(report.own, Some((_, Finding::Works { at })) if *at > began_at) {
                 continue; // this host's mail only passes through
             }
             let destination = Destination::of(state, domain);
             let queued = self.queue.schedule(|schedule| schedule.jobs.by_origin(&destination));
             for (accepted_by, messages) in queued {
                 let (domain, messages) = (domain.to_owned(), u64::from(messages));
-                let key = (domain.clone(), began_ms, accepted_by);
-                let mail = WaitedMail { domain, began_ms, accepted_by, messages };
+                let key = (domain.clone(), began_at, accepted_by);
+                let mail = WaitedMail { domain, began_at, accepted_by, messages };
                 let peak = peaks.entry(key).or_insert(mail);
                 peak.messages = peak.messages.max(messages);
             }
@@ -69,8 +69,8 @@ impl WaitedCounter {
         if counts.is_empty() {
             return;
         }
-        let now_ms = self.cluster.clock(wall_ms()).agreed().ms();
-        match self.cluster.change(ACTOR, now_ms, IncidentCommand::Waited { counts }).await {
+        let now = self.cluster.clock(wall_time()).agreed().time();
+        match self.cluster.change(ACTOR, now, IncidentCommand::Waited { counts }).await {
             Ok(Ok(_)) => {}
             Ok(Err(refusal)) => tracing::error!(%refusal, "the fleet refused counts of mail"),
             Err(error) => tracing::debug!(%error, "cannot report waiting mail yet"),

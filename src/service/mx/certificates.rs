@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{Certificate, Cluster, HostId, State, VaultError};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Certificate, Cluster, HostId, State, UnixTime, VaultError};
 use mxfleet_inbound::connection::{CertificatePair, TlsError, TlsIdentity};
 use tokio::time::sleep;
 
@@ -42,9 +42,9 @@ pub fn seal(
     let pair = CertificatePair::parse(chain_pem.as_bytes(), key_pem)?;
     let ends_s = pair.ends.and_then(|ends| u64::try_from(ends).ok()).unwrap_or_default();
     let chain_pem = pair.chain_pem();
-    let (mut names, key_hash, ends_ms) = (pair.names, pair.key_hash, ends_s * 1000);
+    let (mut names, key_hash, ends_at) = (pair.names, pair.key_hash, UnixTime::from_secs(ends_s));
     names.sort_by_key(|name| primary.is_some_and(|primary| primary != name));
-    let mut row = Certificate { names, chain_pem, sealed_key: Vec::new(), key_hash, ends_ms };
+    let mut row = Certificate { names, chain_pem, sealed_key: Vec::new(), key_hash, ends_at };
     row.sealed_key = cluster.seal(row.about(), key_pem)?;
     Ok(row)
 }
@@ -54,10 +54,10 @@ impl CertificateLoader {
     pub(super) async fn run(self) {
         let (mut loaded, mut changed) = (None, self.cluster.watch());
         loop {
-            let (state, now_ms) = (self.cluster.view(), wall_ms());
-            let ended = state.certificates().iter().filter(|row| row.ends_ms <= now_ms).count();
+            let (state, now) = (self.cluster.view(), wall_time());
+            let ended = state.certificates().iter().filter(|row| row.ends_at <= now).count();
             let desired = (state.certificates().version(), ended, self.names_here(&state));
-            if loaded.as_ref() != Some(&desired) && self.load(&state, &desired.2, now_ms) {
+            if loaded.as_ref() != Some(&desired) && self.load(&state, &desired.2, now) {
                 loaded = Some(desired);
             }
             tokio::select! {
@@ -74,9 +74,9 @@ impl CertificateLoader {
     }
 
     /// Load the certificates. False if the key to open them is missing.
-    fn load(&self, state: &State, here: &[String], now_ms: u64) -> bool {
+    fn load(&self, state: &State, here: &[String], now: UnixTime) -> bool {
         let mut pairs = Vec::new();
-        for (row, names) in select(state.certificates().iter(), here, now_ms) {
+        for (row, names) in select(state.certificates().iter(), here, now) {
             match self.open(row) {
                 Ok(mut pair) => {
                     pair.names = names;
@@ -106,14 +106,14 @@ impl CertificateLoader {
 fn select<'a>(
     rows: impl Iterator<Item = &'a Certificate>,
     here: &[String],
-    now_ms: u64,
+    now: UnixTime,
 ) -> Vec<(&'a Certificate, Vec<String>)> {
     let mut rows: Vec<&Certificate> = rows.collect();
     let is_here = |row: &Certificate| here.iter().any(|name| row.covers(name));
     rows.sort_by_cached_key(|row| {
-        (!is_here(row), row.ends_ms <= now_ms, row.is_rsa(), Reverse(row.ends_ms))
+        (!is_here(row), row.ends_at <= now, row.is_rsa(), Reverse(row.ends_at))
     });
-    let is_valid = |row: &Certificate| row.ends_ms > now_ms;
+    let is_valid = |row: &Certificate| row.ends_at > now;
     let is_needed = |name: &str| !rows.iter().any(|other| is_valid(other) && other.covers(name));
     let names_of = |row: &Certificate| -> Vec<String> {
         let names = row.names.iter();
@@ -127,25 +127,29 @@ fn select<'a>(
 mod tests {
     use super::*;
 
-    fn row(names: &[&str], ends_ms: u64) -> Certificate {
+    fn row(names: &[&str], ends_at: UnixTime) -> Certificate {
         let names = names.iter().map(ToString::to_string).collect();
         let (chain_pem, sealed_key, key_hash) = (String::new(), Vec::new(), [0; 32]);
-        Certificate { names, chain_pem, sealed_key, key_hash, ends_ms }
+        Certificate { names, chain_pem, sealed_key, key_hash, ends_at }
     }
 
     /// Expiry and names of the selected certificates at 50 on the host of mx-b.
     fn selected_at_50(rows: &[Certificate]) -> Vec<(u64, String)> {
         let here = ["mx-b.relay.test".to_owned()];
-        let selected = select(rows.iter(), &here, 50).into_iter();
-        selected.map(|(row, names)| (row.ends_ms, names.join(" "))).collect()
+        let selected = select(rows.iter(), &here, UnixTime::from_ms(50)).into_iter();
+        selected.map(|(row, names)| (row.ends_at.ms(), names.join(" "))).collect()
     }
 
     #[test]
     fn an_expired_certificate_does_not_hide_another() {
         let (a, b, all) = ("mx-a.relay.test", "mx-b.relay.test", "*.relay.test");
-        let rows = [row(&[a, "mx.else.test"], 50), row(&[b], 40), row(&[all], 90)];
+        let rows = [
+            row(&[a, "mx.else.test"], UnixTime::from_ms(50)),
+            row(&[b], UnixTime::from_ms(40)),
+            row(&[all], UnixTime::from_ms(90)),
+        ];
         assert_eq!(selected_at_50(&rows), [(90, all.to_owned()), (50, "mx.else.test".to_owned())]);
-        let rows = [row(&[a], 40), row(&[b], 30)];
+        let rows = [row(&[a], UnixTime::from_ms(40)), row(&[b], UnixTime::from_ms(30))];
         assert_eq!(
             selected_at_50(&rows),
             [(30, b.to_owned()), (40, a.to_owned())],
@@ -156,7 +160,11 @@ mod tests {
     #[test]
     fn the_certificate_that_expires_last_is_preferred() {
         let (a, b) = ("mx-a.relay.test", "mx-b.relay.test");
-        let rows = [row(&[a, b], 60), row(&[b, a], 80), row(&[a], 90)];
+        let rows = [
+            row(&[a, b], UnixTime::from_ms(60)),
+            row(&[b, a], UnixTime::from_ms(80)),
+            row(&[a], UnixTime::from_ms(90)),
+        ];
         assert_eq!(
             selected_at_50(&rows).iter().map(|(ends, _)| *ends).collect::<Vec<_>>(),
             [80, 60, 90]

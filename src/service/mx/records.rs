@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use data_encoding::HEXLOWER;
-use mxfleet_cluster::{State, settings};
+use mxfleet_cluster::{State, UnixTime, settings};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordData {
@@ -46,14 +46,14 @@ pub(crate) fn mx_name_of(owner: &str) -> &str {
     owner.strip_prefix(TLSA_PREFIX).unwrap_or(owner)
 }
 
-/// The desired records of all MX names at `now_ms`, and that of MTA-STS policies, sorted.
-pub fn records(state: &State, now_ms: u64) -> Vec<Record> {
+/// The desired records of all MX names at `now`, and that of MTA-STS policies, sorted.
+pub fn records(state: &State, now: UnixTime) -> Vec<Record> {
     let ttl = state.names().ttl();
     let with_keys = state.settings().get(settings::mx::TLSA) == settings::Tlsa::Publish;
     let mut records = Vec::new();
     for row in state.names().iter() {
-        let Some((host, ttl_s)) = row.desired_record(now_ms, ttl) else { continue };
-        if state.names().is_unmanaged(row, now_ms) {
+        let Some((host, ttl_s)) = row.desired_record(now, ttl) else { continue };
+        if state.names().is_unmanaged(row, now) {
             continue;
         }
         let addresses =
@@ -64,7 +64,7 @@ pub fn records(state: &State, now_ms: u64) -> Vec<Record> {
         };
         records.extend(addresses.iter().map(record));
         if with_keys {
-            let keys = state.certificates().tlsa_keys(&row.name, now_ms).into_iter();
+            let keys = state.certificates().tlsa_keys(&row.name, now).into_iter();
             records.extend(keys.map(|key_hash| Record {
                 name: tlsa_owner(&row.name),
                 ttl_s,

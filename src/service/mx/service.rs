@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Cluster, Command, HostCommand, HostId, HostState, Presence, State, TraceLogCommand,
 };
@@ -77,7 +77,7 @@ impl Service {
     /// Apply commands in this order, up to the first one that fails.
     async fn report(&self, commands: Vec<Command>) {
         for command in commands {
-            match self.cluster.change(ACTOR, wall_ms(), command).await {
+            match self.cluster.change(ACTOR, wall_time(), command).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return tracing::debug!(%error, "a report was refused"),
                 Err(error) => return tracing::debug!(%error, "cannot report the drain's progress"),
@@ -87,13 +87,13 @@ impl Service {
 
     /// Accept mail or not, as this state requires.
     pub(super) fn update_service(&self) -> Arc<State> {
-        let (state, now_ms) = (self.cluster.view(), wall_ms());
+        let (state, now) = (self.cluster.view(), wall_time());
         let before = self.serving.state();
         let now = match state.hosts().get(self.node).map(|host| &host.state) {
             // If the state is outdated, the host may have been resumed, and a 521 is permanent.
             Some(HostState::Retired { .. }) if self.cluster.is_current() => ServingState::Retired,
             Some(HostState::Retired { .. }) => ServingState::Closed,
-            Some(_) if !state.accepts_mail(self.node, now_ms) => ServingState::Closed,
+            Some(_) if !state.accepts_mail(self.node, now) => ServingState::Closed,
             Some(_) => ServingState::Serving,
             None => match state.hosts().presence(self.node) {
                 // The node stops soon, and an operator may delete its disk.
@@ -160,9 +160,9 @@ mod tests {
     async fn a_host_is_not_empty_before_the_fleet_has_counted_its_rejections() {
         let (service, world) = service();
         assert_eq!(service.remaining(), 0);
-        let id = EntryId::new(wall_ms() * 1000, 9).unwrap();
+        let id = EntryId::new(wall_time().us(), 9).unwrap();
         let address = "nobody@acme.test".to_owned();
-        let event = Event::rejected(id, 0, address, wall_ms(), "550 5.1.1 unknown");
+        let event = Event::rejected(id, 0, address, wall_time(), "550 5.1.1 unknown");
         world.blacklist.record(vec![event]).await;
         assert_eq!(service.remaining(), 1);
     }
@@ -177,7 +177,7 @@ mod tests {
                 Command::Cluster(ClusterCommand::Remove { name: name(), force }),
             ]
         };
-        let drain = HostCommand::Drain { name: name(), deadline_ms: None, moves: Vec::new() };
+        let drain = HostCommand::Drain { name: name(), deadline: None, moves: Vec::new() };
         let empty = HostCommand::QueueRemaining { id: 2, messages: 0, applied: u64::MAX };
         let drained = [[drain, empty].map(Command::Host), leave(false)].concat();
         for commands in [&drained[..], &leave(true)] {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::Envelope;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Cluster, Command, NameStage, State, TRAFFIC_COUNTS_MAX, TrafficCount, settings,
 };
@@ -129,7 +129,7 @@ impl TrafficMeter {
             return;
         }
         let command = Command::Traffic { counts: counts.clone() };
-        if let Err(error) = self.cluster.change(ACTOR, wall_ms(), command).await {
+        if let Err(error) = self.cluster.change(ACTOR, wall_time(), command).await {
             tracing::debug!(%error, "cannot report the traffic yet");
             let mut tally = self.tally.lock();
             for count in counts {

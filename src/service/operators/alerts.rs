@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Envelope, Generated, GeneratedKind, OperatorMail};
-use mxfleet_base::system::clock::{timestamp, wall_ms, wall_us};
+use mxfleet_base::system::clock::{timestamp, wall_time, wall_us};
 use mxfleet_base::system::quota::Window;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::worker::QueueManager;
@@ -167,7 +167,7 @@ impl Summary {
             ),
             queue_id: id.to_string(),
             node: self.hostname.clone(),
-            time: timestamp(wall_ms()).to_string(),
+            time: timestamp(wall_time()).to_string(),
             diagnostics: String::new(),
         };
         let line = alert.line();

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use mxfleet_base::smtp::{Address, Authentication, field};
 use mxfleet_base::system::clock::moment;
 use mxfleet_cluster::{
-    Customer, CustomerStatus, Domain, DomainOptions, MigrationStep, Notified, Survey,
+    Customer, CustomerStatus, Domain, DomainOptions, MigrationStep, Notified, Survey, UnixTime,
 };
 
 /// Maximum number of customers for an author who is a contact of several.
@@ -63,7 +63,7 @@ pub(crate) struct DomainFacts<'a> {
     /// The number of blacklisted recipients, if available.
     pub blacklisted: Option<u64>,
     /// Since when it is frozen.
-    pub frozen_since_ms: Option<u64>,
+    pub frozen_since: Option<UnixTime>,
     /// Its queue on this host, as text.
     pub queue: String,
 }
@@ -127,8 +127,8 @@ fn customer(out: &mut Lines, facts: &CustomerFacts<'_>) {
         let Domain { name, route, options: DomainOptions { tls, .. }, .. } = domain.row;
         out.add(&format!("  {name}: route {route}, TLS {tls}"));
         out.add(&format!("    queue here: {}", domain.queue));
-        let frozen = match domain.frozen_since_ms {
-            Some(at_ms) => format!("; FROZEN since {}", moment(at_ms)),
+        let frozen = match domain.frozen_since {
+            Some(at) => format!("; FROZEN since {}", moment(at)),
             None => String::new(),
         };
         let listed = domain.blacklisted.map_or("unavailable".to_owned(), |n| n.to_string());
@@ -149,7 +149,7 @@ fn migration(out: &mut Lines, number: u64, step: &MigrationStep) {
     let notified = match step.notified {
         Notified::No => "not notified yet".to_owned(),
         Notified::NoContact => "not notified: it has no contact".to_owned(),
-        Notified::Yes { at_ms } => format!("notified on {}", moment(at_ms)),
+        Notified::Yes { at } => format!("notified on {}", moment(at)),
     };
     let seen = match step.survey {
         Survey::Unknown => "its MX records were not seen",
@@ -227,14 +227,14 @@ mod tests {
         let step = MigrationStep {
             before: vec!["mx1.relay.test".into()],
             after: vec!["mx-e.relay.test".into()],
-            notified: Notified::Yes { at_ms: 0 },
-            survey: Survey::Old { at_ms: 0 },
+            notified: Notified::Yes { at: UnixTime::EPOCH },
+            survey: Survey::Old { at: UnixTime::EPOCH },
             ..MigrationStep::default()
         };
         let facts = DomainFacts {
             row: &row,
             blacklisted: Some(7),
-            frozen_since_ms: Some(0),
+            frozen_since: Some(UnixTime::EPOCH),
             queue: "12 messages, the oldest 4h old; failing: connection refused".into(),
         };
         let facts = CustomerFacts {

@@ -18,7 +18,7 @@ use mxfleet_base::store::{Presence, Store, Table};
 use mxfleet_base::system::clock::{timestamp, wall_us};
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings;
+use mxfleet_cluster::{UnixTime, settings};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::client::{Text, TextError};
 use mxfleet_delivery::verdict::{Reason, Scope, Verdict};
@@ -298,7 +298,7 @@ impl Inbox {
             text: String::new(),
             queue_id: forwarding.id.to_string(),
             node: self.notifier.hostname.clone(),
-            time: timestamp(forwarding.id.micros() / 1000).to_string(),
+            time: timestamp(UnixTime::from_us(forwarding.id.micros())).to_string(),
             diagnostics: forwarding.diagnostics.clone(),
         };
         let line = alert.about(&forwarding.mail).line();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Address, Authentication, Destination, Envelope, date};
-use mxfleet_base::system::clock::{exact_moment, wall_ms};
-use mxfleet_cluster::{Cluster, Customer, Domain, State, domain_of};
+use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_cluster::{Cluster, Customer, Domain, State, UnixTime, domain_of};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_inbound::policy::contacts;
 use mxfleet_reports::trace::{Failure, FailureQuery, Trace};
@@ -109,16 +109,16 @@ fn look_up(
     view: &State,
     names: &HashSet<String>,
 ) -> DomainDiagnostics {
-    let now_ms = wall_ms();
+    let now = wall_time();
     let mut found =
         DomainDiagnostics { queues: queues(queue, view, names), ..DomainDiagnostics::default() };
-    for (address, _) in view.blacklist().listed(now_ms) {
+    for (address, _) in view.blacklist().listed(now) {
         if let Some(name) = names.get(domain_of(address)) {
             *found.blacklisted.entry(name.clone()).or_default() += 1;
         }
     }
-    let frozen = view.blacklist().frozen(now_ms).filter(|row| names.contains(row.domain));
-    found.frozen = frozen.map(|row| (row.domain.to_owned(), row.since_ms)).collect();
+    let frozen = view.blacklist().frozen(now).filter(|row| names.contains(row.domain));
+    found.frozen = frozen.map(|row| (row.domain.to_owned(), row.since)).collect();
     let rows = names.iter().filter_map(|name| view.domains().get(name));
     let domains: Vec<_> = rows.map(|row| (row.name.as_str(), row.owner)).collect();
     let failures = trace.failures(&FailureQuery {
@@ -153,7 +153,7 @@ fn queues(queue: &QueueManager, state: &State, names: &HashSet<String>) -> HashM
 struct DomainDiagnostics {
     queues: HashMap<String, String>,
     blacklisted: HashMap<String, u64>,
-    frozen: HashMap<String, u64>,
+    frozen: HashMap<String, UnixTime>,
     failures: Vec<Failure>,
     is_unavailable: bool,
 }
@@ -174,7 +174,7 @@ impl DomainDiagnostics {
             row,
             blacklisted: (!self.is_unavailable)
                 .then(|| self.blacklisted.get(&row.name).copied().unwrap_or_default()),
-            frozen_since_ms: self.frozen.get(&row.name).copied(),
+            frozen_since: self.frozen.get(&row.name).copied(),
             queue: match self.queues.get(&row.name) {
                 Some(words) => words.clone(),
                 None => if self.is_unavailable { UNAVAILABLE } else { "empty" }.to_owned(),
@@ -220,5 +220,5 @@ pub(super) async fn customers_of(
 
 fn line(failure: &Failure) -> String {
     let Failure { at_us, id, from, to, reply } = failure;
-    format!("{} {id} <{from}> to <{to}>: {reply}", exact_moment(at_us / 1000))
+    format!("{} {id} <{from}> to <{to}>: {reply}", exact_moment(UnixTime::from_us(*at_us)))
 }

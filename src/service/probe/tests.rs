@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::TcpListener;
 
 use mxfleet_cluster::{
-    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
+    Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request, UnixTime,
 };
 use mxfleet_delivery::route::HostIdentity;
 
@@ -24,7 +24,11 @@ async fn prober(route: &str) -> Prober {
         Command::Customer(CustomerCommand::Add(customer)),
         Command::Domain(DomainCommand::Add(domain)),
     ]) {
-        cluster.propose(Request::new(id, "test", 1, command)).await.unwrap().unwrap();
+        cluster
+            .propose(Request::new(id, "test", UnixTime::from_ms(1), command))
+            .await
+            .unwrap()
+            .unwrap();
     }
     let limits = Limits::default();
     let dns = Dns::new(&["127.0.0.1:9".parse().unwrap()], &limits);

@@ -1,6 +1,8 @@
 //! The common parts of all pages. The templates escape all text.
 
 use maud::{DOCTYPE, Markup, html};
+use mxfleet_base::system::clock::unix_time;
+use mxfleet_cluster::UnixTime;
 use serde::Serialize;
 
 use super::assets::VERSION;
@@ -106,19 +108,19 @@ pub(crate) fn query_value(text: &str) -> String {
 }
 
 /// A point in time.
-pub(crate) fn time(at_ms: u64) -> Markup {
-    html! { time datetime=(rfc3339(at_ms)) { (moment(at_ms)) } }
+pub(crate) fn time(at: UnixTime) -> Markup {
+    html! { time datetime=(rfc3339(at)) { (moment(at)) } }
 }
 
 /// A point in time where seconds matter.
-pub(crate) fn exact_time(at_ms: u64) -> Markup {
-    html! { time datetime=(rfc3339(at_ms)) { (exact_moment(at_ms)) } }
+pub(crate) fn exact_time(at: UnixTime) -> Markup {
+    html! { time datetime=(rfc3339(at)) { (exact_moment(at)) } }
 }
 
 /// A point in time from a row of the admin API, which has RFC 3339.
 pub(crate) fn time_of(text: &str) -> Markup {
     let at = text.parse::<jiff::Timestamp>().ok();
-    at.and_then(|at| u64::try_from(at.as_millisecond()).ok()).map_or_else(|| html! { (text) }, time)
+    at.and_then(unix_time).map_or_else(|| html! { (text) }, time)
 }
 
 /// Plain text in paragraphs, which are separated by empty lines.

@@ -3,6 +3,8 @@
 use maud::{Markup, html};
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::trace::{FleetTrace, TraceCall, is_queue_id};
+use mxfleet_cluster::UnixTime;
+use mxfleet_cluster::duration::SECOND;
 use mxfleet_reports::trace::{Outcome, TraceRow};
 use serde::Deserialize;
 
@@ -119,8 +121,12 @@ impl MailForm {
         let listing =
             Listing { find: String::new(), sort: self.sort.clone(), page: self.page.clone() };
         // The search takes whole seconds, so the oldest one is repeated.
-        let oldest = rows.iter().map(|row| row.at_us / 1000).min().filter(|_| rows.len() >= LIMIT);
-        let older = oldest.map(|at_ms| rfc3339(at_ms + 1000)).filter(|until| *until != self.until);
+        let oldest = rows
+            .iter()
+            .map(|row| UnixTime::from_us(row.at_us))
+            .min()
+            .filter(|_| rows.len() >= LIMIT);
+        let older = oldest.map(|at| rfc3339(at + SECOND)).filter(|until| *until != self.until);
         html! {
             (incomplete(&found.problems))
             @if rows.is_empty() {
@@ -165,7 +171,7 @@ fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a Tr
         .sorted(|a, b| a.to.cmp(&b.to))
         .column("Sender", |row| html! { (sender(&row.from)) })
         .sorted(|a, b| a.from.cmp(&b.from))
-        .column("Received", |row| exact_time(row.at_us / 1000))
+        .column("Received", |row| exact_time(UnixTime::from_us(row.at_us)))
         .sorted(|a, b| a.at_us.cmp(&b.at_us))
         .column("Status", |row| {
             html! {

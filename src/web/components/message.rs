@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use mxfleet_admin::trace::FleetTrace;
 use mxfleet_admin::trace::story::{Event, Story};
+use mxfleet_cluster::UnixTime;
 use mxfleet_reports::trace::MessageHistory;
 
 use super::layout::{Level, exact_time, mark};
@@ -21,7 +22,7 @@ pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
                     (mark(Level::Planned))
                     p {
                         strong { "accepted" } " "
-                        span .aside { (exact_time(message.at_us / 1000)) }
+                        span .aside { (exact_time(UnixTime::from_us(message.at_us))) }
                     }
                     p { (host) " accepted message " (message.id) "." }
                 }
@@ -51,8 +52,8 @@ fn step(event: &Event) -> Markup {
                     @if let Some(outcome) = event.outcome { strong { (outcome.as_str()) } " " }
                     span .aside {
                         @if times.count > 1 { (number(times.count)) " times from " }
-                        (exact_time(times.first_us / 1000))
-                        @if times.count > 1 { " to " (exact_time(times.last_us / 1000)) }
+                        (exact_time(UnixTime::from_us(times.first_us)))
+                        @if times.count > 1 { " to " (exact_time(UnixTime::from_us(times.last_us))) }
                     }
                 }
             }

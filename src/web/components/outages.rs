@@ -1,7 +1,7 @@
 //! The outages of a domain's server. Pure.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{OUTAGE_DAYS, Outage, State};
+use mxfleet_cluster::{OUTAGE_DAYS, Outage, State, UnixTime};
 
 use super::health::Health;
 use super::layout::{Level, time};
@@ -10,17 +10,17 @@ use super::table::Table;
 use super::when::age;
 
 /// A table of them, the newest first, with the mail that waited. An alias has those of its target.
-pub(crate) fn outages(state: &State, domain: &str, now_ms: u64) -> Markup {
+pub(crate) fn outages(state: &State, domain: &str, now: UnixTime) -> Markup {
     let target = state.domains().get(domain).and_then(|row| row.alias_of()).unwrap_or(domain);
     let rows: Vec<&Outage> = state.outages().of_domain(target).collect();
     let none = format!("No outage was recorded in the last {OUTAGE_DAYS} days.");
     Table::<&Outage>::new("Outages", &none)
-        .column("Began", |row| time(row.began_ms))
+        .column("Began", |row| time(row.began_at))
         .column("Ended", |row| {
-            let lasted = age(row.ended_ms.unwrap_or(now_ms).saturating_sub(row.began_ms) / 1000);
+            let lasted = age((row.ended_at.unwrap_or(now) - row.began_at).as_secs());
             html! {
-                @match row.ended_ms {
-                    Some(ended_ms) => { (time(ended_ms)) small { "after " (lasted) } }
+                @match row.ended_at {
+                    Some(ended_at) => { (time(ended_at)) small { "after " (lasted) } }
                     None => { (status(Level::Issue, "ongoing")) small { "for " (lasted) } }
                 }
             }

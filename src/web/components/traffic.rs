@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use mxfleet_admin::stats::{FleetStats, Period, Reason, StatsRow};
 use mxfleet_base::system::clock::timestamp;
+use mxfleet_cluster::UnixTime;
 
 use super::parts::{empty, incomplete};
 use super::when::{day, moment};
@@ -29,8 +30,8 @@ fn charts(stats: &FleetStats) -> Markup {
         Period::Month => ("day", "%-d %b"),
     };
     let bar = |row: &StatsRow| Bar {
-        tick: timestamp(row.start_ms).strftime(tick).to_string(),
-        label: interval(stats.period, row.start_ms),
+        tick: timestamp(row.start).strftime(tick).to_string(),
+        label: interval(stats.period, row.start),
     };
     let bars: Vec<Bar> = stats.rows.iter().map(bar).collect();
     let series = |label, color, value: &dyn Fn(&StatsRow) -> u64| Series {
@@ -84,17 +85,17 @@ fn length(period: Period) -> &'static str {
 }
 
 /// The name of the hour or day that begins at a time.
-pub fn interval(period: Period, start_ms: u64) -> String {
+pub fn interval(period: Period, start: UnixTime) -> String {
     match period {
-        Period::Day => moment(start_ms),
-        Period::Month => day(start_ms),
+        Period::Day => moment(start),
+        Period::Month => day(start),
     }
 }
 
 /// What the figures lack for good.
 pub fn stats_gaps(stats: &FleetStats) -> Vec<String> {
-    let earlier = |at_ms| format!("mail before {} is not counted, or only in part", moment(at_ms));
-    stats.counted_since_ms.map(earlier).into_iter().chain(stats.gaps.iter().cloned()).collect()
+    let earlier = |at| format!("mail before {} is not counted, or only in part", moment(at));
+    stats.counted_since.map(earlier).into_iter().chain(stats.gaps.iter().cloned()).collect()
 }
 
 /// Links to the page at `path` with each period.

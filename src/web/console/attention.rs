@@ -1,8 +1,11 @@
 //! What needs attention now, the worst first. Pure.
 
+use std::time::Duration;
+
 use maud::{Markup, html};
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
+use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{AgreedTime, Notice, NoticeStatus, State, Upgrade};
 
 use super::hosts;
@@ -13,7 +16,7 @@ use crate::components::{Level, counted, mark, query_value, time};
 /// Domains with problems that are listed, those with the most mail. The queue has all.
 const DOMAINS_MAX: usize = 8;
 /// How long before its end a token is listed, and for how long a use counts as recent.
-const TOKEN_NOTICE_MS: u64 = 14 * 86_400_000;
+const TOKEN_NOTICE: Duration = days(14);
 
 /// What this host knows about the fleet.
 pub(super) struct FleetSignals<'a> {
@@ -88,7 +91,7 @@ impl FleetSignals<'_> {
 
     /// The status page warns customers for as long as somebody forgets to resolve one.
     fn notices(&self) -> impl Iterator<Item = Problem> {
-        let is_open = |row: &&Notice| row.status(self.now.ms()) == NoticeStatus::Open;
+        let is_open = |row: &&Notice| row.status(self.now.time()) == NoticeStatus::Open;
         self.state.notices().iter().filter(is_open).filter(|row| !row.is_planned()).map(|row| {
             let (title, href) = (format!("Notice: {}", row.title), format!("/notices/{}", row.id));
             Problem::new(Level::Reduced, title, &href, "It is open on the status page.")
@@ -114,7 +117,7 @@ impl FleetSignals<'_> {
             let detail = html! {
                 (counted(self.queues.messages(&domain.name), "message")) " queued for customer "
                 a href={ "/customers/" (query_value(&domain.customer)) } { (domain.customer) }
-                @if let Some(incident) = incident { " since " (time(incident.since_ms)) }
+                @if let Some(incident) = incident { " since " (time(incident.since)) }
                 @if let Some(reply) = incident.map(|one| one.reply).or(last_reply) { ": " (reply) }
             };
             let title = format!("{}: {}", domain.name, health.words());
@@ -130,17 +133,17 @@ impl FleetSignals<'_> {
 
     /// Tokens that a program still uses, and that expire soon or have expired.
     fn tokens(&self) -> impl Iterator<Item = Problem> {
-        let (operators, now_ms) = (self.state.operators(), self.now.ms());
+        let (operators, now) = (self.state.operators(), self.now.time());
         operators.iter().filter_map(move |operator| {
-            let (name, ends_ms) = (&operator.name, operator.expires_ms?);
-            let is_used = now_ms.saturating_sub(operators.token_used_ms(name)?) < TOKEN_NOTICE_MS;
-            let verb = if ends_ms > now_ms { "expires" } else { "expired" };
-            (is_used && ends_ms.saturating_sub(now_ms) < TOKEN_NOTICE_MS).then(|| Problem {
+            let (name, ends_at) = (&operator.name, operator.expires_at?);
+            let is_used = now - operators.token_used_at(name)? < TOKEN_NOTICE;
+            let verb = if ends_at > now { "expires" } else { "expired" };
+            (is_used && ends_at - now < TOKEN_NOTICE).then(|| Problem {
                 level: Level::Reduced,
                 title: format!("The token of {name} is in use, and needs to be replaced"),
                 href: format!("/audit?find={}", query_value(name)),
                 detail: html! {
-                    "It " (verb) " on " (time(ends_ms)) ". Run "
+                    "It " (verb) " on " (time(ends_at)) ". Run "
                     code { "mxfleet operator token " (name) } "."
                 },
             })
@@ -148,7 +151,7 @@ impl FleetSignals<'_> {
     }
 
     fn mail(&self) -> impl Iterator<Item = Problem> {
-        let frozen = self.state.blacklist().frozen(self.now.ms()).count() as u64;
+        let frozen = self.state.blacklist().frozen(self.now.time()).count() as u64;
         let total = &self.queues.total;
         let lost = "Such mail would be lost with its host.";
         let held = "Such mail is not delivered until an operator releases it.";

@@ -80,8 +80,8 @@ fn label(kind: AuditKind) -> &'static str {
 fn render(state: &State, listing: Listing, of: &Of) -> Answer<Markup> {
     let listing = listing.or_sorted("-time");
     let table = Table::<&AuditEntry>::new("Audit log", "No record matches.")
-        .column("Time", |entry| exact_time(entry.record.at_ms))
-        .sorted(|a, b| (a.record.at_ms, a.id).cmp(&(b.record.at_ms, b.id)))
+        .column("Time", |entry| exact_time(entry.record.at))
+        .sorted(|a, b| (a.record.at, a.id).cmp(&(b.record.at, b.id)))
         .column("Kind", |entry| html! { (label(entry.kind)) })
         .sorted(|a, b| label(a.kind).cmp(label(b.kind)))
         .column("Actor", |entry| html! { (entry.record.actor) })

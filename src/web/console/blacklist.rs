@@ -5,8 +5,8 @@ use axum::extract::Query;
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::run_blocking;
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{State, address_of_key, domain_of};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{State, UnixTime, address_of_key, domain_of};
 use serde::Deserialize;
 
 use super::queues::customer_link;
@@ -34,23 +34,23 @@ async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query
 
 /// Reads the whole blacklist. `customer`: only its recipients, unless it is empty.
 fn render(state: &State, listing: Listing, customer: &str) -> Markup {
-    let (needle, listing, now_ms) = (listing.needle(), listing.or_sorted("-until"), wall_ms());
+    let (needle, listing, now) = (listing.needle(), listing.or_sorted("-until"), wall_time());
     let customer_of = |key: &str| state.domains().get(domain_of(key)).map(|row| &*row.customer);
-    let rows = state.blacklist().listed(now_ms).filter(|(key, _)| {
+    let rows = state.blacklist().listed(now).filter(|(key, _)| {
         address_of_key(key).contains(&needle)
             && (customer.is_empty() || customer_of(key) == Some(customer))
     });
     let is_all = needle.is_empty() && customer.is_empty();
     let if_empty =
         if is_all { "No recipient is blacklisted." } else { "No blacklisted recipient matches." };
-    let table = Table::<(&str, u64)>::new("Blacklist", if_empty)
+    let table = Table::<(&str, UnixTime)>::new("Blacklist", if_empty)
         .column("Recipient", |(key, _)| recipient_link(&address_of_key(key)))
         .sorted(|a, b| a.0.cmp(b.0))
         .column("Customer", |(key, _)| customer_of(key).map(customer_link).unwrap_or_default())
         .column("Last rejection", |(key, _)| {
             state.blacklist().last_rejection(key).map(time).unwrap_or_default()
         })
-        .column("Until", |(_, until_ms)| time(*until_ms))
+        .column("Until", |(_, until)| time(*until))
         .sorted(|a, b| a.1.cmp(&b.1));
     let (title, path) = match customer {
         "" => ("Blacklist".to_owned(), "/blacklist".to_owned()),
@@ -60,7 +60,7 @@ fn render(state: &State, listing: Listing, customer: &str) -> Markup {
         @if !customer.is_empty() { input type="hidden" name="customer" value=(customer); }
     };
     let check = html! { a .button .quiet href="/recipients" { "Check a recipient" } };
-    let frozen: Vec<&str> = state.blacklist().frozen(now_ms).map(|row| row.domain).collect();
+    let frozen: Vec<&str> = state.blacklist().frozen(now).map(|row| row.domain).collect();
     html! {
         (heading(&[], &title, &check))
         @if !frozen.is_empty() {

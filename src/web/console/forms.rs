@@ -11,6 +11,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::time;
+use mxfleet_cluster::UnixTime;
 
 use super::done::without_commands;
 use super::session::Session;
@@ -28,8 +29,8 @@ pub(super) fn require(session: &Session, call: &Call) -> Result<(), Failure> {
 }
 
 /// The value of a `datetime-local` field for a time.
-pub(super) fn minute(at_ms: u64) -> String {
-    rfc3339(at_ms).chars().take("2010-05-31T12:00".len()).collect()
+pub(super) fn minute(at: UnixTime) -> String {
+    rfc3339(at).chars().take("2010-05-31T12:00".len()).collect()
 }
 
 #[derive(Debug)]
@@ -121,8 +122,8 @@ impl Form {
         entry.map(|entry| entry.value.as_str())
     }
 
-    /// The new value of a field for a time in UTC, in milliseconds. An invalid one is marked.
-    pub(super) fn time(&mut self, name: &str) -> Option<u64> {
+    /// The new value of a field for a time in UTC. An invalid one is marked.
+    pub(super) fn time(&mut self, name: &str) -> Option<UnixTime> {
         let text = self.changed(name).filter(|text| !text.is_empty())?;
         let parsed = time::parse(text).or_else(|_| time::parse(&format!("{text}Z")));
         parsed.map_err(|why| self.mark(name, &why)).ok()

@@ -20,7 +20,7 @@ use mxfleet_admin::http::{Peer, Visitor};
 use mxfleet_admin::operators::new_secret;
 use mxfleet_admin::permission::await_quorum;
 use mxfleet_admin::protocol::{ApiError, ErrorKind};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Operator, OperatorCommand, settings};
 
 use super::Console;
@@ -102,7 +102,7 @@ impl Console {
         let secret = new_secret()?;
         let (actor, session) = (self.actor(operator), secret.hash());
         let login = OperatorCommand::LogIn { link, session };
-        let outcome = self.admin.cluster.change(&actor, wall_ms(), login).await?;
+        let outcome = self.admin.cluster.change(&actor, wall_time(), login).await?;
         outcome.map_err(|why| ApiError::new(why.to_string(), ErrorKind::Unauthorized))?;
         Ok(secret.reveal())
     }
@@ -249,7 +249,7 @@ async fn end_session(console: &Console, secret: Option<&str>, client: IpAddr) ->
         Err(_) => return Ok(()), // it has ended already
     };
     let actor = console.actor(&operator);
-    admin.cluster.change(&actor, wall_ms(), OperatorCommand::LogOut { session }).await??;
+    admin.cluster.change(&actor, wall_time(), OperatorCommand::LogOut { session }).await??;
     admin.record(&actor, Event::Logout);
     Ok(())
 }

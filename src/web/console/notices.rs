@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::notices::NoticeCall;
 use mxfleet_admin::protocol::{ApiError, Changed, word};
-use mxfleet_cluster::{Notice, NoticeStatus};
+use mxfleet_cluster::{Notice, NoticeStatus, UnixTime};
 
 use super::done::{self, Done};
 use super::forms::{Form, Frame, Typed, minute, require};
@@ -28,8 +28,8 @@ pub(super) fn router() -> Router<Console> {
         .route("/notices/{id}", get(show).post(update))
 }
 
-fn state(notice: &Notice, now_ms: u64) -> Markup {
-    let state = notice.status(now_ms);
+fn state(notice: &Notice, now: UnixTime) -> Markup {
+    let state = notice.status(now);
     let level = match state {
         NoticeStatus::Resolved => Level::Good,
         NoticeStatus::Open if !notice.is_planned() => Level::Issue,
@@ -43,26 +43,26 @@ fn affected(notice: &Notice) -> Markup {
 }
 
 fn end(notice: &Notice) -> Markup {
-    notice.resolved_ms.or(notice.ends_ms).map(time).unwrap_or_default()
+    notice.resolved_at.or(notice.ends_at).map(time).unwrap_or_default()
 }
 
 /// `GET /notices`: those that are not resolved first, then the newest.
 async fn list(session: Session, Query(listing): Query<Listing>) -> Shown {
-    let (view, now_ms) = (session.admin.cluster.view(), session.admin.now().ms());
+    let (view, now) = (session.admin.cluster.view(), session.admin.now().time());
     let (needle, listing) = (listing.needle(), listing.or_sorted("status"));
     let rows = view.notices().iter().filter(|row| {
         let mut texts = std::iter::once(&row.title).chain(&row.component);
         texts.any(|text| text.to_lowercase().contains(&needle))
     });
-    let is_resolved = |row: &Notice| row.status(now_ms) == NoticeStatus::Resolved;
+    let is_resolved = |row: &Notice| row.status(now) == NoticeStatus::Resolved;
     let if_empty = if needle.is_empty() { "There are no notices." } else { "No notice matches." };
     let table = Table::<&Notice>::new("Notices", if_empty)
         .column("Notice", |row| html! { a href={ "/notices/" (row.id) } { (row.title) } })
-        .column("Status", |row| state(row, now_ms))
+        .column("Status", |row| state(row, now))
         .sorted(|a, b| is_resolved(a).cmp(&is_resolved(b)))
         .column("Affects", |row| affected(row))
-        .column("Start", |row| time(row.starts_ms))
-        .sorted(|a, b| a.starts_ms.cmp(&b.starts_ms))
+        .column("Start", |row| time(row.starts_at))
+        .sorted(|a, b| a.starts_at.cmp(&b.starts_at))
         .column("End", |row| end(row));
     let may_post = session.may(&open_call(&mut Form::blank(NEW)));
     let post = html! { @if may_post { a .button href="/add-notice" { "Post a notice" } } };
@@ -79,8 +79,8 @@ fn open_call(form: &mut Form) -> Call {
         title: form.value("title").to_owned(),
         text: form.value("text").to_owned(),
         component: form.given("component"),
-        starts_ms: form.time("starts_ms"),
-        ends_ms: form.time("ends_ms"),
+        starts_at: form.time("starts_ms"),
+        ends_at: form.time("ends_ms"),
     })
 }
 
@@ -135,27 +135,27 @@ fn named(session: &Session, id: &str) -> Result<Notice, Failure> {
 }
 
 fn saved_form(notice: &Notice) -> Form {
-    let ends = notice.ends_ms.map(minute).unwrap_or_default();
-    Form::new([("text", String::new()), ("starts_ms", minute(notice.starts_ms)), ("ends_ms", ends)])
+    let ends = notice.ends_at.map(minute).unwrap_or_default();
+    Form::new([("text", String::new()), ("starts_ms", minute(notice.starts_at)), ("ends_ms", ends)])
 }
 
 fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &Done) -> Response {
-    let now_ms = session.admin.now().ms();
-    let updates = notice.updates.iter().map(|update| (update.at_ms, &update.text));
+    let now = session.admin.now().time();
+    let updates = notice.updates.iter().map(|update| (update.at, &update.text));
     let history = html! {
         ol .timeline {
-            @for (at_ms, text) in std::iter::once((notice.opened_ms, &notice.text)).chain(updates) {
-                li { (mark(Level::Planned)) p .aside { (time(at_ms)) } (paragraphs(text)) }
+            @for (at, text) in std::iter::once((notice.opened_at, &notice.text)).chain(updates) {
+                li { (mark(Level::Planned)) p .aside { (time(at)) } (paragraphs(text)) }
             }
         }
     };
     let facts =
-        [("Affects", affected(notice)), ("Start", time(notice.starts_ms)), ("End", end(notice))];
+        [("Affects", affected(notice)), ("Start", time(notice.starts_at)), ("End", end(notice))];
     let may_update = session.may(&Call::Notice(NoticeCall::Resolve { id: notice.id, text: None }));
     // A refused form keeps its text, even if the notice was resolved in the meantime.
-    let is_open = notice.status(now_ms) != NoticeStatus::Resolved || !form.is_valid();
+    let is_open = notice.status(now) != NoticeStatus::Resolved || !form.is_valid();
     let content = html! {
-        (heading(TRAIL, &notice.title, &state(notice, now_ms)))
+        (heading(TRAIL, &notice.title, &state(notice, now)))
         (done.render())
         (form.alert())
         div .columns {
@@ -201,9 +201,9 @@ async fn update(session: Session, Path(id): Path<String>, request: Request) -> S
                 form.mark(name, "This time can be changed, but not removed.");
             }
         }
-        let (starts_ms, ends_ms) = (form.time("starts_ms"), form.time("ends_ms"));
+        let (starts_at, ends_at) = (form.time("starts_ms"), form.time("ends_ms"));
         let text = form.value("text").to_owned();
-        (NoticeCall::Update { id, text, starts_ms, ends_ms }, "The update was added.")
+        (NoticeCall::Update { id, text, starts_at, ends_at }, "The update was added.")
     };
     let call = Call::Notice(call);
     require(&session, &call)?;

@@ -127,7 +127,7 @@ fn migration(state: &State) -> Option<Markup> {
         ("State", html! { (stage) }),
         ("Retires", html! { (row.retire.join(", ")) }),
         ("Introduces", html! { (row.introduce.join(", ")) }),
-        ("Ends", time(row.ends_ms)),
+        ("Ends", time(row.ends_at)),
         ("Notified", progress(notified, concerned, "customers")),
         ("Changed their records", progress(moved, concerned, "customers")),
     ]))

@@ -137,7 +137,7 @@ async fn change(session: Session, request: Request) -> Shown {
     let call = match action.as_str() {
         "allow" => {
             let reason = format!("allowed by {}", session.operator.name);
-            BlacklistCall::Allow { address, reason, until_ms: None }
+            BlacklistCall::Allow { address, reason, until: None }
         }
         "disallow" => BlacklistCall::Disallow { address },
         _ => BlacklistCall::Remove { address },

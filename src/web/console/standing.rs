@@ -81,7 +81,7 @@ impl Standing {
                     @if is_own { (domain.name) } @else { (domain_link(&domain.name)) }
                     ": " (health.words())
                 }
-                @if let Some(incident) = incident { " since " (time(incident.since_ms)) }
+                @if let Some(incident) = incident { " since " (time(incident.since)) }
                 @if let Some(row) = queued { ". " (counted(row.messages, "message")) " queued" }
                 "."
                 @if let Some(one) = incident {

@@ -51,8 +51,8 @@ pub(super) fn render(board: &Board) -> String {
         summary: &board.sentence,
         is_mail_affected: board.is_mail_affected,
         seen_from: &board.snapshot.from,
-        at: rfc3339(board.snapshot.now_ms),
-        agreed_seconds_ago: board.snapshot.agreed_ms_ago.map(|ms| ms / 1000),
+        at: rfc3339(board.snapshot.now),
+        agreed_seconds_ago: board.snapshot.agreed_ago.map(|ago| ago.as_secs()),
         servers: &board.servers,
         takeovers: board.snapshot.copies.takeovers.iter().map(TakeoverRow::from).collect(),
         open: board.open().map(row).collect(),
@@ -75,7 +75,7 @@ fn outage(row: &Downtime) -> Outage<'_> {
         id: row.id,
         title: describe(row).0,
         server: row.host.as_ref().map(|(_, name)| name.as_str()),
-        starts: rfc3339(row.starts_ms),
-        ends: row.ends_ms.map(rfc3339),
+        starts: rfc3339(row.starts_at),
+        ends: row.ends_at.map(rfc3339),
     }
 }

@@ -3,9 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{
-    Downtime, HostState, Member, MemberState, NameStatus, Notice, NoticeStatus, State, settings,
+    Downtime, HostState, Member, MemberState, NameStatus, Notice, NoticeStatus, State, UnixTime,
+    settings,
 };
 use mxfleet_fleet::copies::CopyStatus;
 use serde::Serialize;
@@ -15,11 +18,11 @@ use crate::components::Level;
 use crate::components::when::{ago, moment};
 
 /// A state that a quorum confirmed longer ago is shown as outdated.
-pub(super) const STALE_MS: u64 = 60_000;
+pub(super) const STALE_AFTER: Duration = Duration::from_mins(1);
 /// Notices of one kind that a page shows; the others are in the history.
 pub(super) const NOTICES_SHOWN_MAX: usize = 50;
 /// How long a resolved notice stays on the first page.
-const RECENT_MS: u64 = 14 * 86_400_000;
+const RECENT: Duration = days(14);
 const RECENT_MAX: usize = 10;
 
 /// What a node knows about the fleet at a point in time.
@@ -32,10 +35,10 @@ pub(super) struct Snapshot {
     pub(super) copies: CopyStatus,
     /// The name of this node.
     pub(super) from: String,
-    /// When a quorum last confirmed the state, in milliseconds; `None`: not since the start.
-    pub(super) agreed_ms_ago: Option<u64>,
-    /// The time of the snapshot: milliseconds since 1970, UTC.
-    pub(super) now_ms: u64,
+    /// When a quorum last confirmed the state; `None`: not since the start.
+    pub(super) agreed_ago: Option<Duration>,
+    /// The time of the snapshot.
+    pub(super) now: UnixTime,
 }
 
 /// The state of the service.
@@ -81,19 +84,19 @@ pub(super) enum Event<'a> {
 
 impl Event<'_> {
     /// When it was opened or began.
-    pub(super) fn at_ms(self) -> u64 {
+    pub(super) fn at(self) -> UnixTime {
         match self {
-            Self::Notice(notice) => notice.opened_ms,
-            Self::Outage(outage) => outage.starts_ms,
+            Self::Notice(notice) => notice.opened_at,
+            Self::Outage(outage) => outage.starts_at,
         }
     }
 }
 
 impl Snapshot {
     /// The state may lack what happened after this time.
-    fn confirmed_ms(&self) -> u64 {
-        let confirmed_ms = self.agreed_ms_ago.map(|ms| self.now_ms.saturating_sub(ms));
-        confirmed_ms.unwrap_or_else(|| self.state.changed_ms().min(self.now_ms))
+    fn confirmed_at(&self) -> UnixTime {
+        let confirmed_at = self.agreed_ago.map(|ago| self.now - ago);
+        confirmed_at.unwrap_or_else(|| self.state.changed_at().min(self.now))
     }
 }
 
@@ -110,7 +113,7 @@ impl Board {
         let servers: Vec<Server> =
             snapshot.members.iter().filter_map(|member| server(&snapshot, member)).collect();
         let title = snapshot.state.settings().get(settings::site::TITLE).to_owned();
-        let uptime = Uptime::of(&snapshot.state, None, snapshot.confirmed_ms(), snapshot.now_ms);
+        let uptime = Uptime::of(&snapshot.state, None, snapshot.confirmed_at(), snapshot.now);
         let (level, sentence, is_mail_affected) = (Level::Good, String::new(), false);
         let mut board =
             Self { snapshot, title, level, sentence, is_mail_affected, uptime, servers };
@@ -130,7 +133,7 @@ impl Board {
 
     /// Senders try all MX names of a domain, so one server that works is enough for it.
     fn may_delay_mail(&self) -> bool {
-        let Snapshot { state, members, now_ms, .. } = &self.snapshot;
+        let Snapshot { state, members, now, .. } = &self.snapshot;
         let is_up = |id| members.iter().any(|one| one.id == id && one.state == MemberState::Up);
         let names =
             state.names().iter().filter(|row| row.desired_host().is_some_and(|id| !is_up(id)));
@@ -141,7 +144,7 @@ impl Board {
         // Work on the whole service is announced because it has an effect.
         self.open().any(|notice| !notice.is_planned() || notice.component.is_none())
             || self.stale().is_some()
-            || state.names().orphaned(*now_ms).next().is_some()
+            || state.names().orphaned(*now).next().is_some()
             || members.iter().any(|one| one.state == MemberState::Unknown)
             || !state.hosts().iter().any(|host| host.is_in_service() && is_up(host.id))
             || (!silent.is_empty() && state.names().assignments().any(|(_, all)| is_cut_off(all)))
@@ -152,30 +155,30 @@ impl Board {
         let state = &self.snapshot.state;
         let outages = state.availability().downtimes().map(Event::Outage);
         let mut events: Vec<_> = state.notices().iter().map(Event::Notice).chain(outages).collect();
-        events.sort_by_key(|event| Reverse(event.at_ms()));
+        events.sort_by_key(|event| Reverse(event.at()));
         events
     }
 
     /// Outages that last, or ended recently.
     pub(super) fn recent_outages(&self) -> impl Iterator<Item = &Downtime> {
-        let since_ms = self.snapshot.now_ms.saturating_sub(RECENT_MS);
+        let since = self.snapshot.now - RECENT;
         let all = self.snapshot.state.availability().downtimes();
-        all.filter(move |row| row.ends_ms.is_none_or(|ms| ms >= since_ms)).take(RECENT_MAX)
+        all.filter(move |row| row.ends_at.is_none_or(|at| at >= since)).take(RECENT_MAX)
     }
 
     /// Those outages with the notices that were resolved recently, the newest first.
     pub(super) fn recent_events(&self) -> Vec<Event<'_>> {
         let outages = self.recent_outages().map(Event::Outage);
         let mut events: Vec<_> = self.recent().map(Event::Notice).chain(outages).collect();
-        events.sort_by_key(|event| Reverse(event.at_ms()));
+        events.sort_by_key(|event| Reverse(event.at()));
         events
     }
 
     /// When the state was last confirmed, if that is too long ago.
     pub(super) fn stale(&self) -> Option<String> {
-        match self.snapshot.agreed_ms_ago {
-            Some(ms) if ms < STALE_MS => None,
-            Some(ms) => Some(format!("last updated {}", ago(ms))),
+        match self.snapshot.agreed_ago {
+            Some(age) if age < STALE_AFTER => None,
+            Some(age) => Some(format!("last updated {}", ago(age))),
             None => Some("last updated before this server was started".to_owned()),
         }
     }
@@ -188,20 +191,20 @@ impl Board {
     /// Planned work, the next one first.
     pub(super) fn planned(&self) -> Vec<&Notice> {
         let mut planned: Vec<_> = self.with_status(NoticeStatus::Planned).collect();
-        planned.sort_by_key(|notice| (notice.starts_ms, notice.id));
+        planned.sort_by_key(|notice| (notice.starts_at, notice.id));
         planned.truncate(NOTICES_SHOWN_MAX);
         planned
     }
 
     /// Notices that were resolved recently.
     pub(super) fn recent(&self) -> impl Iterator<Item = &Notice> {
-        let since_ms = self.snapshot.now_ms.saturating_sub(RECENT_MS);
+        let since = self.snapshot.now - RECENT;
         let resolved = self.with_status(NoticeStatus::Resolved);
-        resolved.filter(move |notice| ended_ms(notice) >= since_ms).take(RECENT_MAX)
+        resolved.filter(move |notice| ended_at(notice) >= since).take(RECENT_MAX)
     }
 
     pub(super) fn status(&self, notice: &Notice) -> NoticeStatus {
-        match notice.status(self.snapshot.now_ms) {
+        match notice.status(self.snapshot.now) {
             // A migration is announced weeks ahead, and changes nothing until then.
             NoticeStatus::Open if notice.is_decided => NoticeStatus::Planned,
             status => status,
@@ -220,7 +223,7 @@ impl Board {
         if self.stale().is_some() {
             return (Level::Reduced, "This server cannot reach most other servers".to_owned());
         }
-        let mut orphans = self.snapshot.state.names().orphaned(self.snapshot.now_ms);
+        let mut orphans = self.snapshot.state.names().orphaned(self.snapshot.now);
         if let Some(row) = orphans.next() {
             return (
                 Level::Reduced,
@@ -259,7 +262,7 @@ impl Board {
 
 /// The title of an outage, and what it means for mail.
 pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
-    match (&outage.host, outage.ends_ms) {
+    match (&outage.host, outage.ends_at) {
         (Some((_, name)), None) => {
             (format!("{name} is down"), "The other servers accept and deliver mail.")
         }
@@ -274,8 +277,8 @@ pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
 }
 
 /// When a resolved notice ended.
-pub(super) fn ended_ms(notice: &Notice) -> u64 {
-    notice.resolved_ms.or(notice.ends_ms).unwrap_or(notice.opened_ms)
+pub(super) fn ended_at(notice: &Notice) -> UnixTime {
+    notice.resolved_at.or(notice.ends_at).unwrap_or(notice.opened_at)
 }
 
 /// A server of the fleet, unless it is retired.
@@ -302,11 +305,11 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     let is_down = member.state == MemberState::Down;
     let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
     let name = host.name.clone();
-    let uptime = Uptime::of(&snapshot.state, Some(host), snapshot.confirmed_ms(), snapshot.now_ms);
+    let uptime = Uptime::of(&snapshot.state, Some(host), snapshot.confirmed_at(), snapshot.now);
     let mut server =
         Server { name, level, condition, is_down, messages_without_copy, names, uptime };
     let about = |notice: &&Notice| {
-        notice.status(snapshot.now_ms) == NoticeStatus::Open
+        notice.status(snapshot.now) == NoticeStatus::Open
             && !notice.is_decided
             && notice.component.as_deref().is_some_and(|component| server.has_component(component))
     };
@@ -334,7 +337,7 @@ impl Server {
 fn remark(snapshot: &Snapshot, row: &mxfleet_cluster::MxName) -> Option<String> {
     use mxfleet_cluster::NameStage;
     match (row.stage, row.status()) {
-        (NameStage::Retiring { at_ms }, _) => Some(format!("works until {}", moment(at_ms))),
+        (NameStage::Retiring { at }, _) => Some(format!("works until {}", moment(at))),
         (_, NameStatus::Redirected) => {
             let home = snapshot.state.hosts().get(row.home).map(|host| host.name.as_str());
             Some(format!("usually on {}", home.unwrap_or("another server")))

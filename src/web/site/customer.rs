@@ -38,9 +38,11 @@ use mxfleet_admin::domain_name;
 use mxfleet_admin::http::Visitor;
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::turns::Turns;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
-use mxfleet_cluster::{Customer, CustomerStatus, Domain, OwnerId, ProposeError, State as Tables};
+use mxfleet_cluster::{
+    Customer, CustomerStatus, Domain, OwnerId, ProposeError, State as Tables, UnixTime,
+};
 use mxfleet_service::customers::portal::{self, PortalError};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -81,7 +83,7 @@ struct Login {
     secret: Secret,
     tables: Arc<Tables>,
     customer: Customer,
-    ends_ms: u64,
+    ends_at: UnixTime,
 }
 
 impl Login {
@@ -160,9 +162,9 @@ pub(super) async fn private(mut answer: Response) -> Response {
 fn login(shared: &Shared, secret: &str) -> Option<Login> {
     let secret: Secret = secret.parse().ok()?;
     let tables = shared.cluster.view();
-    let (customer, ends_ms) = tables.links().customer(&secret.hash(), wall_ms())?;
+    let (customer, ends_at) = tables.links().customer(&secret.hash(), wall_time())?;
     let customer = customer.clone();
-    Some(Login { secret, customer, ends_ms, tables })
+    Some(Login { secret, customer, ends_at, tables })
 }
 
 /// `POST /customer/SECRET/end`

@@ -5,7 +5,8 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use maud::{Markup, html};
-use mxfleet_cluster::{round_duration, settings};
+use mxfleet_cluster::duration::round_duration;
+use mxfleet_cluster::settings;
 use mxfleet_service::customers::onboarding::{DeliveryHosts, Guide, guides};
 
 use super::board::Board;
@@ -39,7 +40,7 @@ pub(super) fn render_text(hosts: &DeliveryHosts) -> String {
 pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
     let guides = guides(&hosts.addresses, EXAMPLE, false);
     let notice =
-        round_duration(board.snapshot.state.settings().ms(settings::delivery::ADDRESS_NOTICE));
+        round_duration(board.snapshot.state.settings().get(settings::delivery::ADDRESS_NOTICE));
     let content = html! {
         h1 { "Let your mail server accept our mail" }
         p {

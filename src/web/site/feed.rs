@@ -1,7 +1,7 @@
 //! Notices and outages as an Atom feed (RFC 4287).
 
 use maud::{Markup, PreEscaped, html};
-use mxfleet_cluster::{Downtime, Notice, settings};
+use mxfleet_cluster::{Downtime, Notice, UnixTime, settings};
 use mxfleet_service::customers::onboarding::{DeliveryHost, DeliveryHosts};
 
 use super::board::{Board, describe};
@@ -21,17 +21,18 @@ pub(super) fn render(board: &Board) -> String {
     let notices: Vec<&Notice> = board.snapshot.state.notices().iter().take(ENTRIES).collect();
     let outages: Vec<_> = board.snapshot.state.availability().downtimes().take(ENTRIES).collect();
     let hosts = board.snapshot.state.hosts();
-    let changed = notices.iter().map(|notice| changed_ms(notice));
+    let changed = notices.iter().map(|notice| changed_at(notice));
     let changed =
-        changed.chain(outages.iter().map(|row| row.ends_ms.unwrap_or(row.starts_ms))).max();
-    let changed = changed.max(Some(hosts.delivery_addresses_changed_ms()).filter(|ms| *ms > 0));
-    let changed_ms = changed.or_else(|| hosts.iter().map(|host| host.joined_ms).min());
+        changed.chain(outages.iter().map(|row| row.ends_at.unwrap_or(row.starts_at))).max();
+    let changed =
+        changed.max(Some(hosts.delivery_addresses_changed_at()).filter(|at| *at > UnixTime::EPOCH));
+    let changed_at = changed.or_else(|| hosts.iter().map(|host| host.joined_at).min());
     let feed = html! {
         (PreEscaped("<?xml version=\"1.0\" encoding=\"utf-8\"?>\n"))
         feed xmlns="http://www.w3.org/2005/Atom" {
             title { (printable(&board.title)) ": notices" }
             id { (id) }
-            updated { (rfc3339(changed_ms.unwrap_or_default())) }
+            updated { (rfc3339(changed_at.unwrap_or_default())) }
             author { name { (printable(&board.title)) } }
             link rel="self" href={ (site) "/feed.atom" } {}
             link rel="alternate" type="text/html" href={ (site) "/" } {}
@@ -45,7 +46,7 @@ pub(super) fn render(board: &Board) -> String {
 
 /// The addresses that customers' servers must accept mail from. Subscribers learn of each change.
 fn addresses(board: &Board, feed: &str, site: &str) -> Markup {
-    let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now_ms);
+    let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
     let line = |host: &DeliveryHost| {
         let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
         let from = host.planned_for.as_ref();
@@ -70,8 +71,8 @@ fn entry(notice: &Notice, feed: &str, site: &str) -> Markup {
         entry {
             title { (printable(&notice.title)) }
             id { (feed) "/" (notice.id) }
-            published { (rfc3339(notice.opened_ms)) }
-            updated { (rfc3339(changed_ms(notice))) }
+            published { (rfc3339(notice.opened_at)) }
+            updated { (rfc3339(changed_at(notice))) }
             link rel="alternate" type="text/html" href={ (site) "/notice/" (notice.id) } {}
             category term=(if notice.is_planned() { "planned" } else { "issue" }) {}
             content type="text" { (printable(&text(notice))) }
@@ -80,14 +81,14 @@ fn entry(notice: &Notice, feed: &str, site: &str) -> Markup {
 }
 
 fn outage(outage: &Downtime, feed: &str, site: &str) -> Markup {
-    let (Downtime { id, starts_ms, ends_ms, .. }, (title, effect)) = (outage, describe(outage));
-    let when = ends_ms.map_or(format!("Since {}", moment(*starts_ms)), |ms| span(*starts_ms, ms));
+    let (Downtime { id, starts_at, ends_at, .. }, (title, effect)) = (outage, describe(outage));
+    let when = ends_at.map_or(format!("Since {}", moment(*starts_at)), |at| span(*starts_at, at));
     html! {
         entry {
             title { (title) }
             id { (feed) "/outage/" (id) }
-            published { (rfc3339(*starts_ms)) }
-            updated { (rfc3339(ends_ms.unwrap_or(*starts_ms))) }
+            published { (rfc3339(*starts_at)) }
+            updated { (rfc3339(ends_at.unwrap_or(*starts_at))) }
             link rel="alternate" type="text/html" href={ (site) "/history#outage-" (id) } {}
             category term="outage" {}
             content type="text" { (when) "\n\n" (effect) }
@@ -98,22 +99,22 @@ fn outage(outage: &Downtime, feed: &str, site: &str) -> Markup {
 /// The text of a notice and its last update.
 fn text(notice: &Notice) -> String {
     let mut text = String::new();
-    if let Some(ends_ms) = notice.ends_ms {
-        text.push_str(&format!("About {}\n\n", span(notice.starts_ms, ends_ms)));
+    if let Some(ends_at) = notice.ends_at {
+        text.push_str(&format!("About {}\n\n", span(notice.starts_at, ends_at)));
     }
     text.push_str(&notice.text);
     if let Some(update) = notice.updates.last() {
-        text.push_str(&format!("\n\n{}\n{}", rfc3339(update.at_ms), update.text));
+        text.push_str(&format!("\n\n{}\n{}", rfc3339(update.at), update.text));
     }
-    if let Some(resolved_ms) = notice.resolved_ms {
-        text.push_str(&format!("\n\nResolved {}", rfc3339(resolved_ms)));
+    if let Some(resolved_at) = notice.resolved_at {
+        text.push_str(&format!("\n\nResolved {}", rfc3339(resolved_at)));
     }
     text
 }
 
-fn changed_ms(notice: &Notice) -> u64 {
-    let updated_ms = notice.updates.last().map(|update| update.at_ms);
-    notice.resolved_ms.or(updated_ms).unwrap_or(notice.opened_ms)
+fn changed_at(notice: &Notice) -> UnixTime {
+    let updated_at = notice.updates.last().map(|update| update.at);
+    notice.resolved_at.or(updated_at).unwrap_or(notice.opened_at)
 }
 
 /// Without the two characters that XML forbids and that are not control characters.

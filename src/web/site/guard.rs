@@ -14,7 +14,7 @@ use mxfleet_admin::credential::hash_of;
 use mxfleet_admin::permission::{Permission, User};
 use mxfleet_admin::protocol::ErrorKind;
 use mxfleet_admin::quotas::Account;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 
 use super::customer::no_link;
 use super::{Shared, refusal};
@@ -46,7 +46,7 @@ pub(super) async fn check(
     let Ok(parameters) = parameters else { return no_link(&shared) };
     let Some((_, secret)) = parameters.iter().next() else { return next.run(request).await };
     let (link, tables) = (hash_of(secret), shared.cluster.view());
-    let Some((customer, _)) = tables.links().customer(&link, wall_ms()) else {
+    let Some((customer, _)) = tables.links().customer(&link, wall_time()) else {
         return no_link(&shared);
     };
     let action = request.uri().path().split('/').nth(3).unwrap_or_default();

@@ -21,8 +21,8 @@ pub(super) fn render(board: &Board, before: Option<usize>) -> Markup {
     let content = html! {
         (heading(&[], "History", &html! {}))
         @if shown.is_empty() { (empty("There have been no outages or notices.")) }
-        @for rows in shown.chunk_by(|a, b| month(a.at_ms()) == month(b.at_ms())) {
-            (card(&month(rows[0].at_ms()), &html! {
+        @for rows in shown.chunk_by(|a, b| month(a.at()) == month(b.at())) {
+            (card(&month(rows[0].at()), &html! {
                 ul .past { @for one in rows { (event(board, *one)) } }
             }))
         }

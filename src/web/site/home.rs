@@ -1,10 +1,11 @@
 //! The first page: the current state, planned work, the servers, and recent notices.
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Downtime, Notice, NoticeStatus, round_duration};
+use mxfleet_cluster::duration::round_duration;
+use mxfleet_cluster::{Downtime, Notice, NoticeStatus};
 use mxfleet_fleet::copies::Takeover;
 
-use super::board::{Board, Event, Server, describe, ended_ms};
+use super::board::{Board, Event, Server, describe, ended_at};
 use super::layout::Page;
 use super::uptime::length;
 use crate::components::when::{ago, ahead, rfc3339, span};
@@ -48,7 +49,7 @@ fn banner(board: &Board) -> Markup {
             h1 { (mark(board.level)) span { (board.answer()) } }
             p .summary { (board.sentence) }
             p .aside {
-                "As seen by " (board.snapshot.from) " at " (time(board.snapshot.now_ms)) ". "
+                "As seen by " (board.snapshot.from) " at " (time(board.snapshot.now)) ". "
                 "Your " a href="/customer" { "customer page" } " shows your own server and mail."
             }
             @if let Some(stale) = board.stale() {
@@ -111,10 +112,10 @@ fn row(server: &Server) -> Markup {
 }
 
 fn takeover(takeover: &Takeover) -> Markup {
-    let Takeover { from, by, at_ms, messages, possible_duplicates } = takeover;
+    let Takeover { from, by, at, messages, possible_duplicates } = takeover;
     html! {
         p .aside {
-            (time(*at_ms)) ": " (by) " took over " (messages) " queued "
+            (time(*at)) ": " (by) " took over " (messages) " queued "
             @if *messages == 1 { "message" } @else { "messages" } " from " (from) "."
             @if *possible_duplicates > 0 {
                 " Recipients may receive " (possible_duplicates) " of them twice."
@@ -145,7 +146,7 @@ fn level(notice: &Notice) -> Level {
 
 /// One line with the kind, component and time of a notice.
 pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
-    let now_ms = board.snapshot.now_ms;
+    let now = board.snapshot.now;
     let kind = if notice.is_planned() { "Planned work" } else { "Issue" };
     let status = board.status(notice);
     html! {
@@ -157,13 +158,13 @@ pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
                 @match status {
                     NoticeStatus::Planned if notice.is_decided => "see your customer page",
                     NoticeStatus::Planned => {
-                        (ahead(notice.starts_ms.saturating_sub(now_ms)))
+                        (ahead(notice.starts_at - now))
                     }
                     NoticeStatus::Open => {
-                        "started " (ago(now_ms.saturating_sub(notice.starts_ms)))
+                        "started " (ago(now - notice.starts_at))
                     }
                     NoticeStatus::Resolved => {
-                        "ended " (ago(now_ms.saturating_sub(ended_ms(notice))))
+                        "ended " (ago(now - ended_at(notice)))
                     }
                 }
             }
@@ -172,16 +173,16 @@ pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
 }
 
 fn when(notice: &Notice, status: NoticeStatus) -> Markup {
-    let from = notice.starts_ms;
-    match (status, notice.ends_ms) {
+    let from = notice.starts_at;
+    match (status, notice.ends_at) {
         (NoticeStatus::Resolved, _) => {
-            let ended_ms = ended_ms(notice);
+            let ended_at = ended_at(notice);
             // A notice that was resolved before its start has no span.
-            html! { @if ended_ms > from { (span(from, ended_ms)) } @else { (time(ended_ms)) } }
+            html! { @if ended_at > from { (span(from, ended_at)) } @else { (time(ended_at)) } }
         }
         _ if notice.is_decided => html! { "announced " (time(from)) },
-        (_, Some(ends_ms)) => html! {
-            "about " time datetime=(rfc3339(from)) { (span(from, ends_ms)) }
+        (_, Some(ends_at)) => html! {
+            "about " time datetime=(rfc3339(from)) { (span(from, ends_at)) }
         },
         (NoticeStatus::Planned, None) => html! { "about " (time(from)) },
         (NoticeStatus::Open, None) => html! { "since " (time(from)) },
@@ -194,7 +195,7 @@ pub(super) fn updates(notice: &Notice, most: usize) -> Markup {
         @if !notice.updates.is_empty() {
             ol .updates reversed {
                 @for update in notice.updates.iter().rev().take(most) {
-                    li { p .facts { (time(update.at_ms)) } (paragraphs(&update.text)) }
+                    li { p .facts { (time(update.at)) } (paragraphs(&update.text)) }
                 }
             }
         }
@@ -213,18 +214,18 @@ pub(super) fn event(board: &Board, event: Event<'_>) -> Markup {
 }
 
 fn outage(outage: &Downtime) -> Markup {
-    let ((title, effect), starts_ms) = (describe(outage), outage.starts_ms);
+    let ((title, effect), starts_at) = (describe(outage), outage.starts_at);
     html! {
         li id={ "outage-" (outage.id) } {
             strong { (title) }
             p .facts {
                 span .kind { "Outage" }
-                @match outage.ends_ms {
-                    Some(ends_ms) => {
-                        span { (span(starts_ms, ends_ms)) }
-                        span { (length(ends_ms.saturating_sub(starts_ms))) }
+                @match outage.ends_at {
+                    Some(ends_at) => {
+                        span { (span(starts_at, ends_at)) }
+                        span { (length(ends_at - starts_at)) }
                     }
-                    None => span { "since " (time(starts_ms)) },
+                    None => span { "since " (time(starts_at)) },
                 }
             }
             p .aside { (effect) }
@@ -234,7 +235,7 @@ fn outage(outage: &Downtime) -> Markup {
 
 /// A resolved notice in one line.
 fn past(notice: &Notice) -> Markup {
-    let lasted = round_duration(ended_ms(notice).saturating_sub(notice.starts_ms));
+    let lasted = round_duration(ended_at(notice) - notice.starts_at);
     html! {
         li {
             a href={ "/notice/" (notice.id) } { (notice.title) }

@@ -6,8 +6,8 @@ use axum::response::Response;
 use maud::{Markup, html};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::http::Visitor;
-use mxfleet_base::system::clock::{moment, wall_ms};
-use mxfleet_cluster::{NameStage, Route, State as Tables};
+use mxfleet_base::system::clock::{moment, wall_time};
+use mxfleet_cluster::{NameStage, Route, State as Tables, UnixTime};
 use mxfleet_service::mx::advice::{Advice, Adviser, MxRecord, Obstacle, from_scratch, look_up};
 use mxfleet_service::probe::LimitExceeded;
 use serde::Deserialize;
@@ -65,7 +65,7 @@ pub(super) async fn answer(
     let (names, is_backup) = (adviser.names_of(&row.customer), row.route == Route::Mx);
     let content = html! {
         (introduction(&domain, None))
-        @match adviser.wait(row, &advice, wall_ms()) {
+        @match adviser.wait(row, &advice, wall_time()) {
             Some(why) => (alert(Level::Planned, &html! { (why) })),
             None => (comparison(&domain, &advice, &names, is_backup, |name| ends(&tables, name))),
         }
@@ -107,9 +107,9 @@ pub(super) fn asked_domain(
 }
 
 /// When an MX name will be removed, if that is announced.
-fn ends(tables: &Tables, name: &str) -> Option<u64> {
+fn ends(tables: &Tables, name: &str) -> Option<UnixTime> {
     match tables.names().get(name)?.stage {
-        NameStage::Retiring { at_ms } => Some(at_ms),
+        NameStage::Retiring { at } => Some(at),
         NameStage::Planned | NameStage::Active | NameStage::Removed { .. } => None,
     }
 }
@@ -138,7 +138,7 @@ fn comparison(
     advice: &Advice,
     names: &[String],
     is_backup: bool,
-    ends: impl Fn(&str) -> Option<u64>,
+    ends: impl Fn(&str) -> Option<UnixTime>,
 ) -> Markup {
     html! {
         section .card aria-labelledby="wanted" {
@@ -201,7 +201,7 @@ fn present(
     wanted: &[MxRecord],
     Advice { now, others, .. }: &Advice,
     is_backup: bool,
-    ends: impl Fn(&str) -> Option<u64>,
+    ends: impl Fn(&str) -> Option<UnixTime>,
 ) -> Markup {
     let is_wanted = |name: &str| wanted.iter().any(|(_, ours)| ours == name);
     let missing = wanted.iter().filter(|(_, name)| !now.iter().any(|(_, there)| there == name));
@@ -221,8 +221,8 @@ fn present(
                     } @else {
                         (mark(Level::Reduced)) code { (preference) " " (name) }
                         @match ends(name) {
-                            Some(ends_ms) => span {
-                                "works until " (moment(ends_ms)) "; use the records above instead"
+                            Some(ends_at) => span {
+                                "works until " (moment(ends_at)) "; use the records above instead"
                             },
                             None if name.is_empty() => span { ". is a null MX: it refuses mail" },
                             None => span { "is not one of your MX names" },
@@ -264,7 +264,9 @@ mod tests {
     fn missing_and_foreign_records_are_marked() {
         let wanted = records(&[(10, "mx-a.relay.example"), (20, "mx-b.relay.example")]);
         let now = [(5, "mx-a.relay.example"), (10, "mail.acme.test"), (20, "mx-o.relay.example")];
-        let ends = |name: &str| (name == "mx-o.relay.example").then_some(1_275_264_000_000);
+        let ends = |name: &str| {
+            (name == "mx-o.relay.example").then_some(UnixTime::from_secs(1_275_264_000))
+        };
         let (now, others) = (records(&now), Vec::new());
         let advice = Advice { now, others, has_leaving: true, wanted: Ok(wanted.clone()) };
         let page = present(&wanted, &advice, false, ends).into_string();

@@ -8,7 +8,7 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use crc32fast::hash;
-use mxfleet_base::system::clock::{millis, wall_ms};
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Cluster;
 use mxfleet_fleet::copies::{Copies, CopyStatus};
 use mxfleet_service::customers::onboarding::DeliveryHosts;
@@ -64,7 +64,7 @@ pub(super) struct Documents {
 impl Documents {
     fn render(snapshot: Snapshot) -> Self {
         let board = Board::new(snapshot);
-        let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now_ms);
+        let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
         Self {
             home: Document::new(super::HTML, home::render(&board).into_string()),
             feed: Document::new("application/atom+xml; charset=utf-8", feed::render(&board)),
@@ -97,8 +97,8 @@ impl Renderer {
             members: Vec::new(),
             copies: CopyStatus::default(),
             from: from.to_owned(),
-            agreed_ms_ago: None,
-            now_ms: wall_ms(),
+            agreed_ago: None,
+            now: wall_time(),
         };
         Self { cluster, copies, last: Arc::new(ArcSwap::from_pointee(Documents::render(snapshot))) }
     }
@@ -126,9 +126,9 @@ impl Renderer {
         // Only in tests is there a state without members.
         let members = self.cluster.members().await.unwrap_or_default();
         let agreed = self.cluster.gauges().ok().and_then(|gauges| gauges.state_age);
-        let agreed_ms_ago = agreed.map(millis);
         let state = self.cluster.view();
-        let snapshot = Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: wall_ms() };
+        let snapshot =
+            Snapshot { state, members, copies, from, agreed_ago: agreed, now: wall_time() };
         self.last.store(Arc::new(Documents::render(snapshot)));
     }
 }

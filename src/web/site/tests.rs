@@ -1,11 +1,13 @@
 //! The content of the pages, and that text is escaped.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mxfleet_base::testing::new_host;
+use mxfleet_cluster::duration::{HOUR, MILLISECOND, MINUTE, SECOND};
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Member, MemberRole, MemberState, NoticeCommand, Request,
-    SettingCommand, State, random_id,
+    SettingCommand, State, UnixTime, random_id,
 };
 use mxfleet_fleet::copies::CopyStatus;
 
@@ -13,8 +15,7 @@ use super::board::{Board, Snapshot};
 use super::{api, badge, feed, history, home};
 use crate::components::Level;
 
-const NOW_MS: u64 = 1_272_463_200_000; // 28 April 2010, 14:00 UTC
-const HOUR_MS: u64 = 3_600_000;
+const NOW: UnixTime = UnixTime::from_ms(1_272_463_200_000); // 28 April 2010, 14:00 UTC
 const HOSTILE: &str = "<script>alert(1)</script> \"'& \u{ffff}";
 
 /// A fleet of one host after these commands, an hour ago.
@@ -24,20 +25,20 @@ async fn state(commands: Vec<Command>) -> Arc<State> {
     for command in
         [Command::Cluster(ClusterCommand::Bootstrap { host, seed: 1 })].into_iter().chain(commands)
     {
-        let request = Request::new(random_id(), "test", NOW_MS - HOUR_MS, command);
+        let request = Request::new(random_id(), "test", NOW - HOUR, command);
         cluster.propose(request).await.unwrap().unwrap();
     }
     cluster.view()
 }
 
-fn open(title: &str, starts_ms: Option<u64>, ends_ms: Option<u64>) -> Command {
+fn open(title: &str, starts_at: Option<UnixTime>, ends_at: Option<UnixTime>) -> Command {
     let (title, text) =
         (title.to_owned(), format!("About it.\n\n{HOSTILE}").replace('\u{ffff}', ""));
     let component = Some("mx1".to_owned());
-    Command::Notice(NoticeCommand::Open { title, text, component, starts_ms, ends_ms })
+    Command::Notice(NoticeCommand::Open { title, text, component, starts_at, ends_at })
 }
 
-fn board(state: Arc<State>, up: MemberState, agreed_ms_ago: Option<u64>) -> Board {
+fn board(state: Arc<State>, up: MemberState, agreed_ago: Option<Duration>) -> Board {
     let members = state.hosts().iter().map(|host| Member {
         name: host.name.clone(),
         id: host.id,
@@ -51,7 +52,7 @@ fn board(state: Arc<State>, up: MemberState, agreed_ms_ago: Option<u64>) -> Boar
     });
     let (members, from) = (members.collect(), "mx1".to_owned());
     let copies = CopyStatus::default();
-    Board::new(Snapshot { members, copies, from, agreed_ms_ago, now_ms: NOW_MS, state })
+    Board::new(Snapshot { members, copies, from, agreed_ago, now: NOW, state })
 }
 
 /// Level, sentence, and the condition of the host.
@@ -61,21 +62,21 @@ fn summary(board: &Board) -> (Level, &str, &str) {
 
 #[tokio::test]
 async fn the_worst_problem_is_the_summary() {
-    let (past, soon) = (NOW_MS - HOUR_MS / 2, NOW_MS + HOUR_MS);
-    let good = board(state(vec![]).await, MemberState::Up, Some(0));
+    let (past, soon) = (NOW - HOUR / 2, NOW + HOUR);
+    let good = board(state(vec![]).await, MemberState::Up, Some(Duration::ZERO));
     assert_eq!(summary(&good), (Level::Good, "All servers accept mail", "Accepts mail"));
     let planned = open("mx1 moves", Some(soon), None);
-    let ahead = board(state(vec![planned.clone()]).await, MemberState::Up, Some(0));
+    let ahead = board(state(vec![planned.clone()]).await, MemberState::Up, Some(Duration::ZERO));
     assert_eq!(summary(&ahead), summary(&good));
     assert_eq!(ahead.planned().len(), 1);
     let running = open("mx1 moves", Some(past), Some(soon));
-    let outage = board(state(vec![running.clone()]).await, MemberState::Up, Some(0));
+    let outage = board(state(vec![running.clone()]).await, MemberState::Up, Some(Duration::ZERO));
     assert_eq!(summary(&outage), (Level::Planned, "mx1 moves", "Planned work"));
-    let down = board(state(vec![]).await, MemberState::Down, Some(0));
+    let down = board(state(vec![]).await, MemberState::Down, Some(Duration::ZERO));
     assert_eq!(summary(&down), (Level::Reduced, "mx1 is not responding", "Not responding"));
-    let during = board(state(vec![running.clone()]).await, MemberState::Down, Some(0));
+    let during = board(state(vec![running.clone()]).await, MemberState::Down, Some(Duration::ZERO));
     assert_eq!(summary(&during), summary(&outage));
-    let unheard = board(state(vec![]).await, MemberState::Unknown, Some(5_000));
+    let unheard = board(state(vec![]).await, MemberState::Unknown, Some(5 * SECOND));
     let words = "The state of some servers is unknown";
     assert_eq!(summary(&unheard), (Level::Reduced, words, "Unknown"));
     let issue = board(
@@ -88,22 +89,27 @@ async fn the_worst_problem_is_the_summary() {
 
 #[tokio::test]
 async fn the_first_sentence_is_about_the_mail() {
-    let work = open("mx1 moves", Some(NOW_MS - 1), None);
-    for (commands, up, agreed_ms_ago, answer) in [
-        (vec![], MemberState::Up, 0, "Mail is flowing normally"),
-        (vec![work.clone()], MemberState::Up, 0, "Your mail is not affected"),
+    let work = open("mx1 moves", Some(NOW - MILLISECOND), None);
+    for (commands, up, agreed_ago, answer) in [
+        (vec![], MemberState::Up, Duration::ZERO, "Mail is flowing normally"),
+        (vec![work.clone()], MemberState::Up, Duration::ZERO, "Your mail is not affected"),
         // There is no other server.
-        (vec![work], MemberState::Down, 0, "Your mail may be delayed"),
-        (vec![open("Slow", None, None)], MemberState::Up, 0, "Your mail may be delayed"),
-        (vec![], MemberState::Up, HOUR_MS, "Your mail may be delayed"),
+        (vec![work], MemberState::Down, Duration::ZERO, "Your mail may be delayed"),
+        (
+            vec![open("Slow", None, None)],
+            MemberState::Up,
+            Duration::ZERO,
+            "Your mail may be delayed",
+        ),
+        (vec![], MemberState::Up, HOUR, "Your mail may be delayed"),
     ] {
-        assert_eq!(board(state(commands).await, up, Some(agreed_ms_ago)).answer(), answer);
+        assert_eq!(board(state(commands).await, up, Some(agreed_ago)).answer(), answer);
     }
 }
 
 #[tokio::test]
 async fn messages_without_a_copy_are_shown() {
-    let mut snapshot = board(state(vec![]).await, MemberState::Up, Some(0)).snapshot;
+    let mut snapshot = board(state(vec![]).await, MemberState::Up, Some(Duration::ZERO)).snapshot;
     snapshot.copies.without_copy.insert(1, 7);
     let board = Board::new(snapshot);
     assert!(home::render(&board).into_string().contains("without a copy on another server: 7"));
@@ -113,12 +119,12 @@ async fn messages_without_a_copy_are_shown() {
 #[tokio::test]
 async fn an_outdated_state_is_marked() {
     let state = state(vec![]).await;
-    let page = |agreed_ms_ago| {
-        let board = board(Arc::clone(&state), MemberState::Unknown, agreed_ms_ago);
+    let page = |agreed_ago| {
+        let board = board(Arc::clone(&state), MemberState::Unknown, agreed_ago);
         home::render(&board).into_string()
     };
-    assert!(!page(Some(59_000)).contains("last updated"));
-    assert!(page(Some(12 * 60_000)).contains("<strong>last updated 12 minutes ago</strong>"));
+    assert!(!page(Some(59 * SECOND)).contains("last updated"));
+    assert!(page(Some(12 * MINUTE)).contains("<strong>last updated 12 minutes ago</strong>"));
     assert!(page(None).contains("last updated before this server was started"));
 }
 
@@ -128,16 +134,19 @@ async fn texts_of_operators_are_escaped_on_every_page() {
     let update = Command::Notice(NoticeCommand::Update {
         id: 1,
         text: HOSTILE.to_owned(),
-        starts_ms: None,
-        ends_ms: None,
+        starts_at: None,
+        ends_at: None,
     });
     let name = "site.title".to_owned();
     let set = Command::Setting(SettingCommand::Set {
         name,
         value: Some("<b>\"Relay\" & co</b>".to_owned()),
     });
-    let board =
-        board(state(vec![open(&title, None, None), update, set]).await, MemberState::Up, Some(0));
+    let board = board(
+        state(vec![open(&title, None, None), update, set]).await,
+        MemberState::Up,
+        Some(Duration::ZERO),
+    );
     let row = board.open().next().unwrap();
     let pages = [
         home::render(&board).into_string(),
@@ -162,7 +171,7 @@ async fn texts_of_operators_are_escaped_on_every_page() {
 #[tokio::test]
 async fn history_has_every_notice_on_some_page() {
     let commands = (0..120).map(|n| open(&format!("notice {n}"), None, None)).collect();
-    let board = board(state(commands).await, MemberState::Up, Some(0));
+    let board = board(state(commands).await, MemberState::Up, Some(Duration::ZERO));
     let mut titles = 0;
     let mut before = None;
     loop {

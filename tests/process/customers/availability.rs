@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::fixtures::availability::{await_status, down_ms};
+use mxfleet_cluster::duration::millis;
+
+use crate::support::fixtures::availability::{await_status, downtime};
 use crate::support::node::Node;
 
 /// The shortest `host.lost_after`.
@@ -25,6 +27,6 @@ fn a_time_without_any_host_is_not_available_but_a_restart_is_no_outage() {
     let status = await_status(&node, "the outage", |status| status["outages"][0].is_object());
     assert_eq!(status["outages"][0]["title"], "The service was interrupted");
     for availability in [&status["availability"], &status["servers"][0]["availability"]] {
-        assert!(u128::from(down_ms(availability)) >= stopped.as_millis(), "{availability}");
+        assert!(millis(downtime(availability)) >= millis(stopped), "{availability}");
     }
 }

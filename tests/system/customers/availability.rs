@@ -1,9 +1,11 @@
 //! Outages appear on the status page by themselves.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use crate::support::eventually;
-use crate::support::fixtures::availability::{TIMEOUT, await_status, down_ms};
+use crate::support::fixtures::availability::{TIMEOUT, await_status, downtime};
 use crate::support::fleet::Fleet;
 use crate::support::node::{Node, http_get};
 
@@ -31,9 +33,9 @@ fn a_lost_host_is_an_outage_of_that_host_only() {
         status["outages"][0]["ends"].is_string() && status["status"] == "good"
     });
     assert_eq!(status["outages"].as_array().unwrap().len(), 1, "{}", status["outages"]);
-    assert_eq!(down_ms(&status["availability"]), 0);
+    assert_eq!(downtime(&status["availability"]), Duration::ZERO);
     for server in status["servers"].as_array().unwrap() {
-        assert_eq!(down_ms(&server["availability"]) > 0, server["name"] == *name);
+        assert_eq!(downtime(&server["availability"]) > Duration::ZERO, server["name"] == *name);
     }
     assert!(page(&fleet.nodes[leader], "/history").contains(&format!("{name} was down")));
 }

@@ -47,8 +47,8 @@ pub(super) async fn step(cluster: &Cluster) {
         return;
     }
     let reports = ask_all(node).await;
-    let took_ms = reports.values().flatten().map(|report| report.took_ms).max().unwrap_or(0);
-    let pause = PAUSE_MIN.max(Duration::from_millis(took_ms).saturating_mul(PAUSE_FACTOR));
+    let took = reports.values().flatten().map(|report| report.took).max().unwrap_or(Duration::ZERO);
+    let pause = PAUSE_MIN.max(took.saturating_mul(PAUSE_FACTOR));
     let begun = Instant::now();
     let has_acted = act(node, &reports).await;
     // A replacement that keeps failing must not keep the leader busy.

@@ -7,6 +7,8 @@ use std::time::UNIX_EPOCH;
 use tokio::time::sleep;
 
 use super::*;
+use crate::clocks::UnixTime;
+use crate::duration::MINUTE;
 use crate::identity::DataDir;
 use crate::node::ClusterConfig;
 use crate::port::Port;
@@ -15,10 +17,10 @@ use crate::state::{Command, Customer, CustomerCommand, CustomerStatus, Request};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn now_ms() -> u64 {
+fn now() -> UnixTime {
     #[expect(clippy::disallowed_methods, reason = "this is the clock that is handed in")]
     let now = std::time::SystemTime::now();
-    u64::try_from(now.duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
+    UnixTime::EPOCH + now.duration_since(UNIX_EPOCH).unwrap()
 }
 
 async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
@@ -32,7 +34,7 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 fn customer(id: &str) -> Request {
     let (id, contacts) = (id.to_owned(), vec!["ops@acme.test".to_owned()]);
     let row = Customer { id, name: String::new(), contacts, status: CustomerStatus::Active };
-    Request::new(crate::random_id(), "ops", now_ms(), Command::Customer(CustomerCommand::Add(row)))
+    Request::new(crate::random_id(), "ops", now(), Command::Customer(CustomerCommand::Add(row)))
 }
 
 struct Host {
@@ -51,7 +53,7 @@ impl Host {
             resolver: crate::no_resolver(),
             version: String::new(),
             protocol_version: crate::CLUSTER_VERSION,
-            clock: Arc::new(now_ms),
+            clock: Arc::new(now),
             observer: Arc::new(|_| ()),
             segmentation_offload: true,
             on_failure: Default::default(),
@@ -112,7 +114,7 @@ async fn fleet<const SIZE: usize>(dir: &Path) -> [Host; SIZE] {
     first.start().await;
     for (number, host) in (2..).zip(others) {
         let name = format!("mx{number}");
-        let token = first.cluster().token(&name, 600_000, "ops").await.unwrap();
+        let token = first.cluster().token(&name, 10 * MINUTE, "ops").await.unwrap();
         Cluster::join(&host.config, &name, first.config.listen, &token).await.unwrap();
         host.start().await;
         host.cluster().wait_until_joined().await;

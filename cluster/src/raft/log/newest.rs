@@ -99,11 +99,12 @@ mod tests {
     use openraft::testing::{blank_ent, log_id};
 
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::raft::Batch;
     use crate::state::{Command, Request};
 
     fn batch(index: u64, bytes: usize) -> Entry {
-        let request = Request::new(1, "x".repeat(bytes), 0, Command::Tick);
+        let request = Request::new(1, "x".repeat(bytes), UnixTime::EPOCH, Command::Tick);
         let payload = EntryPayload::Normal(Batch::new(&[request]).unwrap());
         Entry { log_id: log_id(1, 1, index), payload }
     }

@@ -10,6 +10,7 @@ use openraft::testing::log_id;
 use openraft::{EntryPayload, RaftLogReader as _};
 
 use super::{FileDisk, Guard, LogStore};
+use crate::clocks::UnixTime;
 use crate::raft::{Batch, Entry, Vote};
 use crate::state::{Command, Request, mix};
 
@@ -26,7 +27,7 @@ pub(super) fn entry(index: u64, bytes: usize) -> Entry {
     // Text that does not compress.
     let actor = (0..bytes as u64).map(|n| char::from(b' ' + mix(n).to_le_bytes()[0] % 94));
     let actor = actor.collect::<String>();
-    let request = Request::new(index.into(), actor, 0, Command::Tick);
+    let request = Request::new(index.into(), actor, UnixTime::EPOCH, Command::Tick);
     let payload = EntryPayload::Normal(Batch::new(&[request]).unwrap());
     Entry { log_id: log_id(1, 1, index), payload }
 }

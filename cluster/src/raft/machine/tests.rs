@@ -5,6 +5,7 @@ use openraft::testing::log_id;
 
 use super::*;
 use crate::Since;
+use crate::clocks::UnixTime;
 use crate::raft::Batch;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
 
@@ -31,7 +32,7 @@ async fn after(entry: Batch, rule: OnFailure) -> (tempfile::TempDir, Machine) {
 }
 
 fn batch(id: u128, command: impl Into<Command>) -> Batch {
-    Batch::new(&[Request::new(id, "fleet", 1, command)]).unwrap()
+    Batch::new(&[Request::new(id, "fleet", UnixTime::from_ms(1), command)]).unwrap()
 }
 
 #[tokio::test]

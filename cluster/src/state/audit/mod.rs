@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -19,19 +20,21 @@ use super::audit_event::{ACTOR_BYTES_MAX, AuditKind, WHAT_BYTES_MAX};
 use super::collections::{Ring, in_pieces};
 use super::text::clip;
 use super::{Command, CommandError, LinkCommand, LinkRequest, Person, Request, State, domain_of};
+use crate::clocks::UnixTime;
+use crate::duration::days;
 
 /// Older records are deleted: audits require a year, privacy laws an end.
-const AGE_MAX_MS: u64 = 365 * 24 * 3_600_000;
+const AGE_MAX: Duration = days(365);
 /// An event that claims to have waited longer for a quorum comes from a wrong clock.
-const DELAY_MAX_MS: u64 = 30 * 24 * 3_600_000;
+const DELAY_MAX: Duration = days(30);
 
 /// Who did what.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
     /// The log index of the request.
     pub index: u64,
-    /// When it happened: milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    /// When it happened.
+    pub at: UnixTime,
     /// Who did it, according to the host that sent it.
     pub actor: String,
     /// The name of that host, according to its certificate.
@@ -78,30 +81,30 @@ impl AuditLog {
     /// Add the records of a request that `host` sent.
     pub(super) fn record(
         &mut self,
-        (index, now_ms): (u64, u64),
+        (index, now): (u64, UnixTime),
         host: Option<&str>,
         request: &Request,
         outcome: Result<Vec<RowChange>, &CommandError>,
     ) {
         let cut = |text: &str| clip(text, WHAT_BYTES_MAX).to_owned();
-        let record = |at_ms, actor: &str, what, refused| {
+        let record = |at, actor: &str, what, refused| {
             let (actor, host) = (clip(actor, ACTOR_BYTES_MAX).to_owned(), host.map(str::to_owned));
-            AuditRecord { index, at_ms, actor, host, what, before: None, refused }
+            AuditRecord { index, at, actor, host, what, before: None, refused }
         };
         let Request { actor, command, .. } = request;
         match (command, outcome) {
             (Command::Audit(events), Ok(_)) => {
                 for event in events {
-                    let at_ms = event.at_ms.clamp(now_ms.saturating_sub(DELAY_MAX_MS), now_ms);
+                    let at = event.at.clamp(now - DELAY_MAX, now);
                     let refused = event.refused.as_deref().map(cut);
-                    self.add(event.kind, record(at_ms, &event.actor, cut(&event.what), refused));
+                    self.add(event.kind, record(at, &event.actor, cut(&event.what), refused));
                 }
             }
             (_, Ok(changes)) => {
                 for RowChange { what, before, .. } in RowChange::merged(changes) {
                     self.add(
                         kind_of(command),
-                        AuditRecord { before, ..record(now_ms, actor, what, None) },
+                        AuditRecord { before, ..record(now, actor, what, None) },
                     );
                 }
             }
@@ -109,7 +112,7 @@ impl AuditLog {
                 if let Some(what) = command.summary() {
                     self.add(
                         kind_of(command),
-                        record(now_ms, actor, cut(&what), Some(why.to_string())),
+                        record(now, actor, cut(&what), Some(why.to_string())),
                     );
                 }
             }
@@ -146,9 +149,8 @@ impl AuditLog {
     }
 
     /// Delete old records.
-    pub(super) fn sweep(&mut self, now_ms: u64) {
-        let is_old =
-            |entry: &Arc<AuditEntry>| entry.record.at_ms.saturating_add(AGE_MAX_MS) <= now_ms;
+    pub(super) fn sweep(&mut self, now: UnixTime) {
+        let is_old = |entry: &Arc<AuditEntry>| entry.record.at + AGE_MAX <= now;
         if self.entries.iter().any(is_old) {
             self.rewrite(|entry| (!is_old(entry)).then(|| Arc::clone(entry)));
         }

@@ -3,14 +3,14 @@
 use super::*;
 use crate::state::AuditEvent;
 
-const NOW_MS: u64 = 1_800_000_000_000;
+const NOW: UnixTime = UnixTime::from_ms(1_800_000_000_000);
 /// Long records, more than the largest section holds.
 const FLOOD: usize = shares::CHANGES_BYTES_MAX / WHAT_BYTES_MAX;
 
 fn add(log: &mut AuditLog, kind: AuditKind, host: &str, actor: &str, what: &str) {
-    let events = vec![AuditEvent::new(kind, NOW_MS, actor, what)];
-    let request = Request::new(1, "node", NOW_MS, Command::Audit(events));
-    log.record((1, NOW_MS), Some(host), &request, Ok(Vec::new()));
+    let events = vec![AuditEvent::new(kind, NOW, actor, what)];
+    let request = Request::new(1, "node", NOW, Command::Audit(events));
+    log.record((1, NOW), Some(host), &request, Ok(Vec::new()));
 }
 
 fn flood(log: &mut AuditLog, kind: AuditKind, host: &str, actor: impl Fn(usize) -> String) {
@@ -62,10 +62,11 @@ fn a_restored_log_gives_up_the_same_records() {
 
 #[test]
 fn an_event_from_a_wrong_clock_is_not_old_at_once() {
-    let login = Command::Audit(vec![AuditEvent::new(AuditKind::Login, 0, "jane", "login")]);
+    let login =
+        Command::Audit(vec![AuditEvent::new(AuditKind::Login, UnixTime::EPOCH, "jane", "login")]);
     let mut state = State::default();
-    state.apply(1, &Request::new(1, "node", NOW_MS, login)).unwrap();
-    assert_eq!(state.audit_entries().next().unwrap().record.at_ms, NOW_MS - DELAY_MAX_MS);
+    state.apply(1, &Request::new(1, "node", NOW, login)).unwrap();
+    assert_eq!(state.audit_entries().next().unwrap().record.at, NOW - DELAY_MAX);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Exemption, RecipientEvent};
+use crate::clocks::UnixTime;
 use crate::state::recipients::record_known;
 use crate::state::{HostId, Outcome, Person, State, address_of_key, domain_of};
 
@@ -32,8 +33,8 @@ pub enum BlacklistCommand {
         address: String,
         /// The reason, for people.
         reason: String,
-        /// When this ends: milliseconds since 1970, UTC; `None` is never.
-        until_ms: Option<u64>,
+        /// When this ends; `None` is never.
+        until: Option<UnixTime>,
     },
     /// List an address like any other again.
     Disallow { address: String },
@@ -68,28 +69,26 @@ impl BlacklistCommand {
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
-        let now_ms = state.request_ms;
+        let now = state.request_time;
         match self {
             Self::Report { node, incarnation, sequence, events } => {
                 let (policies, blacklist) = state.blacklist_mut();
                 let id = (*node, *incarnation, *sequence);
-                let counted = blacklist.report(policies, now_ms, id, events)?;
+                let counted = blacklist.report(policies, now, id, events)?;
                 for event in events {
                     match event {
-                        RecipientEvent::Accepted { address } => {
-                            record_known(state, address, now_ms)
-                        }
+                        RecipientEvent::Accepted { address } => record_known(state, address, now),
                         RecipientEvent::Rejected { .. } => {}
                     }
                 }
                 Ok(counted)
             }
             Self::Remove { address } => remove(state, address),
-            Self::Allow { address, reason, until_ms } => {
-                let exemption = Exemption { reason: reason.clone(), until_ms: *until_ms };
-                state.blacklist.set_exemption(address, Some(&exemption), now_ms)
+            Self::Allow { address, reason, until } => {
+                let exemption = Exemption { reason: reason.clone(), until: *until };
+                state.blacklist.set_exemption(address, Some(&exemption), now)
             }
-            Self::Disallow { address } => state.blacklist.set_exemption(address, None, now_ms),
+            Self::Disallow { address } => state.blacklist.set_exemption(address, None, now),
             Self::Freeze { domain } => set_frozen(state, domain, true),
             Self::Unfreeze { domain } => set_frozen(state, domain, false),
             Self::Erase(person) => Ok(erase(state, person)),
@@ -105,9 +104,9 @@ pub(in crate::state) fn remove(state: &mut State, address: &str) -> Outcome {
 }
 
 fn set_frozen(state: &mut State, domain: &str, frozen: bool) -> Outcome {
-    let now_ms = state.request_ms;
+    let now = state.request_time;
     let (policies, blacklist) = state.blacklist_mut();
-    blacklist.set_frozen(policies, domain, frozen, now_ms)
+    blacklist.set_frozen(policies, domain, frozen, now)
 }
 
 /// Returns the number of records about the person.

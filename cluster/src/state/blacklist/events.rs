@@ -1,8 +1,9 @@
 //! Applies the replies of customers' servers to the table.
 
-use super::leaf::{CLOCK_SKEW_MS, History, Times};
+use super::leaf::{CLOCK_SKEW, History, Times};
 use super::rules::ReportId;
 use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_of};
+use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, address_of_key, domain_of};
 
 /// Trusted addresses of one domain. A server that accepts any address would have endless ones.
@@ -19,7 +20,7 @@ impl Blacklist {
     pub(super) fn report(
         &mut self,
         policies: Policies<'_>,
-        now_ms: u64,
+        now: UnixTime,
         id: ReportId,
         events: &[RecipientEvent],
     ) -> Outcome {
@@ -31,27 +32,27 @@ impl Blacklist {
         }
         // Reports and bounces arrive late. An end in the future comes from a wrong clock.
         let is_of_earlier_period = |address: &str, message: &MessageKey| {
-            let ended_ms = policies.domains.former.ended_ms(domain_of(address));
-            message.accepted_us / 1000 < ended_ms && ended_ms <= now_ms
+            let ended_at = policies.domains.former.ended_at(domain_of(address));
+            UnixTime::from_us(message.accepted_us) < ended_at && ended_at <= now
         };
         let mut counted = 0;
         for event in events {
             counted += u64::from(match event {
-                RecipientEvent::Rejected { address, at_ms, message, .. }
-                    if self.has_counted(id.0, address, *at_ms, *message)
+                RecipientEvent::Rejected { address, at, message, .. }
+                    if self.has_counted(id.0, address, *at, *message)
                         || is_of_earlier_period(address, message) =>
                 {
                     false
                 }
-                RecipientEvent::Rejected { address, at_ms, reply, message } => {
-                    let at_ms = (*at_ms).min(now_ms);
-                    let count = self.count_rejection(policies, address, (at_ms, now_ms));
+                RecipientEvent::Rejected { address, at, reply, message } => {
+                    let at = (*at).min(now);
+                    let count = self.count_rejection(policies, address, (at, now));
                     if let Some(count) = count {
-                        self.notes.add(address, count == 1, (id.0, at_ms, reply), *message);
+                        self.notes.add(address, count == 1, (id.0, at, reply), *message);
                     }
                     count.is_some()
                 }
-                RecipientEvent::Accepted { address } => self.accept(policies, address, now_ms),
+                RecipientEvent::Accepted { address } => self.accept(policies, address, now),
             });
         }
         Ok(counted)
@@ -60,11 +61,11 @@ impl Blacklist {
     /// Whether another node has already reported this rejection. That happens if a host is lost
     /// before it records that the message failed, or before it reports that: the host with the copy
     /// delivers the message again.
-    fn has_counted(&self, node: HostId, address: &str, at_ms: u64, message: MessageKey) -> bool {
-        let Some(last_ms) = self.last_rejection(address) else { return false };
+    fn has_counted(&self, node: HostId, address: &str, at: UnixTime, message: MessageKey) -> bool {
+        let Some(last_at) = self.last_rejection(address) else { return false };
         // Searching the replies is slow. If the node has accepted the message itself, only a later
         // rejection can be the same.
-        let is_possible = message.node != node || last_ms > at_ms;
+        let is_possible = message.node != node || last_at > at;
         is_possible && self.notes.has(address, message)
     }
 
@@ -73,30 +74,30 @@ impl Blacklist {
         &mut self,
         policies: Policies<'_>,
         address: &str,
-        (at_ms, now_ms): (u64, u64),
+        (at, now): (UnixTime, UnixTime),
     ) -> Option<usize> {
         let domain = domain_of(address);
-        let (policy, thaw_ms) = (policies.of(domain), policies.thaw_ms());
+        let (policy, unfreeze_after) = (policies.of(domain), policies.unfreeze_after());
         if policy.is_off || !is_address(address) || is_postmaster(address) {
             return None;
         }
         // A rejection during an exemption must not list the address afterwards.
-        if self.is_allowed(address, at_ms) {
+        if self.is_allowed(address, at) {
             return None;
         }
         let recorded = self.history(address).unwrap_or_default();
-        let before = recorded.at(now_ms);
+        let before = recorded.at(now);
         let mut history = before;
         match policy.listed_until(&before) {
-            Some(until) if at_ms < until => return None,
-            Some(_) => history.rejected = Times::one(at_ms),
-            None => history.rejected.insert(at_ms),
+            Some(until) if at < until => return None,
+            Some(_) => history.rejected = Times::one(at),
+            None => history.rejected.insert(at),
         }
-        let is_frozen = self.rules.guard.is_frozen(domain, at_ms, thaw_ms);
-        if policy.trusts(&before, at_ms) {
-            let is_first = before.rejected.newest() < before.accepted_ms;
+        let is_frozen = self.rules.guard.is_frozen(domain, at, unfreeze_after);
+        if policy.trusts(&before, at) {
+            let is_first = before.rejected.newest() < before.accepted_at;
             let trusted = self.domain_counts(domain).trusted.into();
-            self.rules.guard.rejected(domain, is_first, trusted, (at_ms, thaw_ms));
+            self.rules.guard.rejected(domain, is_first, trusted, (at, unfreeze_after));
             // Only the first one is kept: more would list the address when its trust ends.
             if is_frozen && !is_first {
                 return None;
@@ -113,11 +114,11 @@ impl Blacklist {
     /// The server accepted mail for an address that had rejections, or was reported to have some.
     /// It is trusted from now on only if it was before: a server that keeps changing its mind is
     /// not.
-    fn accept(&mut self, policies: Policies<'_>, address: &str, now_ms: u64) -> bool {
-        self.rules.guard.accepted(domain_of(address), now_ms, policies.thaw_ms());
+    fn accept(&mut self, policies: Policies<'_>, address: &str, now: UnixTime) -> bool {
+        self.rules.guard.accepted(domain_of(address), now, policies.unfreeze_after());
         let Some(before) = self.history(address) else { return false };
-        let accepted_ms = before.accepted_ms.map(|_| now_ms);
-        self.put(address, &before, &History { rejected: Times::default(), accepted_ms });
+        let accepted_at = before.accepted_at.map(|_| now);
+        self.put(address, &before, &History { rejected: Times::default(), accepted_at });
         !before.rejected.is_empty()
     }
 
@@ -126,18 +127,18 @@ impl Blacklist {
         &mut self,
         policies: Policies<'_>,
         address: &str,
-        at_ms: u64,
-        now_ms: u64,
+        at: UnixTime,
+        now: UnixTime,
     ) {
-        if !is_address(address) || !self.wants_accepted(policies, address, now_ms) {
+        if !is_address(address) || !self.wants_accepted(policies, address, now) {
             return;
         }
-        let (domain, at_ms) = (domain_of(address), at_ms.min(now_ms));
-        self.rules.guard.accepted(domain, at_ms, policies.thaw_ms());
+        let (domain, at) = (domain_of(address), at.min(now));
+        self.rules.guard.accepted(domain, at, policies.unfreeze_after());
         let before = self.history(address).unwrap_or_default();
-        if before.accepted_ms.is_some() || self.has_room_for_trusted(domain) {
-            let accepted_ms = before.at(now_ms).accepted_ms.max(Some(at_ms));
-            self.put(address, &before, &History { accepted_ms, ..before });
+        if before.accepted_at.is_some() || self.has_room_for_trusted(domain) {
+            let accepted_at = before.at(now).accepted_at.max(Some(at));
+            self.put(address, &before, &History { accepted_at, ..before });
         }
     }
 
@@ -146,15 +147,15 @@ impl Blacklist {
         &self,
         policies: Policies<'_>,
         address: &str,
-        now_ms: u64,
+        now: UnixTime,
     ) -> bool {
         let domain = domain_of(address);
         let policy = policies.of(domain);
-        let history = self.history_at(address, now_ms).unwrap_or_default();
-        let may_be_trusted = history.accepted_ms.is_some() || self.has_room_for_trusted(domain);
+        let history = self.history_at(address, now).unwrap_or_default();
+        let may_be_trusted = history.accepted_at.is_some() || self.has_room_for_trusted(domain);
         !policy.is_off
-            && (policy.is_stale(&history, now_ms) && may_be_trusted
-                || self.rules.guard.wants_accepted(domain, now_ms, policies.thaw_ms()))
+            && (policy.is_stale(&history, now) && may_be_trusted
+                || self.rules.guard.wants_accepted(domain, now, policies.unfreeze_after()))
     }
 
     fn has_room_for_trusted(&self, domain: &str) -> bool {
@@ -167,12 +168,12 @@ impl Blacklist {
         &mut self,
         policies: Policies<'_>,
         address: &str,
-        at_ms: u64,
-        now_ms: u64,
+        at: UnixTime,
+        now: UnixTime,
     ) {
-        let newest = self.history_at(address, now_ms).and_then(|known| known.rejected.newest());
-        let is_later = newest.is_some_and(|newest| newest <= at_ms.saturating_add(CLOCK_SKEW_MS));
-        if is_later && self.is_listed(policies, address, now_ms) && self.clear(address) {
+        let newest = self.history_at(address, now).and_then(|known| known.rejected.newest());
+        let is_later = newest.is_some_and(|newest| newest <= at + CLOCK_SKEW);
+        if is_later && self.is_listed(policies, address, now) && self.clear(address) {
             self.rules.guard.guarded.corrected += 1;
         }
     }

@@ -12,11 +12,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::ADDRESS_BYTES_MAX;
-use super::leaf::CLOCK_SKEW_MS;
+use super::leaf::CLOCK_SKEW;
+use crate::clocks::UnixTime;
 use crate::state::{CommandError, Outcome};
 
 const DOMAINS_MAX: usize = 100_000;
@@ -30,7 +32,7 @@ const TRUSTED_PER_SIGN: u64 = 100;
 /// A domain in which rejections do not count.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Freeze {
-    since_ms: u64,
+    since: UnixTime,
     /// Why it was frozen; `None` is by an operator, who also has to unfreeze it.
     signs: Option<Signs>,
 }
@@ -38,19 +40,18 @@ pub(crate) struct Freeze {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Signs {
     count: u64,
-    newest_ms: u64,
+    newest: UnixTime,
     /// When the server last accepted mail, if it did since the domain was frozen.
-    accepted_ms: Option<u64>,
+    accepted_at: Option<UnixTime>,
 }
 
 /// A domain in which no new recipients are listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrozenDomain<'a> {
     pub domain: &'a str,
-    /// Since when: milliseconds since 1970, UTC.
-    pub since_ms: u64,
+    pub since: UnixTime,
     /// When it will be unfrozen if there are no more signs; `None` if an operator froze it.
-    pub until_ms: Option<u64>,
+    pub until: Option<UnixTime>,
     /// The number of signs; 0 if an operator froze it.
     pub signs: u64,
 }
@@ -60,7 +61,7 @@ pub struct FrozenDomain<'a> {
 pub(crate) struct Guard {
     pub(super) frozen: Arc<BTreeMap<String, Freeze>>,
     /// The times of the newest signs in domains that are not frozen.
-    pub(super) suspects: Arc<BTreeMap<String, Vec<u64>>>,
+    pub(super) suspects: Arc<BTreeMap<String, Vec<UnixTime>>>,
     pub(super) guarded: Guarded,
 }
 
@@ -76,32 +77,33 @@ pub(crate) struct Guarded {
 }
 
 impl Freeze {
-    fn until_ms(&self, thaw_ms: u64) -> Option<u64> {
-        self.signs.as_ref().map(|signs| signs.newest_ms.saturating_add(thaw_ms))
+    fn until(&self, unfreeze_after: Duration) -> Option<UnixTime> {
+        self.signs.as_ref().map(|signs| signs.newest + unfreeze_after)
     }
 
-    fn holds(&self, at_ms: u64, thaw_ms: u64) -> bool {
+    fn holds(&self, at: UnixTime, unfreeze_after: Duration) -> bool {
         // If it starts in the future, a clock was ahead, and it would hold until then.
-        let is_started = self.since_ms <= at_ms.saturating_add(CLOCK_SKEW_MS);
-        self.until_ms(thaw_ms).is_none_or(|until| is_started && at_ms < until)
+        let is_started = self.since <= at + CLOCK_SKEW;
+        self.until(unfreeze_after).is_none_or(|until| is_started && at < until)
     }
 }
 
 impl Guard {
-    pub(super) fn is_frozen(&self, domain: &str, at_ms: u64, thaw_ms: u64) -> bool {
-        self.frozen.get(domain).is_some_and(|freeze| freeze.holds(at_ms, thaw_ms))
+    pub(super) fn is_frozen(&self, domain: &str, at: UnixTime, unfreeze_after: Duration) -> bool {
+        self.frozen.get(domain).is_some_and(|freeze| freeze.holds(at, unfreeze_after))
     }
 
     pub(super) fn frozen(
         &self,
-        now_ms: u64,
-        thaw_ms: u64,
+        now: UnixTime,
+        unfreeze_after: Duration,
     ) -> impl Iterator<Item = FrozenDomain<'_>> {
-        let frozen = self.frozen.iter().filter(move |(_, freeze)| freeze.holds(now_ms, thaw_ms));
+        let frozen =
+            self.frozen.iter().filter(move |(_, freeze)| freeze.holds(now, unfreeze_after));
         frozen.map(move |(domain, freeze)| FrozenDomain {
             domain,
-            since_ms: freeze.since_ms,
-            until_ms: freeze.until_ms(thaw_ms),
+            since: freeze.since,
+            until: freeze.until(unfreeze_after),
             signs: freeze.signs.as_ref().map_or(0, |signs| signs.count),
         })
     }
@@ -113,53 +115,58 @@ impl Guard {
         domain: &str,
         is_first: bool,
         trusted: u64,
-        (at_ms, thaw_ms): (u64, u64),
+        (at, unfreeze_after): (UnixTime, Duration),
     ) {
-        if self.is_frozen(domain, at_ms, thaw_ms) {
+        if self.is_frozen(domain, at, unfreeze_after) {
             let freeze = Arc::make_mut(&mut self.frozen).get_mut(domain);
             if let Some(signs) = freeze.and_then(|freeze| freeze.signs.as_mut())
-                && (is_first || signs.accepted_ms.is_none_or(|at_ms| at_ms < signs.newest_ms))
+                && (is_first || signs.accepted_at.is_none_or(|at| at < signs.newest))
             {
                 signs.count += 1;
-                signs.newest_ms = signs.newest_ms.max(at_ms);
+                signs.newest = signs.newest.max(at);
             }
         } else if is_first {
-            self.suspect(domain, trusted, at_ms, thaw_ms);
+            self.suspect(domain, trusted, at, unfreeze_after);
         }
     }
 
-    fn suspect(&mut self, domain: &str, trusted: u64, at_ms: u64, thaw_ms: u64) {
+    fn suspect(&mut self, domain: &str, trusted: u64, at: UnixTime, unfreeze_after: Duration) {
         let suspects = Arc::make_mut(&mut self.suspects);
         if suspects.len() >= DOMAINS_MAX && !suspects.contains_key(domain) {
             return;
         }
         let times = suspects.entry(domain.to_owned()).or_default();
-        times.retain(|time| at_ms < time.saturating_add(thaw_ms));
-        times.push(at_ms);
+        times.retain(|time| at < *time + unfreeze_after);
+        times.push(at);
         let count = times.len() as u64;
         if count < signs_needed(trusted) {
             return;
         }
         suspects.remove(domain);
-        let signs = Signs { count, newest_ms: at_ms, accepted_ms: None };
-        let freeze = Freeze { since_ms: at_ms, signs: Some(signs) };
+        let signs = Signs { count, newest: at, accepted_at: None };
+        let freeze = Freeze { since: at, signs: Some(signs) };
         Arc::make_mut(&mut self.frozen).insert(domain.to_owned(), freeze);
         self.guarded.freezes += 1;
     }
 
     /// Whether it matters that the domain's server accepted mail.
-    pub(super) fn wants_accepted(&self, domain: &str, now_ms: u64, thaw_ms: u64) -> bool {
-        let freeze = self.frozen.get(domain).filter(|freeze| freeze.holds(now_ms, thaw_ms));
+    pub(super) fn wants_accepted(
+        &self,
+        domain: &str,
+        now: UnixTime,
+        unfreeze_after: Duration,
+    ) -> bool {
+        let freeze = self.frozen.get(domain).filter(|freeze| freeze.holds(now, unfreeze_after));
         let signs = freeze.and_then(|freeze| freeze.signs.as_ref());
-        signs.is_some_and(|signs| signs.accepted_ms.is_none_or(|at_ms| at_ms < signs.newest_ms))
+        signs.is_some_and(|signs| signs.accepted_at.is_none_or(|at| at < signs.newest))
     }
 
     /// The domain's server accepted mail.
-    pub(super) fn accepted(&mut self, domain: &str, at_ms: u64, thaw_ms: u64) {
-        if self.wants_accepted(domain, at_ms, thaw_ms) {
+    pub(super) fn accepted(&mut self, domain: &str, at: UnixTime, unfreeze_after: Duration) {
+        if self.wants_accepted(domain, at, unfreeze_after) {
             let freeze = Arc::make_mut(&mut self.frozen).get_mut(domain);
             if let Some(signs) = freeze.and_then(|freeze| freeze.signs.as_mut()) {
-                signs.accepted_ms = signs.accepted_ms.max(Some(at_ms));
+                signs.accepted_at = signs.accepted_at.max(Some(at));
             }
         }
     }
@@ -169,10 +176,10 @@ impl Guard {
         &mut self,
         domain: &str,
         frozen: bool,
-        (now_ms, thaw_ms): (u64, u64),
+        (now, unfreeze_after): (UnixTime, Duration),
     ) -> Outcome {
-        let was_frozen = self.is_frozen(domain, now_ms, thaw_ms);
-        let since_ms = self.frozen.get(domain).filter(|_| was_frozen).map(|f| f.since_ms);
+        let was_frozen = self.is_frozen(domain, now, unfreeze_after);
+        let since = self.frozen.get(domain).filter(|_| was_frozen).map(|f| f.since);
         let table = Arc::make_mut(&mut self.frozen);
         if !frozen {
             table.remove(domain);
@@ -182,18 +189,18 @@ impl Guard {
         if domain.is_empty() || domain.len() > ADDRESS_BYTES_MAX || table.len() >= DOMAINS_MAX {
             return Err(CommandError::invalid("this domain cannot be frozen"));
         }
-        let freeze = Freeze { since_ms: since_ms.unwrap_or(now_ms), signs: None };
+        let freeze = Freeze { since: since.unwrap_or(now), signs: None };
         let before = table.insert(domain.to_owned(), freeze.clone());
         Ok(u64::from(before != Some(freeze)))
     }
 
     /// Delete what has expired.
-    pub(super) fn sweep(&mut self, now_ms: u64, thaw_ms: u64) {
-        if self.frozen.values().any(|freeze| !freeze.holds(now_ms, thaw_ms)) {
-            Arc::make_mut(&mut self.frozen).retain(|_, freeze| freeze.holds(now_ms, thaw_ms));
+    pub(super) fn sweep(&mut self, now: UnixTime, unfreeze_after: Duration) {
+        if self.frozen.values().any(|freeze| !freeze.holds(now, unfreeze_after)) {
+            Arc::make_mut(&mut self.frozen).retain(|_, freeze| freeze.holds(now, unfreeze_after));
         }
-        let has_expired = |times: &Vec<u64>| {
-            times.last().is_none_or(|newest| newest.saturating_add(thaw_ms) <= now_ms)
+        let has_expired = |times: &Vec<UnixTime>| {
+            times.last().is_none_or(|newest| *newest + unfreeze_after <= now)
         };
         if self.suspects.values().any(has_expired) {
             Arc::make_mut(&mut self.suspects).retain(|_, times| !has_expired(times));

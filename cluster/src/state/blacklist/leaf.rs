@@ -13,11 +13,15 @@
 //! **Invariant:** reading any bytes ends and does not panic.
 
 use std::ops::Range;
+use std::time::Duration;
+
+use crate::clocks::UnixTime;
+use crate::duration::millis;
 
 /// How many rejections of an address are kept; also the largest threshold.
 pub(crate) const TIMES_MAX: usize = 10;
 /// How far the clocks of two hosts may differ: one saw a rejection, another made a callout.
-pub(crate) const CLOCK_SKEW_MS: u64 = 300_000;
+pub(crate) const CLOCK_SKEW: Duration = Duration::from_mins(5);
 /// In the length of the address: the time when it last accepted mail follows.
 const ACCEPTED_BIT: u16 = 1 << 15;
 
@@ -25,35 +29,35 @@ const ACCEPTED_BIT: u16 = 1 << 15;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Times {
     count: usize,
-    at_ms: [u64; TIMES_MAX],
+    at: [UnixTime; TIMES_MAX],
 }
 
 impl Times {
     /// A single time.
-    pub(crate) fn one(at_ms: u64) -> Self {
+    pub(crate) fn one(at: UnixTime) -> Self {
         let mut times = Self::default();
-        times.push(at_ms);
+        times.push(at);
         times
     }
 
     /// Add a newer time. The oldest is dropped if there are too many.
-    pub(crate) fn push(&mut self, at_ms: u64) {
+    pub(crate) fn push(&mut self, at: UnixTime) {
         if self.count == TIMES_MAX {
-            self.at_ms.rotate_left(1);
+            self.at.rotate_left(1);
             self.count -= 1;
         }
-        if let Some(place) = self.at_ms.get_mut(self.count) {
-            *place = at_ms;
+        if let Some(place) = self.at.get_mut(self.count) {
+            *place = at;
             self.count += 1;
         }
     }
 
     /// Add a time that may be older than others. The oldest is dropped if there are too many.
-    pub(crate) fn insert(&mut self, at_ms: u64) {
+    pub(crate) fn insert(&mut self, at: UnixTime) {
         let mut all = self.as_slice().to_vec();
-        all.insert(all.partition_point(|known| *known <= at_ms), at_ms);
+        all.insert(all.partition_point(|known| *known <= at), at);
         *self = Self::default();
-        all.into_iter().for_each(|at_ms| self.push(at_ms));
+        all.into_iter().for_each(|at| self.push(at));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -61,16 +65,16 @@ impl Times {
     }
 
     /// The oldest first.
-    pub(crate) fn as_slice(&self) -> &[u64] {
-        self.at_ms.get(..self.count).unwrap_or_default()
+    pub(crate) fn as_slice(&self) -> &[UnixTime] {
+        self.at.get(..self.count).unwrap_or_default()
     }
 
-    pub(crate) fn newest(&self) -> Option<u64> {
+    pub(crate) fn newest(&self) -> Option<UnixTime> {
         self.as_slice().last().copied()
     }
 
     /// The `nth` newest, counted from 1.
-    pub(crate) fn nth_newest(&self, nth: usize) -> Option<u64> {
+    pub(crate) fn nth_newest(&self, nth: usize) -> Option<UnixTime> {
         let at = self.count.checked_sub(nth)?;
         self.as_slice().get(at).copied()
     }
@@ -83,27 +87,27 @@ pub(crate) struct History {
     pub(crate) rejected: Times,
     /// When its server last accepted mail while the address had no rejections. Updated only every
     /// quarter of a window.
-    pub(crate) accepted_ms: Option<u64>,
+    pub(crate) accepted_at: Option<UnixTime>,
 }
 
 impl History {
     pub(crate) fn is_empty(&self) -> bool {
-        self.rejected.is_empty() && self.accepted_ms.is_none()
+        self.rejected.is_empty() && self.accepted_at.is_none()
     }
 
-    /// The history as it counts at `now_ms`. Later times are invalid: the clock of a host was
+    /// The history as it counts at `now`. Later times are invalid: the clock of a host was
     /// ahead, perhaps by years, when it recorded them.
-    pub(crate) fn at(&self, now_ms: u64) -> Self {
-        let is_valid = |at_ms: &u64| *at_ms <= now_ms.saturating_add(CLOCK_SKEW_MS);
+    pub(crate) fn at(&self, now: UnixTime) -> Self {
+        let is_valid = |at: &UnixTime| *at <= now + CLOCK_SKEW;
         let mut rejected = Times::default();
         let valid = self.rejected.as_slice().iter().copied().filter(is_valid);
-        valid.for_each(|at_ms| rejected.push(at_ms));
-        Self { rejected, accepted_ms: self.accepted_ms.filter(is_valid) }
+        valid.for_each(|at| rejected.push(at));
+        Self { rejected, accepted_at: self.accepted_at.filter(is_valid) }
     }
 
     /// The newest of all times.
-    pub(crate) fn newest(&self) -> Option<u64> {
-        self.rejected.newest().max(self.accepted_ms)
+    pub(crate) fn newest(&self) -> Option<UnixTime> {
+        self.rejected.newest().max(self.accepted_at)
     }
 }
 
@@ -179,21 +183,21 @@ pub(crate) fn replace(leaf: &[u8], address: &str, history: &History) -> Vec<u8> 
 
 fn write(bytes: &mut Vec<u8>, address: &str, history: &History) {
     let Ok(length) = u16::try_from(address.len()) else { return };
-    let accepted_bit = if history.accepted_ms.is_some() { ACCEPTED_BIT } else { 0 };
+    let accepted_bit = if history.accepted_at.is_some() { ACCEPTED_BIT } else { 0 };
     let start = bytes.len();
     bytes.extend_from_slice(&[0; 2]); // the length is written last
     bytes.extend_from_slice(&(length | accepted_bit).to_le_bytes());
     bytes.extend_from_slice(address.as_bytes());
-    if let Some(accepted_ms) = history.accepted_ms {
-        write_time(bytes, accepted_ms);
+    if let Some(accepted_at) = history.accepted_at {
+        write_time(bytes, accepted_at);
     }
     let mut before = None;
-    for at_ms in history.rejected.as_slice() {
-        let Some(before) = before.replace(*at_ms) else {
-            write_time(bytes, *at_ms);
+    for at in history.rejected.as_slice() {
+        let Some(before) = before.replace(*at) else {
+            write_time(bytes, *at);
             continue;
         };
-        let mut step = at_ms.saturating_sub(before);
+        let mut step = millis(*at - before);
         while step >= 0x80 {
             bytes.push((step & 0x7f) as u8 | 0x80);
             step >>= 7;
@@ -209,7 +213,7 @@ fn write(bytes: &mut Vec<u8>, address: &str, history: &History) {
 fn read(mut bytes: &[u8], is_accepted: bool) -> Option<History> {
     let mut history = History::default();
     if is_accepted {
-        history.accepted_ms = Some(read_time(&mut bytes)?);
+        history.accepted_at = Some(read_time(&mut bytes)?);
     }
     if !bytes.is_empty() {
         let mut before = read_time(&mut bytes)?;
@@ -218,7 +222,7 @@ fn read(mut bytes: &[u8], is_accepted: bool) -> Option<History> {
         for byte in bytes {
             step |= u64::from(byte & 0x7f).checked_shl(shift)?;
             if byte & 0x80 == 0 {
-                before = before.saturating_add(step);
+                before += Duration::from_millis(step);
                 history.rejected.push(before);
                 (step, shift) = (0, 0);
             } else {
@@ -229,16 +233,16 @@ fn read(mut bytes: &[u8], is_accepted: bool) -> Option<History> {
     Some(history)
 }
 
-fn write_time(bytes: &mut Vec<u8>, at_ms: u64) {
-    bytes.extend_from_slice(at_ms.to_le_bytes().get(..6).unwrap_or_default());
+fn write_time(bytes: &mut Vec<u8>, at: UnixTime) {
+    bytes.extend_from_slice(at.ms().to_le_bytes().get(..6).unwrap_or_default());
 }
 
-fn read_time(bytes: &mut &[u8]) -> Option<u64> {
+fn read_time(bytes: &mut &[u8]) -> Option<UnixTime> {
     let (time, rest) = bytes.split_first_chunk::<6>()?;
     *bytes = rest;
     let mut wide = [0; 8];
     wide[..6].copy_from_slice(time);
-    Some(u64::from_le_bytes(wide))
+    Some(UnixTime::from_ms(u64::from_le_bytes(wide)))
 }
 
 fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
@@ -262,10 +266,11 @@ mod tests {
         ) {
             let mut leaf = Vec::new();
             let mut model = BTreeMap::new();
-            for (address, mut times, accepted_ms) in steps {
+            for (address, mut times, accepted) in steps {
+                let accepted_at = accepted.map(UnixTime::from_ms);
                 times.sort_unstable();
-                let mut history = History { accepted_ms, ..History::default() };
-                times.into_iter().for_each(|at| history.rejected.push(at));
+                let mut history = History { accepted_at, ..History::default() };
+                times.into_iter().for_each(|at| history.rejected.push(UnixTime::from_ms(at)));
                 leaf = replace(&leaf, &address, &history);
                 match history.is_empty() {
                     false => { model.insert(address, history); }
@@ -283,14 +288,14 @@ mod tests {
         #[test]
         fn any_bytes_can_be_read(bytes in proptest::collection::vec(0_u8.., 0..100)) {
             records(&bytes).count();
-            replace(&bytes, "a@b", &History { accepted_ms: Some(1), ..History::default() });
+            replace(&bytes, "a@b", &History { accepted_at: Some(UnixTime::from_ms(1)), ..History::default() });
         }
     }
 
     #[test]
     fn an_address_rejected_once_costs_its_length_and_ten_bytes() {
-        let rejected = Times::one(1_700_000_000_000);
-        let leaf = replace(&[], "someone@example.org", &History { rejected, accepted_ms: None });
+        let rejected = Times::one(UnixTime::from_ms(1_700_000_000_000));
+        let leaf = replace(&[], "someone@example.org", &History { rejected, accepted_at: None });
         assert_eq!(leaf.len(), 19 + 10);
     }
 }

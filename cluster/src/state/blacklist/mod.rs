@@ -38,6 +38,7 @@ pub(super) use rules::RulesPart;
 pub(super) use table::Blacklist;
 
 use super::{CommandError, domain_of};
+use crate::clocks::UnixTime;
 use crate::state::HostId;
 use crate::state::text::ADDRESS_BYTES_MAX;
 
@@ -48,8 +49,7 @@ pub enum RecipientEvent {
     Rejected {
         /// The [`recipient_key`](crate::recipient_key) of the canonical address.
         address: String,
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
+        at: UnixTime,
         /// The start of the reply, for people.
         reply: String,
         /// The message that was rejected.
@@ -76,21 +76,21 @@ pub struct MessageKey {
 pub struct Exemption {
     /// The reason, for people.
     pub reason: String,
-    /// When it ends: milliseconds since 1970, UTC; `None` is never.
-    pub until_ms: Option<u64>,
+    /// When it ends; `None` is never.
+    pub until: Option<UnixTime>,
 }
 
 /// Everything about an address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BlacklistEntry {
     /// The times of the newest rejections that count, the oldest first.
-    pub rejections_ms: Vec<u64>,
+    pub rejections: Vec<UnixTime>,
     /// The replies to the newest of them, the oldest first. Older ones may be gone.
     pub notes: Vec<RejectionNote>,
     /// When its listing ends or ended.
-    pub listed_until_ms: Option<u64>,
+    pub listed_until: Option<UnixTime>,
     /// When its trust ends or ended.
-    pub trusted_until_ms: Option<u64>,
+    pub trusted_until: Option<UnixTime>,
     /// Why it is never listed.
     pub exemption: Option<Exemption>,
 }
@@ -100,12 +100,12 @@ pub struct BlacklistEntry {
 pub struct RejectedRecipient<'a> {
     /// The address, in the form of [`RecipientEvent`].
     pub address: &'a str,
-    /// When it was rejected last: milliseconds since 1970, UTC.
-    pub last_ms: u64,
+    /// When it was rejected last.
+    pub last_at: UnixTime,
     /// The number of rejections that count.
     pub times: usize,
     /// When its listing ends, if it is listed now.
-    pub listed_until_ms: Option<u64>,
+    pub listed_until: Option<UnixTime>,
 }
 
 /// The size of the table, and what happened so far.

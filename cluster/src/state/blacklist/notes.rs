@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MessageKey;
 use super::leaf::Times;
+use crate::clocks::UnixTime;
 use crate::state::HostId;
 use crate::state::collections::Ring;
 use crate::state::text::clip;
@@ -19,8 +20,7 @@ const REPLY_BYTES_MAX: usize = 120;
 /// The reply of a rejection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectionNote {
-    /// When: milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    pub at: UnixTime,
     /// The ID of the node that received it.
     pub node: HostId,
     /// The start of the reply.
@@ -31,7 +31,7 @@ pub struct RejectionNote {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Noted {
     address: Box<str>,
-    at_ms: u64,
+    at: UnixTime,
     node: HostId,
     reply: Box<str>,
     message: MessageKey,
@@ -56,16 +56,16 @@ impl Notes {
     pub(super) fn get(&self, address: &str, times: &Times) -> Vec<RejectionNote> {
         let notes = self.first.iter().chain(self.later.iter());
         let wanted = notes.filter(|noted| {
-            noted.address.as_ref() == address && times.as_slice().contains(&noted.at_ms)
+            noted.address.as_ref() == address && times.as_slice().contains(&noted.at)
         });
         let note = |noted: &Noted| RejectionNote {
-            at_ms: noted.at_ms,
+            at: noted.at,
             node: noted.node,
             reply: noted.reply.as_ref().to_owned(),
         };
         let mut notes: Vec<RejectionNote> = wanted.map(note).collect();
         // Nodes do not report in order.
-        notes.sort_by_key(|note| note.at_ms);
+        notes.sort_by_key(|note| note.at);
         notes
     }
 
@@ -74,11 +74,11 @@ impl Notes {
         &mut self,
         address: &str,
         is_first: bool,
-        (node, at_ms, reply): (HostId, u64, &str),
+        (node, at, reply): (HostId, UnixTime, &str),
         message: MessageKey,
     ) {
         let reply = clip(reply, REPLY_BYTES_MAX).into();
-        let noted = Noted { address: address.into(), at_ms, node, reply, message };
+        let noted = Noted { address: address.into(), at, node, reply, message };
         match is_first {
             true => self.first.push(noted),
             false => self.later.push(noted),
@@ -92,8 +92,8 @@ impl Notes {
     }
 
     /// Delete expired replies, by address and time.
-    pub(super) fn sweep(&mut self, has_expired: impl Fn(&str, u64) -> bool) {
-        let matches = |noted: &Noted| has_expired(&noted.address, noted.at_ms);
+    pub(super) fn sweep(&mut self, has_expired: impl Fn(&str, UnixTime) -> bool) {
+        let matches = |noted: &Noted| has_expired(&noted.address, noted.at);
         self.first.remove(matches);
         self.later.remove(matches);
     }
@@ -124,9 +124,9 @@ mod tests {
     use super::super::leaf::TIMES_MAX;
     use super::*;
 
-    fn times(at_ms: impl IntoIterator<Item = u64>) -> Times {
+    fn times(at: impl IntoIterator<Item = u64>) -> Times {
         let mut times = Times::default();
-        at_ms.into_iter().for_each(|at| times.push(at));
+        at.into_iter().for_each(|at| times.push(UnixTime::from_ms(at)));
         times
     }
 
@@ -134,10 +134,10 @@ mod tests {
     fn an_attack_on_random_addresses_keeps_repeated_rejections() {
         let mut notes = Notes::default();
         let key = MessageKey::default();
-        notes.add("a@x.test", true, (1, 1, "550 first"), key);
-        notes.add("a@x.test", false, (2, 2, "550 second"), key);
+        notes.add("a@x.test", true, (1, UnixTime::from_ms(1), "550 first"), key);
+        notes.add("a@x.test", false, (2, UnixTime::from_ms(2), "550 second"), key);
         for n in 0..50_000 {
-            notes.add(&format!("u{n}@x.test"), true, (1, 3, "550 no"), key);
+            notes.add(&format!("u{n}@x.test"), true, (1, UnixTime::from_ms(3), "550 no"), key);
         }
         let of_a: Vec<_> = notes.get("a@x.test", &times([1, 2])).iter().map(|n| n.node).collect();
         assert_eq!(of_a, [2]);
@@ -151,9 +151,14 @@ mod tests {
     #[test]
     fn only_replies_of_rejections_that_count_are_returned() {
         let mut notes = Notes::default();
-        (0..20).for_each(|n| notes.add("b@x.test", n == 0, (1, n, "550"), MessageKey::default()));
+        (0..20).for_each(|n| {
+            notes.add("b@x.test", n == 0, (1, UnixTime::from_ms(n), "550"), MessageKey::default())
+        });
         let shown = notes.get("b@x.test", &times(0..20));
-        assert_eq!(shown.iter().map(|note| note.at_ms).collect::<Vec<_>>(), Vec::from_iter(10..20));
+        assert_eq!(
+            shown.iter().map(|note| note.at.ms()).collect::<Vec<_>>(),
+            Vec::from_iter(10..20)
+        );
         assert_eq!(shown.len(), TIMES_MAX);
         assert!(notes.get("b@x.test", &times([])).is_empty());
     }

@@ -1,7 +1,9 @@
 //! The settings that decide which recipients are listed, and for how long.
 
+use std::time::Duration;
+
 use super::leaf::{History, Times};
-use crate::duration::millis;
+use crate::clocks::UnixTime;
 use crate::state::domains::Domains;
 use crate::state::settings::{Settings, blacklist};
 
@@ -9,7 +11,7 @@ use crate::state::settings::{Settings, blacklist};
 #[derive(Debug, Clone, Copy)]
 pub(in crate::state) struct DefaultPolicy {
     policy: Policy,
-    thaw_ms: u64,
+    unfreeze_after: Duration,
 }
 
 impl DefaultPolicy {
@@ -19,10 +21,10 @@ impl DefaultPolicy {
             policy: Policy {
                 is_off: false,
                 threshold: usize::try_from(threshold).unwrap_or(usize::MAX),
-                window_ms: settings.ms(blacklist::WINDOW),
-                hold_ms: settings.ms(blacklist::HOLD),
+                window: settings.get(blacklist::WINDOW),
+                hold: settings.get(blacklist::HOLD),
             },
-            thaw_ms: settings.ms(blacklist::UNFREEZE_AFTER),
+            unfreeze_after: settings.get(blacklist::UNFREEZE_AFTER),
         }
     }
 }
@@ -48,15 +50,15 @@ impl Policies<'_> {
             let threshold = own.blacklist_threshold.and_then(|count| usize::try_from(count).ok());
             policy.is_off = !own.blacklist;
             policy.threshold = threshold.unwrap_or(policy.threshold);
-            policy.window_ms = own.blacklist_window.map_or(policy.window_ms, millis);
-            policy.hold_ms = own.blacklist_hold.map_or(policy.hold_ms, millis);
+            policy.window = own.blacklist_window.unwrap_or(policy.window);
+            policy.hold = own.blacklist_hold.unwrap_or(policy.hold);
         }
         policy
     }
 
     /// How long a frozen domain must be without signs of trouble to be unfrozen.
-    pub(super) fn thaw_ms(&self) -> u64 {
-        self.default.thaw_ms
+    pub(super) fn unfreeze_after(&self) -> Duration {
+        self.default.unfreeze_after
     }
 }
 
@@ -66,8 +68,8 @@ pub(super) struct Policy {
     /// Rejections do not count, and no recipient is listed.
     pub(super) is_off: bool,
     threshold: usize,
-    window_ms: u64,
-    hold_ms: u64,
+    window: Duration,
+    hold: Duration,
 }
 
 impl Policy {
@@ -75,35 +77,35 @@ impl Policy {
     ///
     /// An address that was trusted at its last rejection is not listed: its server changed its mind
     /// about a working mailbox, and may do so again.
-    pub(super) fn listed_until(&self, history: &History) -> Option<u64> {
+    pub(super) fn listed_until(&self, history: &History) -> Option<UnixTime> {
         let newest = history.rejected.newest()?;
         let is_listed = self.is_over_threshold(&history.rejected) && !self.trusts(history, newest);
-        is_listed.then(|| newest.saturating_add(self.hold_ms))
+        is_listed.then(|| newest + self.hold)
     }
 
     /// Whether these rejections list an address that is not trusted.
     pub(super) fn is_over_threshold(&self, rejected: &Times) -> bool {
         let ends = rejected.newest().zip(rejected.nth_newest(self.threshold));
-        !self.is_off && ends.is_some_and(|(newest, nth)| newest - nth < self.window_ms)
+        !self.is_off && ends.is_some_and(|(newest, nth)| newest - nth < self.window)
     }
 
-    /// Whether an address is trusted: it accepted mail within the window before `at_ms`.
-    pub(super) fn trusts(&self, history: &History, at_ms: u64) -> bool {
-        self.trusted_until(history).is_some_and(|until| at_ms < until)
+    /// Whether an address is trusted: it accepted mail within the window before `at`.
+    pub(super) fn trusts(&self, history: &History, at: UnixTime) -> bool {
+        self.trusted_until(history).is_some_and(|until| at < until)
     }
 
     /// When the trust in an address with this history ends or ended.
-    pub(super) fn trusted_until(&self, history: &History) -> Option<u64> {
-        history.accepted_ms.map(|at_ms| at_ms.saturating_add(self.window_ms))
+    pub(super) fn trusted_until(&self, history: &History) -> Option<UnixTime> {
+        history.accepted_at.map(|at| at + self.window)
     }
 
     /// Whether accepted mail should be recorded again: the last record is missing or old.
-    pub(super) fn is_stale(&self, history: &History, now_ms: u64) -> bool {
-        history.accepted_ms.is_none_or(|at_ms| at_ms.saturating_add(self.window_ms / 4) <= now_ms)
+    pub(super) fn is_stale(&self, history: &History, now: UnixTime) -> bool {
+        history.accepted_at.is_none_or(|at| at + self.window / 4 <= now)
     }
 
     /// How long a history may matter.
-    pub(super) fn keep_ms(&self) -> u64 {
-        self.window_ms.max(self.hold_ms)
+    pub(super) fn retention(&self) -> Duration {
+        self.window.max(self.hold)
     }
 }

@@ -1,6 +1,7 @@
 //! Queries about the blacklist.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::guard::Guarded;
 use super::leaf::Record;
@@ -8,6 +9,7 @@ use super::{
     Blacklist, BlacklistCounts, BlacklistEntry, Exemption, FrozenDomain, Policies,
     RejectedRecipient,
 };
+use crate::clocks::UnixTime;
 use crate::state::{HostId, domain_of};
 
 /// The blacklist with the settings in force. Addresses have the form that [`super::RecipientEvent`]
@@ -25,9 +27,9 @@ impl<'a> BlacklistView<'a> {
         self.table.rules.last_report(node)
     }
 
-    /// Whether an address is listed at `now_ms`.
-    pub fn is_listed(self, address: &str, now_ms: u64) -> bool {
-        self.table.is_listed(self.policies, address, now_ms)
+    /// Whether an address is listed at `now`.
+    pub fn is_listed(self, address: &str, now: UnixTime) -> bool {
+        self.table.is_listed(self.policies, address, now)
     }
 
     /// Whether an address has rejections, so that mail accepted for it has to be reported.
@@ -35,39 +37,39 @@ impl<'a> BlacklistView<'a> {
         self.last_rejection(address).is_some()
     }
 
-    /// The time of the newest rejection that counts: milliseconds since 1970, UTC.
-    pub fn last_rejection(self, address: &str) -> Option<u64> {
+    /// The time of the newest rejection that counts.
+    pub fn last_rejection(self, address: &str) -> Option<UnixTime> {
         self.table.last_rejection(address)
     }
 
     /// Whether it matters that mail was accepted for an address without rejections.
-    pub fn wants_accepted(self, address: &str, now_ms: u64) -> bool {
-        self.table.wants_accepted(self.policies, address, now_ms)
+    pub fn wants_accepted(self, address: &str, now: UnixTime) -> bool {
+        self.table.wants_accepted(self.policies, address, now)
     }
 
     /// Everything about an address; `None` if there is nothing.
-    pub fn entry(self, address: &str, now_ms: u64) -> Option<BlacklistEntry> {
-        let history = self.table.history_at(address, now_ms);
-        let exemption = self.table.rules.exemption(address, now_ms).cloned();
+    pub fn entry(self, address: &str, now: UnixTime) -> Option<BlacklistEntry> {
+        let history = self.table.history_at(address, now);
+        let exemption = self.table.rules.exemption(address, now).cloned();
         if history.is_none() && exemption.is_none() {
             return None;
         }
         let history = history.unwrap_or_default();
         let policy = self.policies.of(domain_of(address));
         Some(BlacklistEntry {
-            rejections_ms: history.rejected.as_slice().to_vec(),
+            rejections: history.rejected.as_slice().to_vec(),
             notes: self.table.notes.get(address, &history.rejected),
-            listed_until_ms: policy.listed_until(&history).filter(|_| exemption.is_none()),
-            trusted_until_ms: policy.trusted_until(&history),
+            listed_until: policy.listed_until(&history).filter(|_| exemption.is_none()),
+            trusted_until: policy.trusted_until(&history),
             exemption,
         })
     }
 
     /// Listed addresses with the end of their listing, in no useful order.
-    pub fn listed(self, now_ms: u64) -> impl Iterator<Item = (&'a str, u64)> {
+    pub fn listed(self, now: UnixTime) -> impl Iterator<Item = (&'a str, UnixTime)> {
         self.table.records().filter_map(move |record| {
-            let until_ms = self.listed_until(&record, now_ms)?;
-            Some((record.address, until_ms))
+            let until = self.listed_until(&record, now)?;
+            Some((record.address, until))
         })
     }
 
@@ -76,27 +78,27 @@ impl<'a> BlacklistView<'a> {
     pub fn rejected_in(
         self,
         domains: &'a BTreeSet<&str>,
-        now_ms: u64,
+        now: UnixTime,
     ) -> impl Iterator<Item = RejectedRecipient<'a>> {
         let has_any = domains.iter().any(|domain| self.table.domain_counts(domain).tracked > 0);
         let records = has_any.then(|| self.table.records()).into_iter().flatten();
         records.filter_map(move |record| {
-            let rejected = record.history.at(now_ms).rejected;
-            let last_ms = rejected.newest()?;
+            let rejected = record.history.at(now).rejected;
+            let last_at = rejected.newest()?;
             domains.contains(domain_of(record.address)).then(|| RejectedRecipient {
                 address: record.address,
-                last_ms,
+                last_at,
                 times: rejected.as_slice().len(),
-                listed_until_ms: self.listed_until(&record, now_ms),
+                listed_until: self.listed_until(&record, now),
             })
         })
     }
 
-    /// When the listing of an address ends, if it is listed at `now_ms`.
-    fn listed_until(self, record: &Record<'_>, now_ms: u64) -> Option<u64> {
+    /// When the listing of an address ends, if it is listed at `now`.
+    fn listed_until(self, record: &Record<'_>, now: UnixTime) -> Option<UnixTime> {
         let policy = self.policies.of(domain_of(record.address));
-        let until_ms = policy.listed_until(&record.history.at(now_ms))?;
-        (now_ms < until_ms && !self.table.is_allowed(record.address, now_ms)).then_some(until_ms)
+        let until = policy.listed_until(&record.history.at(now))?;
+        (now < until && !self.table.is_allowed(record.address, now)).then_some(until)
     }
 
     /// Whether a domain has recipients that accepted mail recently, and so can be frozen.
@@ -110,42 +112,42 @@ impl<'a> BlacklistView<'a> {
     }
 
     /// Addresses that are never listed, in order.
-    pub fn allowed(self, now_ms: u64) -> impl Iterator<Item = (&'a str, &'a Exemption)> {
-        self.table.rules.exemptions(now_ms)
+    pub fn allowed(self, now: UnixTime) -> impl Iterator<Item = (&'a str, &'a Exemption)> {
+        self.table.rules.exemptions(now)
     }
 
     /// Domains in which no new recipients are listed, in order.
-    pub fn frozen(self, now_ms: u64) -> impl Iterator<Item = FrozenDomain<'a>> {
-        self.table.rules.guard.frozen(now_ms, self.policies.thaw_ms())
+    pub fn frozen(self, now: UnixTime) -> impl Iterator<Item = FrozenDomain<'a>> {
+        self.table.rules.guard.frozen(now, self.policies.unfreeze_after())
     }
 }
 
 impl Blacklist {
-    pub(super) fn is_listed(&self, policies: Policies<'_>, address: &str, now_ms: u64) -> bool {
-        let Some(history) = self.history_at(address, now_ms) else { return false };
+    pub(super) fn is_listed(&self, policies: Policies<'_>, address: &str, now: UnixTime) -> bool {
+        let Some(history) = self.history_at(address, now) else { return false };
         let until = policies.of(domain_of(address)).listed_until(&history);
-        until.is_some_and(|until| now_ms < until) && !self.is_allowed(address, now_ms)
+        until.is_some_and(|until| now < until) && !self.is_allowed(address, now)
     }
 
-    pub(super) fn last_rejection(&self, address: &str) -> Option<u64> {
+    pub(super) fn last_rejection(&self, address: &str) -> Option<UnixTime> {
         self.history(address)?.rejected.newest()
     }
 
     /// Whether an address is never listed.
-    pub(in crate::state) fn is_allowed(&self, address: &str, now_ms: u64) -> bool {
-        self.rules.exemption(address, now_ms).is_some()
+    pub(in crate::state) fn is_allowed(&self, address: &str, now: UnixTime) -> bool {
+        self.rules.exemption(address, now).is_some()
     }
 
     /// Whether mail was accepted for an address in this time, and nothing rejected since.
     pub(in crate::state) fn accepted_within(
         &self,
         address: &str,
-        period_ms: u64,
-        now_ms: u64,
+        period: Duration,
+        now: UnixTime,
     ) -> bool {
-        self.history_at(address, now_ms).is_some_and(|history| {
-            let accepted_ms = history.accepted_ms.filter(|_| history.rejected.is_empty());
-            accepted_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(period_ms))
+        self.history_at(address, now).is_some_and(|history| {
+            let accepted_at = history.accepted_at.filter(|_| history.rejected.is_empty());
+            accepted_at.is_some_and(|at| now < at + period)
         })
     }
 

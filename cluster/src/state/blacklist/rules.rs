@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::guard::{Freeze, Guard, Guarded};
 use super::{Exemption, Policies};
+use crate::clocks::UnixTime;
 use crate::state::collections::in_pieces;
 use crate::state::{CommandError, HostId, Outcome, domain_of};
 
@@ -41,12 +42,12 @@ pub(crate) enum RulesPart {
     Core { reports: Arc<BTreeMap<HostId, Report>>, seed: u64, sweep_at: u64, guarded: Guarded },
     Exempt(Vec<(String, Exemption)>),
     Frozen(Vec<(String, Freeze)>),
-    Suspects(Vec<(String, Vec<u64>)>),
+    Suspects(Vec<(String, Vec<UnixTime>)>),
 }
 
 impl Exemption {
-    fn holds(&self, at_ms: u64) -> bool {
-        self.until_ms.is_none_or(|until| at_ms < until)
+    fn holds(&self, at: UnixTime) -> bool {
+        self.until.is_none_or(|until| at < until)
     }
 }
 
@@ -65,12 +66,12 @@ impl Rules {
         self.reports.get(&node).map(|last| (last.incarnation, last.sequence))
     }
 
-    pub(super) fn exemption(&self, address: &str, now_ms: u64) -> Option<&Exemption> {
-        self.exemptions.get(address).filter(|exemption| exemption.holds(now_ms))
+    pub(super) fn exemption(&self, address: &str, now: UnixTime) -> Option<&Exemption> {
+        self.exemptions.get(address).filter(|exemption| exemption.holds(now))
     }
 
-    pub(super) fn exemptions(&self, now_ms: u64) -> impl Iterator<Item = (&str, &Exemption)> {
-        let exempt = self.exemptions.iter().filter(move |(_, exemption)| exemption.holds(now_ms));
+    pub(super) fn exemptions(&self, now: UnixTime) -> impl Iterator<Item = (&str, &Exemption)> {
+        let exempt = self.exemptions.iter().filter(move |(_, exemption)| exemption.holds(now));
         exempt.map(|(address, exemption)| (address.as_str(), exemption))
     }
 
@@ -82,14 +83,14 @@ impl Rules {
         &mut self,
         address: &str,
         exemption: Option<&Exemption>,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Outcome {
         let exempt = Arc::make_mut(&mut self.exemptions);
         let Some(exemption) = exemption else {
             // It is kept for a while: rejections from before its end may be reported late.
-            let ended = exempt.get_mut(address).filter(|exemption| exemption.holds(now_ms));
+            let ended = exempt.get_mut(address).filter(|exemption| exemption.holds(now));
             return Ok(ended.map_or(0, |exemption| {
-                exemption.until_ms = Some(now_ms);
+                exemption.until = Some(now);
                 1
             }));
         };
@@ -144,11 +145,11 @@ impl Rules {
     }
 
     /// Delete what has expired.
-    pub(super) fn sweep(&mut self, policies: Policies<'_>, now_ms: u64) {
-        self.guard.sweep(now_ms, policies.thaw_ms());
+    pub(super) fn sweep(&mut self, policies: Policies<'_>, now: UnixTime) {
+        self.guard.sweep(now, policies.unfreeze_after());
         let has_expired = |address: &String, exemption: &Exemption| {
-            let keep_ms = policies.of(domain_of(address)).keep_ms();
-            exemption.until_ms.is_some_and(|until| until.saturating_add(keep_ms) <= now_ms)
+            let retention = policies.of(domain_of(address)).retention();
+            exemption.until.is_some_and(|until| until + retention <= now)
         };
         if self.exemptions.iter().any(|(address, exemption)| has_expired(address, exemption)) {
             let exempt = Arc::make_mut(&mut self.exemptions);

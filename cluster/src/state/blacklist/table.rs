@@ -10,6 +10,7 @@ use super::notes::{Notes, NotesChunk};
 use super::rules::{Rules, RulesPart};
 use super::{Exemption, Policies, check_address};
 use crate::blob::Blob;
+use crate::clocks::UnixTime;
 use crate::state::collections::{Sharded, hash};
 use crate::state::{Outcome, domain_of};
 
@@ -33,7 +34,7 @@ impl Counts {
         Self {
             records: u32::from(!history.is_empty()),
             tracked: u32::from(!history.rejected.is_empty()),
-            trusted: u32::from(history.accepted_ms.is_some()),
+            trusted: u32::from(history.accepted_at.is_some()),
         }
     }
 
@@ -86,9 +87,9 @@ impl Blacklist {
         leaf::find(self.leaves.get(self.leaf_of(address)), address)
     }
 
-    /// What counts of the history at `now_ms`.
-    pub(super) fn history_at(&self, address: &str, now_ms: u64) -> Option<History> {
-        let history = self.history(address)?.at(now_ms);
+    /// What counts of the history at `now`.
+    pub(super) fn history_at(&self, address: &str, now: UnixTime) -> Option<History> {
+        let history = self.history(address)?.at(now);
         (!history.is_empty()).then_some(history)
     }
 
@@ -183,10 +184,10 @@ impl Blacklist {
         &mut self,
         address: &str,
         exemption: Option<&Exemption>,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Outcome {
         check_address(address)?;
-        let changed = self.rules.set_exemption(address, exemption, now_ms)?;
+        let changed = self.rules.set_exemption(address, exemption, now)?;
         if exemption.is_some() {
             self.clear(address);
         }
@@ -199,9 +200,9 @@ impl Blacklist {
         policies: Policies<'_>,
         domain: &str,
         frozen: bool,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Outcome {
-        self.rules.guard.set(domain, frozen, (now_ms, policies.thaw_ms()))
+        self.rules.guard.set(domain, frozen, (now, policies.unfreeze_after()))
     }
 
     /// Delete everything about some addresses except exemptions. Returns the number of records.
@@ -236,15 +237,15 @@ impl Blacklist {
 
     /// Delete what no longer matters, in a part of the table. Returns true when the last part is
     /// done, every few hours. Then old replies are deleted too.
-    pub(in crate::state) fn sweep(&mut self, policies: Policies<'_>, now_ms: u64) -> bool {
-        self.rules.sweep(policies, now_ms);
+    pub(in crate::state) fn sweep(&mut self, policies: Policies<'_>, now: UnixTime) -> bool {
+        self.rules.sweep(policies, now);
         let first = usize::try_from(self.rules.sweep_at).unwrap_or(0);
         for at in (first..first + SWEPT_LEAVES).map(|at| at % LEAVES) {
             let leaf = self.leaves.get(at).to_vec();
             for record in leaf::records(&leaf) {
-                let newest = record.history.newest().unwrap_or(0);
-                let keep_ms = policies.of(domain_of(record.address)).keep_ms();
-                if newest.saturating_add(keep_ms) <= now_ms {
+                let newest = record.history.newest().unwrap_or(UnixTime::EPOCH);
+                let retention = policies.of(domain_of(record.address)).retention();
+                if newest + retention <= now {
                     self.put(record.address, &record.history, &History::default());
                 }
             }
@@ -253,9 +254,7 @@ impl Blacklist {
         self.rules.sweep_at = next as u64;
         let is_done = next < first;
         if is_done {
-            self.notes.sweep(|address, at_ms| {
-                at_ms.saturating_add(policies.of(domain_of(address)).keep_ms()) <= now_ms
-            });
+            self.notes.sweep(|address, at| at + policies.of(domain_of(address)).retention() <= now);
         }
         is_done
     }

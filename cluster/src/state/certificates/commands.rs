@@ -3,10 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Certificate, NextCertificate, check};
+use crate::clocks::UnixTime;
 use crate::state::{CommandError, Outcome, State};
 
 /// How many TTLs a key must be in DNS before its certificate is used.
-const TTLS_BEFORE_USE: u64 = 2;
+const TTLS_BEFORE_USE: u32 = 2;
 
 /// A change of certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,10 +70,10 @@ impl CertificateCommand {
 }
 
 fn put(state: &mut State, at: u64, new: &Certificate) -> Outcome {
-    let now_ms = state.clock_ms;
-    check(new, now_ms)?;
-    state.certificates().check_replacement(&new.id(), Some(new), now_ms)?;
-    if state.certificates().must_wait(new, now_ms) {
+    let now = state.clock;
+    check(new, now)?;
+    state.certificates().check_replacement(&new.id(), Some(new), now)?;
+    if state.certificates().must_wait(new, now) {
         state.certificates.wait(new)?;
     } else {
         state.certificates.put(at, new)?;
@@ -86,7 +87,7 @@ fn remove(state: &mut State, at: u64, name: &str) -> Outcome {
         return Ok(1);
     }
     if state.certificates.get(name).is_some() {
-        state.certificates().check_replacement(name, None, state.clock_ms)?;
+        state.certificates().check_replacement(name, None, state.clock)?;
         keep_former_key(state, name);
     }
     state.certificates.remove(at, name)?;
@@ -100,17 +101,17 @@ fn record_fault(state: &mut State, name: &str, text: Option<&str>) -> Outcome {
         return Err(CommandError::not_found(format!("there is no MX name {name}")));
     }
     state.certificates.retain_faults(is_in_use);
-    Ok(state.certificates.record_fault(name, text, state.clock_ms))
+    Ok(state.certificates.record_fault(name, text, state.clock))
 }
 
 fn set_key_in_dns(state: &mut State, name: &str, key_hash: &[u8; 32], is_in_dns: bool) -> Outcome {
     let next = require_waiting(state, name, key_hash)?;
-    let from_ms = is_in_dns.then(|| {
-        let expired_ms = state.certificates().tlsa_expired_ms(&next.certificate, TTLS_BEFORE_USE);
-        next.from_ms.unwrap_or_else(|| expired_ms.unwrap_or(state.clock_ms))
+    let starts_at = is_in_dns.then(|| {
+        let expired_at = state.certificates().tlsa_expired_at(&next.certificate, TTLS_BEFORE_USE);
+        next.starts_at.unwrap_or_else(|| expired_at.unwrap_or(state.clock))
     });
-    let changed = next.from_ms != from_ms;
-    state.certificates.set_usable_from(name, from_ms);
+    let changed = next.starts_at != starts_at;
+    state.certificates.set_usable_from(name, starts_at);
     Ok(changed.into())
 }
 
@@ -118,11 +119,11 @@ fn set_keys_out_of_dns(state: &mut State, names: &[String]) -> Outcome {
     if state.certificates().publishes_tlsa() {
         return Err(CommandError::conflict("the fleet publishes TLSA records again"));
     }
-    let (mut changed, now_ms) = (0, state.clock_ms);
+    let (mut changed, now) = (0, state.clock);
     for name in names {
         let Some(row) = state.names.get_mut(name) else { continue };
-        if row.tlsa_until_ms == u64::MAX {
-            row.tlsa_until_ms = row.tlsa_expired_ms(now_ms, 1);
+        if row.tlsa_until == UnixTime::MAX {
+            row.tlsa_until = row.tlsa_expired_at(now, 1);
             changed += 1;
         }
     }
@@ -131,7 +132,7 @@ fn set_keys_out_of_dns(state: &mut State, names: &[String]) -> Outcome {
 
 fn activate(state: &mut State, at: u64, name: &str, key_hash: &[u8; 32]) -> Outcome {
     let next = require_waiting(state, name, key_hash)?.clone();
-    if let Some(error) = state.certificates().why_waiting(&next, state.clock_ms) {
+    if let Some(error) = state.certificates().why_waiting(&next, state.clock) {
         return Err(error);
     }
     keep_former_key(state, name);
@@ -153,19 +154,19 @@ fn require_waiting<'a>(
 /// Keep the key of a certificate in DNS for one more TTL: a host that lags behind may still use it.
 fn keep_former_key(state: &mut State, name: &str) {
     let Some(old) = state.certificates.get(name) else { return };
-    let Some(until_ms) = state.certificates().tlsa_expired_ms(old, 1) else { return };
+    let Some(until) = state.certificates().tlsa_expired_at(old, 1) else { return };
     let (names, key_hash) = (old.names.clone(), old.key_hash);
-    let key = super::FormerKey { names, key_hash, until_ms };
-    state.certificates.add_former_key(key, state.clock_ms);
+    let key = super::FormerKey { names, key_hash, until };
+    state.certificates.add_former_key(key, state.clock);
 }
 
 /// Waiting certificates that can be used now.
 pub(in crate::state) fn due(
     state: &State,
-    now_ms: u64,
+    now: UnixTime,
 ) -> impl Iterator<Item = CertificateCommand> {
     let view = state.certificates();
-    let is_due = move |next: &&NextCertificate| view.why_waiting(next, now_ms).is_none();
+    let is_due = move |next: &&NextCertificate| view.why_waiting(next, now).is_none();
     view.waiting().filter(is_due).map(|NextCertificate { certificate, .. }| {
         CertificateCommand::Activate { name: certificate.id(), key_hash: certificate.key_hash }
     })

@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use super::{Certificate, NextCertificate, cover};
+use crate::clocks::UnixTime;
 use crate::state::settings::{Tlsa, mx};
 use crate::state::{CommandError, Fault, MxName, NameStage, State};
 
@@ -40,21 +41,21 @@ impl<'a> CertificatesView<'a> {
         self.state.certificates.fault(name)
     }
 
-    /// Why a waiting certificate cannot be used at `now_ms`; `None` if it can.
-    pub fn why_waiting(self, next: &NextCertificate, now_ms: u64) -> Option<CommandError> {
+    /// Why a waiting certificate cannot be used at `now`; `None` if it can.
+    pub fn why_waiting(self, next: &NextCertificate, now: UnixTime) -> Option<CommandError> {
         let name = &next.certificate.id();
-        let is_published = next.from_ms.is_some_and(|from_ms| from_ms <= now_ms);
-        if !is_published && self.must_wait(&next.certificate, now_ms) {
+        let is_published = next.starts_at.is_some_and(|starts_at| starts_at <= now);
+        if !is_published && self.must_wait(&next.certificate, now) {
             return Some(CommandError::conflict(format!(
                 "the new key of {name} has to be in TLSA records first"
             )));
         }
-        self.check_replacement(name, Some(&next.certificate), now_ms).err()
+        self.check_replacement(name, Some(&next.certificate), now).err()
     }
 
     /// Whether senders may have TLSA records of the certificate's names without its key.
-    pub(super) fn must_wait(self, certificate: &Certificate, now_ms: u64) -> bool {
-        let names = self.names_with_tlsa(now_ms).filter(|row| certificate.covers(&row.name));
+    pub(super) fn must_wait(self, certificate: &Certificate, now: UnixTime) -> bool {
+        let names = self.names_with_tlsa(now).filter(|row| certificate.covers(&row.name));
         let mut keys = names.map(|row| self.keys_in_use(&row.name).collect::<Vec<_>>());
         keys.any(|keys| !keys.is_empty() && !keys.contains(&certificate.key_hash))
     }
@@ -65,14 +66,14 @@ impl<'a> CertificatesView<'a> {
         self,
         name: &str,
         new: Option<&Certificate>,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Result<(), CommandError> {
         let Some(old) = self.state.certificates.get(name) else { return Ok(()) };
         let others = || self.iter().filter(|row| !std::ptr::eq(*row, old));
         let is_left_out = |row: &&MxName| {
             old.covers(&row.name) && !others().chain(new).any(|other| other.covers(&row.name))
         };
-        let Some(left_out) = self.names_with_tlsa(now_ms).find(is_left_out) else { return Ok(()) };
+        let Some(left_out) = self.names_with_tlsa(now).find(is_left_out) else { return Ok(()) };
         let alternative = if self.publishes_tlsa() {
             "or `mxfleet settings set mx.tlsa remove` first, and wait for mx.ttl"
         } else {
@@ -87,10 +88,10 @@ impl<'a> CertificatesView<'a> {
 
     /// When the TLSA records that the certificate's names have in DNS now have left all caches,
     /// with a margin of `ttls` TTLs; `None` if there are none.
-    pub(super) fn tlsa_expired_ms(self, certificate: &Certificate, ttls: u64) -> Option<u64> {
-        let now_ms = self.state.clock_ms;
-        let names = self.names_with_tlsa(now_ms).filter(|row| certificate.covers(&row.name));
-        names.map(|row| row.tlsa_expired_ms(now_ms, ttls)).max()
+    pub(super) fn tlsa_expired_at(self, certificate: &Certificate, ttls: u32) -> Option<UnixTime> {
+        let now = self.state.clock;
+        let names = self.names_with_tlsa(now).filter(|row| certificate.covers(&row.name));
+        names.map(|row| row.tlsa_expired_at(now, ttls)).max()
     }
 
     pub(in crate::state) fn publishes_tlsa(self) -> bool {
@@ -102,52 +103,52 @@ impl<'a> CertificatesView<'a> {
     }
 
     /// Waiting certificates that need an operator or another change, not only time.
-    pub fn stuck(self, now_ms: u64) -> impl Iterator<Item = &'a NextCertificate> {
+    pub fn stuck(self, now: UnixTime) -> impl Iterator<Item = &'a NextCertificate> {
         let is_stuck = move |next: &&NextCertificate| {
-            self.why_waiting(next, now_ms).is_some() && !self.has_date(next, now_ms)
+            self.why_waiting(next, now).is_some() && !self.has_date(next, now)
         };
         self.waiting().filter(is_stuck)
     }
 
     /// Whether a waiting certificate can be used after a known time.
-    fn has_date(self, next: &NextCertificate, now_ms: u64) -> bool {
-        if let Some(from_ms) = next.from_ms {
-            return from_ms > now_ms;
+    fn has_date(self, next: &NextCertificate, now: UnixTime) -> bool {
+        if let Some(starts_at) = next.starts_at {
+            return starts_at > now;
         }
-        let names = self.names_with_tlsa(now_ms).filter(|row| next.certificate.covers(&row.name));
-        let until_ms = names.map(|row| row.tlsa_until_ms).max();
-        !self.publishes_tlsa() && until_ms.is_some_and(|until_ms| until_ms < u64::MAX)
+        let names = self.names_with_tlsa(now).filter(|row| next.certificate.covers(&row.name));
+        let until = names.map(|row| row.tlsa_until).max();
+        !self.publishes_tlsa() && until.is_some_and(|until| until < UnixTime::MAX)
     }
 
     /// Names for which the ACME server should issue a certificate, but they have none that is
     /// valid, or the last request failed.
-    pub fn missing(self, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
+    pub fn missing(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
         let is_managed = self.uses_acme();
         self.state.names.iter().filter(move |row| {
-            let is_missing = || !self.is_certified(&row.name, now_ms);
+            let is_missing = || !self.is_certified(&row.name, now);
             is_managed && !row.is_removed() && (self.fault(&row.name).is_some() || is_missing())
         })
     }
 
     /// Names whose TLSA records senders may have.
-    pub fn names_with_tlsa(self, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
+    pub fn names_with_tlsa(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
         let publishes = self.publishes_tlsa();
-        self.state.names.iter().filter(move |row| row.may_have_tlsa(publishes, now_ms))
+        self.state.names.iter().filter(move |row| row.may_have_tlsa(publishes, now))
     }
 
     /// Names whose TLSA records should be removed from DNS, but may still be there.
     pub fn names_with_old_tlsa(self) -> impl Iterator<Item = &'a MxName> {
         let publishes = self.publishes_tlsa();
-        self.state.names.iter().filter(move |row| !publishes && row.tlsa_until_ms == u64::MAX)
+        self.state.names.iter().filter(move |row| !publishes && row.tlsa_until == UnixTime::MAX)
     }
 
     /// Whether a new name is not published yet because the ACME server has to issue its first
     /// certificate.
-    pub fn awaits_first(self, row: &MxName, now_ms: u64) -> bool {
+    pub fn awaits_first(self, row: &MxName, now: UnixTime) -> bool {
         let is_new = row.stage == NameStage::Planned && row.observed_host.is_none();
         let is_coming = row.desired_host().is_some();
         let is_managed = self.uses_acme();
-        is_managed && is_new && is_coming && !self.is_certified(&row.name, now_ms)
+        is_managed && is_new && is_coming && !self.is_certified(&row.name, now)
     }
 
     /// Whether the ACME server issues certificates for all names.
@@ -155,13 +156,13 @@ impl<'a> CertificatesView<'a> {
         self.state.settings.get(mx::ACME_DIRECTORY).is_some()
     }
 
-    fn is_certified(self, name: &str, now_ms: u64) -> bool {
-        self.iter().any(|certificate| certificate.ends_ms > now_ms && certificate.covers(name))
+    fn is_certified(self, name: &str, now: UnixTime) -> bool {
+        self.iter().any(|certificate| certificate.ends_at > now && certificate.covers(name))
     }
 
     /// The keys for a name's TLSA records: of the certificates in use, those that wait, and those
     /// that were replaced a moment ago. Empty while the name has no certificate.
-    pub fn tlsa_keys(self, name: &str, now_ms: u64) -> BTreeSet<[u8; 32]> {
+    pub fn tlsa_keys(self, name: &str, now: UnixTime) -> BTreeSet<[u8; 32]> {
         let mut keys: BTreeSet<[u8; 32]> = self.keys_in_use(name).collect();
         if keys.is_empty() {
             return keys;
@@ -169,7 +170,7 @@ impl<'a> CertificatesView<'a> {
         let waiting = self.waiting().map(|next| &next.certificate);
         keys.extend(waiting.filter(|next| next.covers(name)).map(|next| next.key_hash));
         let former = self.state.certificates.former_keys();
-        let former = former.filter(|key| now_ms < key.until_ms && cover(&key.names, name));
+        let former = former.filter(|key| now < key.until && cover(&key.names, name));
         keys.extend(former.map(|key| key.key_hash));
         keys
     }
@@ -185,13 +186,13 @@ pub(in crate::state) fn tlsa_setting_changed(state: &mut State, published: bool)
     if publishes {
         return;
     }
-    let (view, now_ms) = (state.certificates(), state.clock_ms);
-    let published = state.names.iter().filter(|row| row.may_have_tlsa(true, now_ms));
+    let (view, now) = (state.certificates(), state.clock);
+    let published = state.names.iter().filter(|row| row.may_have_tlsa(true, now));
     let published = published.filter(|row| view.keys_in_use(&row.name).next().is_some());
     let names: Vec<String> = published.map(|row| row.name.clone()).collect();
     for name in names {
         if let Some(row) = state.names.get_mut(&name) {
-            row.tlsa_until_ms = u64::MAX;
+            row.tlsa_until = UnixTime::MAX;
             row.tlsa_ttl_s = row.tlsa_ttl_s.max(row.ttl_max_s());
         }
     }

@@ -18,6 +18,7 @@ pub(super) use keys::tlsa_setting_changed;
 
 use super::text::is_host_name;
 use super::{CommandError, Fault};
+use crate::clocks::UnixTime;
 
 const CERTIFICATES_MAX: usize = 1000;
 const NAMES_MAX: usize = 100;
@@ -37,8 +38,8 @@ pub struct Certificate {
     pub sealed_key: Vec<u8>,
     /// SHA-256 of the public key, as in a TLSA record (RFC 7671 section 5.1).
     pub key_hash: [u8; 32],
-    /// When the leaf certificate expires: milliseconds since 1970, UTC.
-    pub ends_ms: u64,
+    /// When the leaf certificate expires.
+    pub ends_at: UnixTime,
 }
 
 impl Certificate {
@@ -87,9 +88,8 @@ fn cover(names: &[String], name: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextCertificate {
     pub certificate: Certificate,
-    /// When all senders know its key: milliseconds since 1970, UTC. `None` until all authoritative
-    /// servers have the key.
-    pub from_ms: Option<u64>,
+    /// When all senders know its key. `None` until all authoritative servers have the key.
+    pub starts_at: Option<UnixTime>,
 }
 
 /// The key of a certificate that was replaced or removed.
@@ -97,8 +97,8 @@ pub struct NextCertificate {
 pub(crate) struct FormerKey {
     names: Vec<String>,
     key_hash: [u8; 32],
-    /// How long it stays in DNS: milliseconds since 1970, UTC.
-    until_ms: u64,
+    /// How long it stays in DNS.
+    until: UnixTime,
 }
 
 /// The certificates in use, those that wait, and former keys.
@@ -176,8 +176,9 @@ impl Certificates {
             let old = &next.certificate;
             (old.key_hash, &old.names) == (new.key_hash, &new.names)
         };
-        let from_ms = self.waiting_for(&name).filter(has_same_key).and_then(|next| next.from_ms);
-        let next = NextCertificate { certificate: new.clone(), from_ms };
+        let starts_at =
+            self.waiting_for(&name).filter(has_same_key).and_then(|next| next.starts_at);
+        let next = NextCertificate { certificate: new.clone(), starts_at };
         Arc::make_mut(&mut self.waiting).insert(name, Arc::new(next));
         Arc::make_mut(&mut self.faults).retain(|name, _| !new.covers(name));
         Ok(())
@@ -208,22 +209,22 @@ impl Certificates {
     }
 
     /// Set when senders know the key of a waiting certificate.
-    fn set_usable_from(&mut self, name: &str, from_ms: Option<u64>) {
+    fn set_usable_from(&mut self, name: &str, starts_at: Option<UnixTime>) {
         if let Some(next) = Arc::make_mut(&mut self.waiting).get_mut(name) {
-            Arc::make_mut(next).from_ms = from_ms;
+            Arc::make_mut(next).starts_at = starts_at;
         }
     }
 
     /// Check again whether senders know the keys of waiting certificates.
     fn reset_usable_from(&mut self) {
         for next in Arc::make_mut(&mut self.waiting).values_mut() {
-            Arc::make_mut(next).from_ms = None;
+            Arc::make_mut(next).starts_at = None;
         }
     }
 
-    fn add_former_key(&mut self, key: FormerKey, now_ms: u64) {
+    fn add_former_key(&mut self, key: FormerKey, now: UnixTime) {
         let keys = Arc::make_mut(&mut self.former_keys);
-        keys.retain(|key| key.until_ms > now_ms);
+        keys.retain(|key| key.until > now);
         if keys.len() >= CERTIFICATES_MAX {
             keys.remove(0);
         }
@@ -231,9 +232,9 @@ impl Certificates {
     }
 
     /// Record why a name has no certificate. The outcome is the number of changes.
-    fn record_fault(&mut self, name: &str, text: Option<&str>, now_ms: u64) -> u64 {
+    fn record_fault(&mut self, name: &str, text: Option<&str>, now: UnixTime) -> u64 {
         let mut fault = self.faults.get(name).cloned();
-        if !Fault::record(&mut fault, text, now_ms) {
+        if !Fault::record(&mut fault, text, now) {
             return 0;
         }
         let faults = Arc::make_mut(&mut self.faults);
@@ -292,7 +293,7 @@ impl Certificates {
 }
 
 /// Check a certificate. Returns its first name.
-fn check(certificate: &Certificate, now_ms: u64) -> Result<&str, CommandError> {
+fn check(certificate: &Certificate, now: UnixTime) -> Result<&str, CommandError> {
     let names = &certificate.names;
     let is_valid = |name: &String| {
         let host = name.strip_prefix("*.").unwrap_or(name);
@@ -306,7 +307,7 @@ fn check(certificate: &Certificate, now_ms: u64) -> Result<&str, CommandError> {
     {
         return Err(CommandError::invalid("a chain has at most 64 KiB, a key 16 KiB"));
     }
-    if certificate.ends_ms <= now_ms {
+    if certificate.ends_at <= now {
         return Err(CommandError::invalid(format!("the certificate for {first} has expired")));
     }
     Ok(first)
@@ -315,24 +316,25 @@ fn check(certificate: &Certificate, now_ms: u64) -> Result<&str, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::testing::at_ms;
 
-    fn certificate(names: &[&str], ends_ms: u64) -> Certificate {
+    fn certificate(names: &[&str], ends_at: UnixTime) -> Certificate {
         Certificate {
             names: names.iter().map(ToString::to_string).collect(),
             chain_pem: "chain".to_owned(),
             sealed_key: vec![1],
             key_hash: [names.len().try_into().unwrap(); 32],
-            ends_ms,
+            ends_at,
         }
     }
 
     #[test]
     fn a_new_certificate_replaces_the_one_of_the_same_name() {
         let mut table = Certificates::default();
-        table.put(3, &certificate(&["mx-a.relay.test", "*.mx.relay.test"], 10)).unwrap();
-        table.put(4, &certificate(&["mx-a.relay.test"], 20)).unwrap();
+        table.put(3, &certificate(&["mx-a.relay.test", "*.mx.relay.test"], at_ms(10))).unwrap();
+        table.put(4, &certificate(&["mx-a.relay.test"], at_ms(20))).unwrap();
         let rows: Vec<&Certificate> = table.iter().collect();
-        assert_eq!((rows.len(), rows[0].ends_ms, table.version()), (1, 20, 4));
+        assert_eq!((rows.len(), rows[0].ends_at.ms(), table.version()), (1, 20, 4));
         table.remove(5, "mx-a.relay.test").unwrap();
         table.remove(6, "mx-a.relay.test").unwrap_err();
     }
@@ -340,49 +342,52 @@ mod tests {
     #[test]
     fn a_waiting_certificate_keeps_its_date_until_its_key_changes() {
         let mut table = Certificates::default();
-        table.put(3, &certificate(&["mx-a.relay.test"], 10)).unwrap();
-        let next = certificate(&["mx-a.relay.test", "b.test"], 20);
+        table.put(3, &certificate(&["mx-a.relay.test"], at_ms(10))).unwrap();
+        let next = certificate(&["mx-a.relay.test", "b.test"], at_ms(20));
         table.wait(&next).unwrap();
-        table.set_usable_from("mx-a.relay.test", Some(7));
-        table.wait(&Certificate { ends_ms: 30, ..next.clone() }).unwrap();
+        table.set_usable_from("mx-a.relay.test", Some(at_ms(7)));
+        table.wait(&Certificate { ends_at: at_ms(30), ..next.clone() }).unwrap();
         let waits = table.waiting_for("mx-a.relay.test").unwrap();
-        assert_eq!((waits.from_ms, waits.certificate.ends_ms, table.version()), (Some(7), 30, 3));
+        assert_eq!(
+            (waits.starts_at.map(UnixTime::ms), waits.certificate.ends_at.ms(), table.version()),
+            (Some(7), 30, 3)
+        );
         table.wait(&Certificate { key_hash: [9; 32], ..next }).unwrap();
-        assert_eq!(table.waiting_for("mx-a.relay.test").unwrap().from_ms, None, "another key");
-        table.put(4, &certificate(&["mx-a.relay.test"], 40)).unwrap();
+        assert_eq!(table.waiting_for("mx-a.relay.test").unwrap().starts_at, None, "another key");
+        table.put(4, &certificate(&["mx-a.relay.test"], at_ms(40))).unwrap();
         assert_eq!(table.waiting().count(), 0);
     }
 
     #[test]
     fn former_keys_expire() {
         let mut table = Certificates::default();
-        let key = |until_ms| FormerKey { names: Vec::new(), key_hash: [1; 32], until_ms };
-        table.add_former_key(key(10), 5);
-        table.add_former_key(key(20), 9);
-        table.add_former_key(key(30), 10);
-        assert_eq!(table.former_keys().map(|key| key.until_ms).collect::<Vec<_>>(), [20, 30]);
+        let key = |until| FormerKey { names: Vec::new(), key_hash: [1; 32], until };
+        table.add_former_key(key(at_ms(10)), at_ms(5));
+        table.add_former_key(key(at_ms(20)), at_ms(9));
+        table.add_former_key(key(at_ms(30)), at_ms(10));
+        assert_eq!(table.former_keys().map(|key| key.until.ms()).collect::<Vec<_>>(), [20, 30]);
     }
 
     #[test]
     fn a_fault_is_recorded_until_the_name_has_a_certificate() {
         let mut table = Certificates::default();
         let name = "mx-a.relay.test";
-        assert_eq!(table.record_fault(name, Some("no such directory"), 5), 1);
-        assert_eq!(table.record_fault(name, Some("no such directory"), 6), 0);
-        assert_eq!(table.record_fault(name, Some("too many"), 7), 1);
-        let known = Fault { text: "too many".to_owned(), since_ms: 5 };
+        assert_eq!(table.record_fault(name, Some("no such directory"), at_ms(5)), 1);
+        assert_eq!(table.record_fault(name, Some("no such directory"), at_ms(6)), 0);
+        assert_eq!(table.record_fault(name, Some("too many"), at_ms(7)), 1);
+        let known = Fault { text: "too many".to_owned(), since: at_ms(5) };
         assert_eq!((table.fault(name), table.version()), (Some(&known), 0));
-        table.put(5, &certificate(&["*.relay.test"], 10)).unwrap();
+        table.put(5, &certificate(&["*.relay.test"], at_ms(10))).unwrap();
         assert_eq!(table.fault(name), None);
     }
 
     #[test]
     fn certificates_without_valid_names_or_time_are_refused() {
-        for (names, ends_ms) in
+        for (names, ends_at) in
             [(&[][..], 10), (&["MX.test"], 10), (&["a b"], 10), (&["*"], 10), (&["mx.test"], 5)]
         {
-            assert!(check(&certificate(names, ends_ms), 5).is_err(), "{names:?}");
+            assert!(check(&certificate(names, at_ms(ends_at)), at_ms(5)).is_err(), "{names:?}");
         }
-        assert_eq!(check(&certificate(&["*.mx.test"], 10), 5), Ok("*.mx.test"));
+        assert_eq!(check(&certificate(&["*.mx.test"], at_ms(10)), at_ms(5)), Ok("*.mx.test"));
     }
 }

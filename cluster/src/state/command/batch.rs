@@ -100,6 +100,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::state::{Customer, CustomerStatus, Domain, Request, Route};
 
     #[test]
@@ -113,9 +114,14 @@ mod tests {
             Command::Batch([customer].into_iter().chain(edits).collect())
         };
         let mut state = State::default();
-        assert!(state.apply(1, &Request::new(1, "ops", 1, batch("nobody"))).is_err());
+        assert!(
+            state.apply(1, &Request::new(1, "ops", UnixTime::from_ms(1), batch("nobody"))).is_err()
+        );
         assert_eq!(state.customers().iter().count() + state.domains().iter().count(), 0);
-        assert_eq!(state.apply(2, &Request::new(2, "ops", 1, batch("acme"))), Ok(3));
+        assert_eq!(
+            state.apply(2, &Request::new(2, "ops", UnixTime::from_ms(1), batch("acme"))),
+            Ok(3)
+        );
         assert_eq!(state.domains().of_customer("acme").count(), 2);
         let applied = state.audit().filter(|record| record.refused.is_none());
         let rows: Vec<_> = applied.filter_map(|record| record.what.split(" --").next()).collect();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConnectionsView, HostShare, LEASE_MS, SERVERS_MAX, equal, in_service, limit_of};
+use super::{ConnectionsView, HostShare, LEASE, SERVERS_MAX, equal, in_service, limit_of};
+use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, State};
 
 /// Servers in one command.
@@ -52,11 +53,11 @@ pub(in crate::state) fn report(
         // Hosts that came into service since then have no connections yet.
         for id in in_service.iter().chain([&host]) {
             if shares.iter().all(|share| share.host != *id) {
-                let seen_ms = state.clock_ms;
-                shares.push(HostShare { seen_ms, ..HostShare::new(*id, report.limit) });
+                let seen_at = state.clock;
+                shares.push(HostShare { seen_at, ..HostShare::new(*id, report.limit) });
             }
         }
-        apply(&mut shares, host, report, at, state.clock_ms);
+        apply(&mut shares, host, report, at, state.clock);
         if is_new {
             shares.iter_mut().for_each(|share| share.since = at);
         }
@@ -65,15 +66,21 @@ pub(in crate::state) fn report(
     Ok(reports.len() as u64)
 }
 
-fn apply(shares: &mut [HostShare], host: HostId, report: &ConnectionReport, at: u64, now_ms: u64) {
+fn apply(
+    shares: &mut [HostShare],
+    host: HostId,
+    report: &ConnectionReport,
+    at: u64,
+    now: UnixTime,
+) {
     for share in shares.iter_mut() {
         if share.host != host {
-            if now_ms >= share.seen_ms.saturating_add(LEASE_MS) && share.held + share.wanted > 0 {
+            if now >= share.seen_at + LEASE && share.held + share.wanted > 0 {
                 (share.held, share.wanted, share.since) = (0, 0, at);
             }
             continue;
         }
-        share.seen_ms = now_ms;
+        share.seen_at = now;
         (share.limit, share.wanted) = (report.limit, report.wanted.min(report.limit));
         if share.since == report.since && report.held < share.held {
             (share.held, share.since) = (report.held, at);

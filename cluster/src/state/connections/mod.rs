@@ -7,7 +7,7 @@
 //!
 //! **Invariant:** together, hosts hold no more connections than the limit. A host holds less only
 //! after it has reported so itself, because it must close the connections first. The exception is a
-//! host that has not reported for [`LEASE_MS`]: usually it is down, and others need its
+//! host that has not reported for [`LEASE`]: usually it is down, and others need its
 //! connections.
 
 mod commands;
@@ -16,6 +16,7 @@ mod split;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,13 +25,14 @@ pub use commands::{CONNECTION_REPORTS_MAX, ConnectionReport};
 use split::{equal_share, targets};
 
 use super::State;
+use crate::clocks::UnixTime;
 use crate::state::HostId;
 
 /// Servers with a row.
 const SERVERS_MAX: usize = 10_000;
 /// Hosts repeat their reports while there is a row. One that is silent for this time, in
 /// milliseconds, has no connections.
-const LEASE_MS: u64 = 180_000;
+const LEASE: Duration = Duration::from_mins(3);
 
 /// The connections of one host to one server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,14 +47,13 @@ pub struct HostShare {
     pub wanted: u32,
     /// The log index of the last change of `held`.
     pub since: u64,
-    /// When the host last reported, or received its share: milliseconds since 1970, UTC. 0 if there
-    /// is no row.
-    pub seen_ms: u64,
+    /// When the host last reported, or received its share. The epoch if there is no row.
+    pub seen_at: UnixTime,
 }
 
 impl HostShare {
     fn new(host: HostId, limit: u32) -> Self {
-        Self { host, limit, held: 0, wanted: 0, since: 0, seen_ms: 0 }
+        Self { host, limit, held: 0, wanted: 0, since: 0, seen_at: UnixTime::EPOCH }
     }
 }
 
@@ -114,7 +115,7 @@ impl ConnectionsView<'_> {
 
     fn targets(&self, server: SocketAddr, shares: &[HostShare]) -> Vec<u32> {
         let in_service: Vec<HostId> = in_service(self.state).collect();
-        targets(server, limit_of(shares), shares, &in_service, self.state.clock_ms)
+        targets(server, limit_of(shares), shares, &in_service, self.state.clock)
     }
 }
 
@@ -126,7 +127,7 @@ fn in_service(state: &State) -> impl Iterator<Item = HostId> {
 fn equal(state: &State, server: SocketAddr, limit: u32) -> Vec<HostShare> {
     let share = |host| {
         let held = equal_share(server, limit, host, in_service(state));
-        HostShare { held, seen_ms: state.clock_ms, ..HostShare::new(host, limit) }
+        HostShare { held, seen_at: state.clock, ..HostShare::new(host, limit) }
     };
     in_service(state).map(share).collect()
 }

@@ -1,13 +1,15 @@
 //! How many connections each host should have. Pure arithmetic.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use super::HostShare;
+use crate::clocks::UnixTime;
 use crate::state::HostId;
 use crate::state::collections::hash;
 
 /// If more hosts need connections than there are, they take turns of this length.
-const TURN_MS: u64 = 10_000;
+const TURN: Duration = Duration::from_secs(10);
 /// From this number of connections for each host on, each keeps one although others need more, so
 /// that its next message does not have to wait for them.
 const RESERVE_FROM: u32 = 6;
@@ -71,14 +73,14 @@ pub(super) fn targets(
     limit: u32,
     shares: &[HostShare],
     in_service: &[HostId],
-    now_ms: u64,
+    now: UnixTime,
 ) -> Vec<u32> {
     let mut order: Vec<usize> = (0..shares.len()).collect();
     order.sort_by_key(|at| rank(server, shares[*at].host));
     let needing = order.iter().filter(|at| shares[**at].wanted > 0).count();
     if needing > usize::try_from(limit).unwrap_or(usize::MAX) {
         order.sort_by_key(|at| shares[*at].wanted == 0);
-        let turn = usize::try_from(now_ms / TURN_MS).unwrap_or_default();
+        let turn = usize::try_from(now.periods(TURN)).unwrap_or_default();
         order[..needing].rotate_left(turn % needing);
     }
     let is_in_service = |at: &usize| in_service.contains(&shares[*at].host);
@@ -123,25 +125,32 @@ mod tests {
         }
     }
 
-    fn targets_of(limit: u32, wanted: &[u32], now_ms: u64) -> Vec<u32> {
+    fn targets_of(limit: u32, wanted: &[u32], now: UnixTime) -> Vec<u32> {
         let shares: Vec<HostShare> = (1..)
             .zip(wanted)
             .map(|(host, wanted)| HostShare { wanted: *wanted, ..HostShare::new(host, limit) })
             .collect();
         let in_service: Vec<HostId> = shares.iter().map(|share| share.host).collect();
-        targets(SERVER, limit, &shares, &in_service, now_ms)
+        targets(SERVER, limit, &shares, &in_service, now)
     }
 
     #[test]
     fn hosts_without_mail_leave_their_connections_to_the_others() {
-        assert_eq!(targets_of(5, &[5, 0, 0], 0), [5, 0, 0]);
-        assert_eq!(targets_of(5, &[0, 5, 1], 0), [0, 4, 1]);
-        assert_eq!(targets_of(20, &[0, 20, 0], 0), [1, 18, 1], "one is kept if there are many");
+        assert_eq!(targets_of(5, &[5, 0, 0], UnixTime::EPOCH), [5, 0, 0]);
+        assert_eq!(targets_of(5, &[0, 5, 1], UnixTime::EPOCH), [0, 4, 1]);
+        assert_eq!(
+            targets_of(20, &[0, 20, 0], UnixTime::EPOCH),
+            [1, 18, 1],
+            "one is kept if there are many"
+        );
         for limit in 0..50 {
             let equal = |host| equal_share(SERVER, limit, host, 1..=3);
-            assert_eq!(targets_of(limit, &[0, 0, 0], 0), [equal(1), equal(2), equal(3)]);
+            assert_eq!(
+                targets_of(limit, &[0, 0, 0], UnixTime::EPOCH),
+                [equal(1), equal(2), equal(3)]
+            );
         }
-        let mut equal = targets_of(5, &[0, 0, 0], 0);
+        let mut equal = targets_of(5, &[0, 0, 0], UnixTime::EPOCH);
         equal.sort_unstable();
         assert_eq!(equal, [1, 2, 2]);
     }
@@ -150,7 +159,7 @@ mod tests {
     fn hosts_take_turns_if_there_are_not_enough_connections() {
         let mut served = [0, 0, 0];
         for turn in 0..30 {
-            let targets = targets_of(2, &[1, 5, 9], turn * TURN_MS);
+            let targets = targets_of(2, &[1, 5, 9], UnixTime::EPOCH + turn * TURN);
             assert_eq!(targets.iter().sum::<u32>(), 2);
             served.iter_mut().zip(targets).for_each(|(all, now)| *all += now);
         }

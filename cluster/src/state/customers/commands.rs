@@ -87,7 +87,7 @@ impl CustomerCommand {
     pub(in crate::state) fn apply(&self, state: &mut State, at: u64) -> Outcome {
         match self {
             Self::Add(customer) => {
-                state.customers.add(at, customer, state.request_ms)?;
+                state.customers.add(at, customer, state.request_time)?;
                 names::assign_new(state, &customer.id);
                 Ok(1)
             }

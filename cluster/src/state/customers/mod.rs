@@ -11,6 +11,7 @@ pub use commands::CustomerCommand;
 
 use super::collections::Sharded;
 use super::{CommandError, Outcome, OwnerId};
+use crate::clocks::UnixTime;
 
 const ID_BYTES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 200;
@@ -103,12 +104,12 @@ impl Customers {
         })
     }
 
-    fn add(&mut self, at: u64, customer: &Customer, now_ms: u64) -> Outcome {
+    fn add(&mut self, at: u64, customer: &Customer, now: UnixTime) -> Outcome {
         check(customer)?;
         if self.get(&customer.id).is_some() {
             return Err(CommandError::conflict(format!("customer {} already exists", customer.id)));
         }
-        self.last_owner = self.last_owner.next(now_ms);
+        self.last_owner = self.last_owner.next(now);
         self.owners.put(customer.id.as_str().into(), 0, self.last_owner);
         let contacts = without_duplicates(&customer.contacts);
         self.put(at, Customer { contacts, ..customer.clone() })
@@ -221,7 +222,7 @@ mod tests {
         };
         let mut customers = Customers::default();
         let kept = |customers: &Customers| customers.get("acme").unwrap().contacts.clone();
-        customers.add(1, &acme, 0).unwrap();
+        customers.add(1, &acme, UnixTime::EPOCH).unwrap();
         assert_eq!(kept(&customers), ["Ops@Acme.test", "b@acme.test"]);
         customers.set(2, "acme", None, Some(&["c@acme.test".to_owned()])).unwrap();
         customers.set(3, "acme", None, Some(&contacts)).unwrap();

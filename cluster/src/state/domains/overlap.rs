@@ -3,16 +3,19 @@
 //! An exact name wins over a wildcard, and MX records only show that a domain uses the fleet, not
 //! whose it is. So a name that overlaps another customer's needs a stronger [`Claim`].
 
+use std::time::Duration;
+
 use compact_str::CompactString;
 
 use super::lookup::parents;
 use super::{Claim, Domain, Domains, wildcard_parent};
-use crate::duration::DAY_MS;
+use crate::clocks::UnixTime;
+use crate::duration::days;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, OwnerId, State};
 
 /// How long the MX records of a name that was given up may still lead here for its former owner.
-const RESERVED_MS: u64 = 90 * DAY_MS;
+const RESERVED_FOR: Duration = days(90);
 
 /// The number of rows below each parent: of all owners, and of each one. Derived from the rows.
 #[derive(Debug, Clone, Default)]
@@ -51,12 +54,12 @@ impl Domains {
     }
 
     /// Whether another owner has given up a name that overlaps this one since a time.
-    fn was_given_up(&self, name: &str, owner: OwnerId, since_ms: u64) -> bool {
+    fn was_given_up(&self, name: &str, owner: OwnerId, since: UnixTime) -> bool {
         let below = wildcard_parent(name).into_iter().flat_map(|parent| {
             self.former.rows().filter(move |(other, _)| parents(other).any(|one| one == parent))
         });
         let all = self.former.over(name).into_iter().chain(below.flat_map(|(_, owners)| owners));
-        all.into_iter().any(|(former, at_ms)| former != owner && at_ms >= since_ms)
+        all.into_iter().any(|(former, at)| former != owner && at >= since)
     }
 }
 
@@ -75,7 +78,7 @@ impl State {
         // To name a row and its next customer is no order of a free name.
         let is_reserved = || {
             domains.get(name).is_none()
-                && domains.was_given_up(name, owner, self.clock_ms.saturating_sub(RESERVED_MS))
+                && domains.was_given_up(name, owner, self.clock - RESERVED_FOR)
         };
         let objection = match claim {
             Claim::Override | Claim::TxtRecord => None,

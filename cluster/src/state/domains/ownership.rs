@@ -4,59 +4,64 @@
 //! replicated state has about a domain is deleted when its period ends, in [`end_period`]. What
 //! hosts keep for longer (mail, the trace and the statistics) carries the [`OwnerId`].
 
+use std::time::Duration;
+
 use compact_str::CompactString;
 
 use super::Domains;
 use super::lookup::parents;
-use crate::duration::DAY_MS;
+use crate::clocks::UnixTime;
+use crate::duration::days;
 use crate::state::collections::Sharded;
 use crate::state::{OwnerId, State};
 
 /// How long a former owner is remembered. Its contacts may keep their addresses for months.
-const KEPT_MS: u64 = 400 * DAY_MS;
+const RETENTION: Duration = days(400);
 /// Former owners of one name. More only occur in tests of a provisioning system.
 const OWNERS_MAX: usize = 16;
 
-/// Who had each name, and until when (milliseconds since 1970, UTC); the oldest first.
+/// Who had each name, and until when; the oldest first.
 #[derive(Debug, Clone, Default)]
-pub(in crate::state) struct FormerOwners(Sharded<CompactString, Vec<(OwnerId, u64)>>);
+pub(in crate::state) struct FormerOwners(Sharded<CompactString, Vec<(OwnerId, UnixTime)>>);
 
 impl FormerOwners {
-    fn of(&self, name: &str) -> &[(OwnerId, u64)] {
+    fn of(&self, name: &str) -> &[(OwnerId, UnixTime)] {
         self.0.get(name).map_or(&[], |row| &row.value)
     }
 
     /// Those of a name, and of the wildcards that match it.
-    pub(super) fn over(&self, name: &str) -> Vec<(OwnerId, u64)> {
+    pub(super) fn over(&self, name: &str) -> Vec<(OwnerId, UnixTime)> {
         let wildcards = parents(name).flat_map(|parent| self.of(&format!("*.{parent}")));
         wildcards.chain(self.of(name)).copied().collect()
     }
 
-    /// When the last period of a name ended; 0 if none has.
-    pub(in crate::state) fn ended_ms(&self, name: &str) -> u64 {
-        self.of(name).last().map_or(0, |(_, at_ms)| *at_ms)
+    /// When the last period of a name ended; the epoch if none has.
+    pub(in crate::state) fn ended_at(&self, name: &str) -> UnixTime {
+        self.of(name).last().map_or(UnixTime::EPOCH, |(_, at)| *at)
     }
 
-    fn add(&mut self, name: &str, owner: OwnerId, now_ms: u64) {
+    fn add(&mut self, name: &str, owner: OwnerId, now: UnixTime) {
         let others = self.of(name).iter().copied().filter(|(other, _)| *other != owner);
-        let mut all: Vec<_> = others.chain([(owner, now_ms)]).collect();
+        let mut all: Vec<_> = others.chain([(owner, now)]).collect();
         all.drain(..all.len().saturating_sub(OWNERS_MAX));
         self.0.put(name.into(), 0, all);
     }
 
-    pub(in crate::state) fn sweep(&mut self, now_ms: u64) {
+    pub(in crate::state) fn sweep(&mut self, now: UnixTime) {
         for row in self.0.clone().sorted() {
-            if self.ended_ms(&row.key).saturating_add(KEPT_MS) <= now_ms {
+            if self.ended_at(&row.key) + RETENTION <= now {
                 self.0.remove(row.key.as_str());
             }
         }
     }
 
-    pub(in crate::state) fn rows(&self) -> impl Iterator<Item = (String, Vec<(OwnerId, u64)>)> {
+    pub(in crate::state) fn rows(
+        &self,
+    ) -> impl Iterator<Item = (String, Vec<(OwnerId, UnixTime)>)> {
         self.0.sorted().into_iter().map(|row| (row.key.to_string(), row.value.clone()))
     }
 
-    pub(in crate::state) fn restore(&mut self, rows: Vec<(String, Vec<(OwnerId, u64)>)>) {
+    pub(in crate::state) fn restore(&mut self, rows: Vec<(String, Vec<(OwnerId, UnixTime)>)>) {
         for (name, owners) in rows {
             self.0.put(name.into(), 0, owners);
         }
@@ -75,7 +80,7 @@ pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
     // Without `..`, so that a new table cannot be forgotten.
     #[rustfmt::skip]
     let State {
-        domains, recipient_lists, answers, known, incidents, outages, ended, request_ms,
+        domains, recipient_lists, answers, known, incidents, outages, ended, request_time,
         // It has no index by domain, so it is searched once for all names in `ended`.
         blacklist: _,
         // It is public, and follows the row.
@@ -86,10 +91,10 @@ pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
         customers: _, senders: _, default_policy: _, filters: _, return_paths: _, connections: _,
         settings: _, hosts: _, authserv_ids: _, names: _, assignments: _, usages: _, traffic: _,
         certificates: _, migrations: _, notices: _, links: _, notifications: _, operators: _,
-        losses: _, trace_log: _, failovers: _, availability: _, requests: _, clock_ms: _,
+        losses: _, trace_log: _, failovers: _, availability: _, requests: _, clock: _,
         applied_index: _,
     } = state;
-    domains.former.add(name, owner, *request_ms);
+    domains.former.add(name, owner, *request_time);
     domains.restore_list(name, 0);
     recipient_lists.remove(name);
     answers.forget_domain(name);

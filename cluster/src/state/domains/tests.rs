@@ -1,6 +1,8 @@
 //! Valid rows, wildcards and aliases.
 
 use super::*;
+use crate::clocks::UnixTime;
+use crate::duration::days;
 use crate::state::{
     Command, Customer, CustomerCommand, CustomerStatus, Request, Route, SettingCommand, State,
     TlsPolicy, domain_of,
@@ -12,7 +14,8 @@ fn alias(name: &str, customer: &str, target: &str) -> Domain {
 
 fn apply(state: &mut State, command: impl Into<Command>) -> Result<(), String> {
     let index = state.applied_index() + 1;
-    let outcome = state.apply(index, &Request::new(index.into(), "test", 1, command));
+    let outcome =
+        state.apply(index, &Request::new(index.into(), "test", UnixTime::from_ms(1), command));
     outcome.map(drop).map_err(|error| error.to_string())
 }
 
@@ -205,9 +208,7 @@ fn a_name_that_was_given_up_cannot_be_ordered_by_others_for_90_days() {
     let mut state = with(&[("*.acme.test", "acme"), ("a.shop.test", "acme")]);
     remove(&mut state, "*.acme.test").and(remove(&mut state, "a.shop.test")).unwrap();
     let mut later = state.clone();
-    later
-        .apply(99, &Request::new(99, "test", 91 * crate::duration::DAY_MS, Command::Tick))
-        .unwrap();
+    later.apply(99, &Request::new(99, "test", UnixTime::EPOCH + days(91), Command::Tick)).unwrap();
     for name in ["*.acme.test", "it.acme.test", "a.shop.test", "*.shop.test"] {
         apply(&mut state.clone(), claim(name, "bravo", Claim::Order)).unwrap_err();
         apply(&mut state.clone(), claim(name, "bravo", Claim::Admin)).unwrap();

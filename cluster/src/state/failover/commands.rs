@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Failover, Health};
+use crate::clocks::UnixTime;
 use crate::state::names::edit;
 use crate::state::{CommandError, HostId, MxName, Outcome, State};
 
@@ -49,29 +50,35 @@ impl FailoverCommand {
 }
 
 fn observe(state: &mut State, host: &str, health: Health) -> Outcome {
-    let (id, since_ms) = (state.hosts.require(host)?.id, state.clock_ms);
-    let new = Failover { health, since_ms, names: BTreeSet::new(), returns: 0, returned_ms: 0 };
+    let (id, since) = (state.hosts.require(host)?.id, state.clock);
+    let new = Failover {
+        health,
+        since,
+        names: BTreeSet::new(),
+        returns: 0,
+        returned_at: UnixTime::EPOCH,
+    };
     let row = Arc::make_mut(&mut state.failovers.rows).entry(id).or_insert(new);
     if row.health != health {
-        (row.health, row.since_ms) = (health, since_ms);
+        (row.health, row.since) = (health, since);
     }
     Ok(1)
 }
 
 fn leave(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
-    let (id, now_ms) = (state.hosts.require(host)?.id, state.clock_ms);
+    let (id, now) = (state.hosts.require(host)?.id, state.clock);
     if state.losses.epoch(id).is_none() {
         return Err(CommandError::conflict(format!("host {host} is not lost")));
     }
     for (name, to) in moves {
         let target = require_available(state, to)?;
-        if state.names.require(name)?.desired_host_at(now_ms) != Some(id) {
+        if state.names.require(name)?.desired_host_at(now) != Some(id) {
             return Err(CommandError::conflict(format!("{name} does not point to {host}")));
         }
-        edit(state, name, |row, now_ms| redirect(row, target, now_ms))?;
+        edit(state, name, |row, now| redirect(row, target, now))?;
     }
     let row = row_of(state, id, host)?;
-    if row.names.is_empty() && !row.is_unstable(now_ms) {
+    if row.names.is_empty() && !row.is_unstable(now) {
         row.returns = 0;
     }
     row.names.extend(moves.iter().map(|(name, _)| name.clone()));
@@ -79,33 +86,33 @@ fn leave(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
 }
 
 fn give_back(state: &mut State, host: &str) -> Outcome {
-    let (id, now_ms) = (require_available(state, host)?, state.clock_ms);
+    let (id, now) = (require_available(state, host)?, state.clock);
     let row = row_of(state, id, host)?;
     let names = std::mem::take(&mut row.names);
     if !names.is_empty() {
-        (row.returns, row.returned_ms) = (row.returns.saturating_add(1), now_ms);
+        (row.returns, row.returned_at) = (row.returns.saturating_add(1), now);
     }
     let mut changed = 0;
     for name in names {
         let Some(row) = state.names.get(&name) else { continue };
-        let (home, here) = (row.home, row.desired_host_at(now_ms));
+        let (home, here) = (row.home, row.desired_host_at(now));
         // A move that was scheduled before the loss may have given it another home.
         let has_moved_on = home != id && here == Some(home);
         if home == id {
             state.failovers.release(&name); // it may have left a second lost host meanwhile
         }
         if here.is_some_and(|here| here != id) && !has_moved_on {
-            changed += edit(state, &name, |row, now_ms| redirect(row, id, now_ms))?;
+            changed += edit(state, &name, |row, now| redirect(row, id, now))?;
         }
     }
     Ok(changed)
 }
 
 /// Point a name to a host now. Its home and a move that is scheduled for later stay.
-fn redirect(row: &mut MxName, host: HostId, now_ms: u64) {
-    match row.pending.clone().filter(|pending| pending.from_ms > now_ms) {
-        Some(later) => row.point_until(Some(host), &later, now_ms),
-        None => row.point(Some(host), now_ms, false, now_ms),
+fn redirect(row: &mut MxName, host: HostId, now: UnixTime) {
+    match row.pending.clone().filter(|pending| pending.starts_at > now) {
+        Some(later) => row.point_until(Some(host), &later, now),
+        None => row.point(Some(host), now, false, now),
     }
 }
 

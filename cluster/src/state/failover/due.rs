@@ -1,25 +1,26 @@
 //! Decides when names leave a host and when they return. Pure.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Failover, FailoverCommand, Health};
-use crate::duration::DAY_MS;
+use crate::clocks::UnixTime;
+use crate::duration::days;
 use crate::state::settings::mx;
 use crate::state::{Fleet, Host, HostId, MxName, State};
 
 /// The longest time for which an unstable host must be healthy before its names return.
-const PROBATION_MS_MAX: u64 = DAY_MS;
+const PROBATION_MAX: Duration = days(1);
 
 /// What failover does next with a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailoverWait {
-    /// Its host is lost, and it leaves at this time if another host can take it: milliseconds since
-    /// 1970, UTC.
-    Leaves { host: HostId, at_ms: u64 },
+    /// Its host is lost, and it leaves at this time if another host can take it.
+    Leaves { host: HostId, at: UnixTime },
     /// It has left a host that is not healthy yet.
     Recovery { host: HostId },
-    /// It returns to a host at this time: milliseconds since 1970, UTC.
-    Returns { host: HostId, at_ms: u64 },
+    /// It returns to a host at this time.
+    Returns { host: HostId, at: UnixTime },
 }
 
 /// The failover of MX names.
@@ -29,8 +30,8 @@ pub struct FailoversView<'a> {
 }
 
 impl FailoversView<'_> {
-    /// The steps that are due at `now_ms`. `up` are the hosts that answer the leader.
-    pub(crate) fn due(self, up: &BTreeSet<HostId>, now_ms: u64) -> Vec<FailoverCommand> {
+    /// The steps that are due at `now`. `up` are the hosts that answer the leader.
+    pub(crate) fn due(self, up: &BTreeSet<HostId>, now: UnixTime) -> Vec<FailoverCommand> {
         let (mut observed, mut moving) = (Vec::new(), None);
         for host in self.state.hosts.iter() {
             let health = self.health(host, up);
@@ -38,7 +39,7 @@ impl FailoversView<'_> {
             match row.filter(|row| row.is_watched()) {
                 Some(row) if row.health == health => {
                     // One host at a time, because each plan depends on the result of the last.
-                    moving = moving.or_else(|| self.moves(host, row, up, now_ms));
+                    moving = moving.or_else(|| self.moves(host, row, up, now));
                 }
                 None if health != Health::Lost => {}
                 Some(_) | None => {
@@ -50,11 +51,11 @@ impl FailoversView<'_> {
     }
 
     /// What failover does next with a name; `None` if nothing.
-    pub fn wait(self, name: &MxName, now_ms: u64) -> Option<FailoverWait> {
-        let (after_ms, rows) = (self.after_ms()?, &self.state.failovers.rows);
-        let host = name.desired_host_at(now_ms)?;
+    pub fn wait(self, name: &MxName, now: UnixTime) -> Option<FailoverWait> {
+        let (after, rows) = (self.after()?, &self.state.failovers.rows);
+        let host = name.desired_host_at(now)?;
         if let Some(row) = rows.get(&host).filter(|row| row.health == Health::Lost) {
-            return Some(FailoverWait::Leaves { host, at_ms: leaves_ms(row, after_ms) });
+            return Some(FailoverWait::Leaves { host, at: leaves_at(row, after) });
         }
         let left = rows.iter().filter(|(id, row)| {
             row.names.contains(&name.name)
@@ -62,19 +63,18 @@ impl FailoversView<'_> {
         });
         let (&host, row) = left.max_by_key(|(id, _)| **id == name.home)?;
         Some(match row.health {
-            Health::Healthy => FailoverWait::Returns { host, at_ms: returns_ms(row, after_ms) },
+            Health::Healthy => FailoverWait::Returns { host, at: returns_at(row, after) },
             Health::Lost | Health::Unready => FailoverWait::Recovery { host },
         })
     }
 
     /// The setting `mx.failover_after` in milliseconds; `None` if names do not move by themselves.
     /// They also do not if only an operator can confirm a change of DNS.
-    fn after_ms(self) -> Option<u64> {
+    fn after(self) -> Option<Duration> {
         let settings = &self.state.settings;
         let is_manual =
             settings.get(mx::DNS_SERVERS).is_empty() && settings.get(mx::DNS_PRIMARY).is_none();
-        let after = settings.get(mx::FAILOVER_AFTER).filter(|_| !is_manual)?;
-        u64::try_from(after.as_millis()).ok()
+        settings.get(mx::FAILOVER_AFTER).filter(|_| !is_manual)
     }
 
     fn health(self, host: &Host, up: &BTreeSet<HostId>) -> Health {
@@ -92,35 +92,35 @@ impl FailoversView<'_> {
         host: &Host,
         row: &Failover,
         up: &BTreeSet<HostId>,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Option<FailoverCommand> {
-        let after_ms = self.after_ms()?;
+        let after = self.after()?;
         match row.health {
-            Health::Lost if leaves_ms(row, after_ms) <= now_ms => self.leave(host, up, now_ms),
-            Health::Healthy if returns_ms(row, after_ms) <= now_ms => {
+            Health::Lost if leaves_at(row, after) <= now => self.leave(host, up, now),
+            Health::Healthy if returns_at(row, after) <= now => {
                 Some(FailoverCommand::Return { host: host.name.clone() })
             }
             Health::Lost | Health::Unready | Health::Healthy => None,
         }
     }
 
-    fn leave(self, host: &Host, up: &BTreeSet<HostId>, now_ms: u64) -> Option<FailoverCommand> {
+    fn leave(self, host: &Host, up: &BTreeSet<HostId>, now: UnixTime) -> Option<FailoverCommand> {
         // The planner reads all customers, and a host may be lost for days.
-        self.state.names.iter().find(|name| name.desired_host_at(now_ms) == Some(host.id))?;
+        self.state.names.iter().find(|name| name.desired_host_at(now) == Some(host.id))?;
         let is_healthy = |host: &Host| self.health(host, up) == Health::Healthy;
-        let plan = Fleet::to_fail_over(self.state, is_healthy, now_ms).fail_over(&host.name)?;
+        let plan = Fleet::to_fail_over(self.state, is_healthy, now).fail_over(&host.name)?;
         let moves: Vec<_> = plan.moves.into_iter().map(|step| (step.name, step.to)).collect();
         (!moves.is_empty()).then(|| FailoverCommand::Leave { host: host.name.clone(), moves })
     }
 }
 
-fn leaves_ms(row: &Failover, after_ms: u64) -> u64 {
-    row.since_ms.saturating_add(after_ms)
+fn leaves_at(row: &Failover, after: Duration) -> UnixTime {
+    row.since + after
 }
 
 /// A host must be healthy for twice `mx.failover_after`. That time doubles whenever it is lost
 /// again soon after a return, so that names do not follow a host that keeps failing.
-fn returns_ms(row: &Failover, after_ms: u64) -> u64 {
-    let probation_ms = after_ms.saturating_mul(2_u64.saturating_pow(row.returns.saturating_add(1)));
-    row.since_ms.saturating_add(probation_ms.min(PROBATION_MS_MAX))
+fn returns_at(row: &Failover, after: Duration) -> UnixTime {
+    let probation = after.saturating_mul(2_u32.saturating_pow(row.returns.saturating_add(1)));
+    row.since + probation.min(PROBATION_MAX)
 }

@@ -10,6 +10,7 @@ mod due;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,10 +18,11 @@ pub use commands::FailoverCommand;
 pub use due::{FailoverWait, FailoversView};
 
 use super::{HostId, Hosts};
-use crate::duration::DAY_MS;
+use crate::clocks::UnixTime;
+use crate::duration::days;
 
 /// A host that is lost again within this time after its names have returned counts as unstable.
-const UNSTABLE_MS: u64 = DAY_MS;
+const UNSTABLE_FOR: Duration = days(1);
 
 /// The condition of a host that is or was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,14 +40,14 @@ pub enum Health {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failover {
     health: Health,
-    /// Since when it has that health: milliseconds since 1970, UTC.
-    since_ms: u64,
+    /// Since when it has that health.
+    since: UnixTime,
     /// The MX names that have left it, and return to it.
     names: BTreeSet<String>,
     /// How often names have returned to it since it was last stable.
     returns: u32,
-    /// When they last did: milliseconds since 1970, UTC.
-    returned_ms: u64,
+    /// When they last did.
+    returned_at: UnixTime,
 }
 
 impl Failover {
@@ -54,8 +56,8 @@ impl Failover {
         self.health == Health::Lost || !self.names.is_empty()
     }
 
-    fn is_unstable(&self, now_ms: u64) -> bool {
-        self.returns > 0 && now_ms < self.returned_ms.saturating_add(UNSTABLE_MS)
+    fn is_unstable(&self, now: UnixTime) -> bool {
+        self.returns > 0 && now < self.returned_at + UNSTABLE_FOR
     }
 }
 
@@ -74,9 +76,9 @@ impl Failovers {
     }
 
     /// Delete the rows that no longer matter.
-    pub(super) fn sweep(&mut self, hosts: &Hosts, now_ms: u64) {
+    pub(super) fn sweep(&mut self, hosts: &Hosts, now: UnixTime) {
         Arc::make_mut(&mut self.rows).retain(|id, row| {
-            hosts.get(*id).is_some() && (row.is_watched() || row.is_unstable(now_ms))
+            hosts.get(*id).is_some() && (row.is_watched() || row.is_unstable(now))
         });
     }
 

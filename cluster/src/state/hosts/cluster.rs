@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Host, HostState, NewHost, Presence};
+use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, State};
 
 /// A change of the cluster.
@@ -23,8 +24,8 @@ pub enum ClusterCommand {
         hash: [u8; 32],
         /// The host's name.
         name: String,
-        /// When the token expires: milliseconds since 1970, UTC.
-        expires_ms: u64,
+        /// When the token expires.
+        expires_at: UnixTime,
     },
     /// Add a host that has a token; the outcome is its ID.
     Join {
@@ -107,21 +108,21 @@ impl ClusterCommand {
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
-        let now_ms = state.clock_ms;
+        let now = state.clock;
         match self {
             Self::Bootstrap { host, seed } => {
-                let id = state.hosts.add_first(host, now_ms)?;
+                let id = state.hosts.add_first(host, now)?;
                 state.blacklist.set_seed(*seed);
                 state.answers.set_seed(*seed);
                 state.hosts.version = Some(host.protocol_version);
                 Ok(id.into())
             }
-            Self::IssueToken { hash, name, expires_ms } => {
-                state.hosts.issue_token(*hash, name, *expires_ms, now_ms)
+            Self::IssueToken { hash, name, expires_at } => {
+                state.hosts.issue_token(*hash, name, *expires_at, now)
             }
             Self::Join { token, host } => {
                 state.hosts.check_program(&host.version, host.protocol_version)?;
-                let id = state.hosts.join(token, host, now_ms)?;
+                let id = state.hosts.join(token, host, now)?;
                 if state.domains().iter().next().is_none() {
                     state.hosts.exempt_from_notice(id)?;
                 }
@@ -140,7 +141,7 @@ impl ClusterCommand {
                 let removed = remove(state, name, true)?;
                 state.hosts.tokens = Default::default();
                 state.links.revoke_all();
-                state.operators.revoke_all(now_ms);
+                state.operators.revoke_all(now);
                 Ok(removed)
             }
             Self::RaiseVersion { to } => state.hosts.raise_version(*to),
@@ -167,7 +168,7 @@ fn release(state: &mut State, name: &str, force: bool) -> Result<(), CommandErro
     let id = host.id;
     let is_retired = |host: &Host| matches!(host.state, HostState::Retired { .. });
     if !is_retired(host) {
-        if let Some(used) = state.names().leading_to(id, state.clock_ms).next() {
+        if let Some(used) = state.names().leading_to(id, state.clock).next() {
             return Err(CommandError::conflict(format!(
                 "mail may still arrive at {name} by {}; `mxfleet host drain {name}` moves its \
                  names; if the host is lost, `mxfleet host retire {name} --force` does",

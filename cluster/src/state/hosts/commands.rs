@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::drain::{move_names, resume};
 use super::{Drain, Host, HostState, Hosts, MovedName};
+use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, MxName, Outcome, State};
 
 const ZONE_BYTES_MAX: usize = 64;
@@ -48,8 +49,8 @@ pub enum HostCommand {
     Drain {
         /// The host.
         name: String,
-        /// When it should be done: milliseconds since 1970, UTC.
-        deadline_ms: Option<u64>,
+        /// When it should be done.
+        deadline: Option<UnixTime>,
         /// The new host of each of its names.
         moves: Vec<(String, String)>,
     },
@@ -109,7 +110,7 @@ impl HostCommand {
             Self::ReportOutbound { id, hostname, addresses } => {
                 state.hosts.report_outbound(*id, hostname, addresses)
             }
-            Self::Drain { name, deadline_ms, moves } => drain(state, name, *deadline_ms, moves),
+            Self::Drain { name, deadline, moves } => drain(state, name, *deadline, moves),
             Self::Resume { name } => resume(state, name),
             Self::QueueRemaining { id, messages, applied } => {
                 state.hosts.record_queue(*id, *messages, *applied)
@@ -123,9 +124,9 @@ impl HostCommand {
 fn set_addresses(state: &mut State, name: &str, addresses: &[IpAddr]) -> Outcome {
     let id = state.hosts.require(name)?.id;
     state.hosts.check_addresses(id, addresses)?;
-    let now_ms = state.clock_ms;
+    let now = state.clock;
     let points_here =
-        |row: &MxName| [row.desired_host(), row.desired_host_at(now_ms)].contains(&Some(id));
+        |row: &MxName| [row.desired_host(), row.desired_host_at(now)].contains(&Some(id));
     if addresses.is_empty() && state.names.iter().any(points_here) {
         return Err(CommandError::conflict(format!(
             "MX names point to {name}, so it needs an address"
@@ -137,17 +138,17 @@ fn set_addresses(state: &mut State, name: &str, addresses: &[IpAddr]) -> Outcome
 fn drain(
     state: &mut State,
     name: &str,
-    deadline_ms: Option<u64>,
+    deadline: Option<UnixTime>,
     moves: &[(String, String)],
 ) -> Outcome {
-    if deadline_ms.is_some_and(|deadline_ms| deadline_ms <= state.clock_ms) {
+    if deadline.is_some_and(|deadline| deadline <= state.clock) {
         return Err(CommandError::invalid("the deadline is in the past"));
     }
     let host = state.hosts.require(name)?;
     let id = host.id;
     match host.state {
         HostState::InService => {}
-        HostState::Draining(_) => return state.hosts.set_deadline(id, name, deadline_ms),
+        HostState::Draining(_) => return state.hosts.set_deadline(id, name, deadline),
         HostState::Retired { .. } => {
             return Err(CommandError::conflict(format!("host {name} is retired")));
         }
@@ -155,9 +156,9 @@ fn drain(
     require_another(&state.hosts, id, name)?;
     let moved = move_names(state, id, name, moves)?;
     let drain = Drain {
-        since_ms: state.clock_ms,
+        since: state.clock,
         since_index: state.applied_index,
-        deadline_ms,
+        deadline,
         moved,
         mail_first: None,
         mail_left: None,
@@ -175,7 +176,7 @@ fn retire(state: &mut State, name: &str) -> Outcome {
              host is lost"
         )));
     };
-    if let Some(used) = state.names().leading_to(id, state.clock_ms).next() {
+    if let Some(used) = state.names().leading_to(id, state.clock).next() {
         return Err(CommandError::conflict(format!(
             "mail may still arrive at {name} by {}; wait, or use --force",
             used.name
@@ -222,8 +223,8 @@ fn retire_by_force(state: &mut State, name: &str, moves: &[(String, String)]) ->
 }
 
 fn set_retired(state: &mut State, id: HostId, moved: Vec<MovedName>, empty: bool) -> Outcome {
-    let (at_ms, since_index) = (state.clock_ms, state.applied_index);
-    let retired = HostState::Retired { at_ms, moved, empty, since_index };
+    let (at, since_index) = (state.clock, state.applied_index);
+    let retired = HostState::Retired { at, moved, empty, since_index };
     state.hosts.edit(id, |host| host.state = retired)
 }
 
@@ -242,8 +243,8 @@ impl Hosts {
     }
 
     /// Change the deadline of a drain.
-    fn set_deadline(&mut self, id: HostId, name: &str, deadline_ms: Option<u64>) -> Outcome {
-        if deadline_ms.is_none() {
+    fn set_deadline(&mut self, id: HostId, name: &str, deadline: Option<UnixTime>) -> Outcome {
+        if deadline.is_none() {
             return Err(CommandError::conflict(format!(
                 "host {name} is being drained already; --watch shows the progress, --deadline \
                  changes the deadline"
@@ -251,7 +252,7 @@ impl Hosts {
         }
         self.edit(id, |host| {
             if let HostState::Draining(drain) = &mut host.state {
-                drain.deadline_ms = deadline_ms;
+                drain.deadline = deadline;
             }
         })
     }

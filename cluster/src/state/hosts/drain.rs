@@ -11,7 +11,7 @@ pub(super) fn move_names(
     host: &str,
     moves: &[(String, String)],
 ) -> Result<Vec<MovedName>, CommandError> {
-    let now_ms = state.clock_ms;
+    let now = state.clock;
     let advanced = advance_moves(state, id)?;
     let rows: Vec<MxName> = state.names().pointing_to(id).cloned().collect();
     let mut moved: Vec<MovedName> = Vec::new();
@@ -28,11 +28,11 @@ pub(super) fn move_names(
             return Err(CommandError::conflict(format!("{name} would stay at {host}")));
         }
         let is_planned = row.stage == NameStage::Planned;
-        let was_here = row.desired_host_at(now_ms) == Some(id);
-        edit(state, &name, |row, now_ms| match &mut row.pending {
+        let was_here = row.desired_host_at(now) == Some(id);
+        edit(state, &name, |row, now| match &mut row.pending {
             // The name was to move to the host later: it goes to the other host then.
             Some(pending) if !was_here => pending.to = Some(target),
-            _ => row.point(Some(target), now_ms, is_planned, now_ms),
+            _ => row.point(Some(target), now, is_planned, now),
         })?;
         let (before, home) = (row.pending, row.home);
         moved.push(MovedName { name, was_here, before, home, to: target });
@@ -47,18 +47,18 @@ pub(super) fn move_names(
 
 /// Names that were to leave the host at a later date leave it now.
 fn advance_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, CommandError> {
-    let now_ms = state.clock_ms;
+    let now = state.clock;
     let leaves_later = |row: &MxName| {
-        let pending = row.pending.as_ref().filter(|pending| pending.from_ms > now_ms)?;
-        let to = pending.to.filter(|to| *to != id && row.desired_host_at(now_ms) == Some(id))?;
+        let pending = row.pending.as_ref().filter(|pending| pending.starts_at > now)?;
+        let to = pending.to.filter(|to| *to != id && row.desired_host_at(now) == Some(id))?;
         let (name, before) = (row.name.clone(), Some(pending.clone()));
         Some(MovedName { name, was_here: true, before, home: row.home, to })
     };
     let leaving: Vec<MovedName> = state.names.iter().filter_map(leaves_later).collect();
     for moved in &leaving {
         let rehome = moved.before.as_ref().is_some_and(|before| before.rehome);
-        edit(state, &moved.name, |row, now_ms| {
-            row.point(Some(moved.to), now_ms, rehome, now_ms);
+        edit(state, &moved.name, |row, now| {
+            row.point(Some(moved.to), now, rehome, now);
         })?;
     }
     Ok(leaving)
@@ -84,7 +84,7 @@ pub(super) fn resume(state: &mut State, name: &str) -> Outcome {
 /// Return a name that pointed to the host, or was to, unless it was moved on in the meantime.
 fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> Outcome {
     let MovedName { name, was_here, before, home, to } = moved;
-    let now_ms = state.clock_ms;
+    let now = state.clock;
     let Some(row) = state.names.get(&name) else { return Ok(0) };
     // A name that moved on returns only to its home.
     let belongs_here = row.home == id || row.desired_host() == Some(to);
@@ -92,11 +92,11 @@ fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> O
         return Ok(0);
     }
     let was_leaving = before.as_ref().is_some_and(|before| before.to != Some(id));
-    let is_ahead = before.as_ref().is_some_and(|before| before.from_ms > now_ms);
+    let is_ahead = before.as_ref().is_some_and(|before| before.starts_at > now);
     if was_leaving && !is_ahead {
         return Ok(0); // it would have left by now
     }
-    let interim = if was_here { Some(id) } else { row.desired_host_at(now_ms) };
+    let interim = if was_here { Some(id) } else { row.desired_host_at(now) };
     let is_there = row.desired_host() == Some(id);
     let is_usable = |host: &Host| host.is_in_service() && !host.addresses.is_empty();
     let is_still_planned = |before: &PendingMove| {
@@ -105,14 +105,14 @@ fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> O
     let rehome = before.as_ref().is_some_and(|before| before.rehome) && !was_leaving;
     let later = before.filter(is_still_planned);
     state.hosts.require_target(host)?;
-    edit(state, &name, |row, now_ms| match later {
+    edit(state, &name, |row, now| match later {
         Some(later) => {
             if was_leaving && later.rehome && row.home == to {
                 row.home = home; // the drain changed it before its date
             }
-            row.point_until(interim, &later, now_ms);
+            row.point_until(interim, &later, now);
         }
         None if is_there => {}
-        None => row.point(Some(id), now_ms, rehome, now_ms),
+        None => row.point(Some(id), now, rehome, now),
     })
 }

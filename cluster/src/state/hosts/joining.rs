@@ -1,10 +1,12 @@
 //! How hosts join the fleet.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Hash, Host, HostState, Hosts, NewHost, NodeAddress, Outbound};
+use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome};
 
 const NAME_BYTES_MAX: usize = 63;
@@ -12,13 +14,13 @@ const VERSION_BYTES_MAX: usize = 64;
 const HOSTS_MAX: usize = 1000;
 const TOKENS_MAX: usize = 100;
 /// The longest lifetime of a token.
-pub(crate) const TOKEN_LIFE_MS_MAX: u64 = 3_600_000;
+pub(crate) const TOKEN_LIFE_MAX: Duration = Duration::from_hours(1);
 
 /// Lets one host of this name join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Token {
     name: String,
-    expires_ms: u64,
+    expires_at: UnixTime,
     /// The host that joined with it. It may ask again if it missed the answer.
     used: Option<Used>,
 }
@@ -32,17 +34,21 @@ struct Used {
 
 impl Hosts {
     /// Whether a host can join with the token, or could before and may ask again.
-    pub(crate) fn is_valid_token(&self, hash: &Hash, now_ms: u64) -> bool {
-        self.tokens.get(hash).is_some_and(|token| token.expires_ms > now_ms)
+    pub(crate) fn is_valid_token(&self, hash: &Hash, now: UnixTime) -> bool {
+        self.tokens.get(hash).is_some_and(|token| token.expires_at > now)
     }
 
     /// Add the first host of a new fleet, or the only one of a restored fleet.
-    pub(super) fn add_first(&mut self, new: &NewHost, now_ms: u64) -> Result<HostId, CommandError> {
+    pub(super) fn add_first(
+        &mut self,
+        new: &NewHost,
+        now: UnixTime,
+    ) -> Result<HostId, CommandError> {
         check(new)?;
         if !self.rows.is_empty() {
             return Err(CommandError::conflict("the fleet already has a host"));
         }
-        let id = self.add(new, now_ms)?;
+        let id = self.add(new, now)?;
         self.exempt_from_notice(id)?;
         Ok(id)
     }
@@ -52,8 +58,8 @@ impl Hosts {
         &mut self,
         hash: Hash,
         name: &str,
-        expires_ms: u64,
-        now_ms: u64,
+        expires_at: UnixTime,
+        now: UnixTime,
     ) -> Outcome {
         check_name(name)?;
         if self.named(name).is_some() {
@@ -62,19 +68,19 @@ impl Hosts {
                  --force` first"
             )));
         }
-        if expires_ms <= now_ms || expires_ms - now_ms > TOKEN_LIFE_MS_MAX {
+        if expires_at <= now || expires_at - now > TOKEN_LIFE_MAX {
             return Err(CommandError::invalid("a token is valid for at most an hour"));
         }
         let tokens = Arc::make_mut(&mut self.tokens);
-        tokens.retain(|_, token| token.expires_ms > now_ms && token.name != name);
+        tokens.retain(|_, token| token.expires_at > now && token.name != name);
         if tokens.len() >= TOKENS_MAX {
             let used = tokens.iter().filter(|(_, token)| token.used.is_some());
-            let oldest = used.min_by_key(|(_, token)| token.expires_ms).map(|(hash, _)| *hash);
+            let oldest = used.min_by_key(|(_, token)| token.expires_at).map(|(hash, _)| *hash);
             let full =
                 || CommandError::conflict("there are 100 unused tokens; wait until some expire");
             tokens.remove(&oldest.ok_or_else(full)?);
         }
-        tokens.insert(hash, Token { name: name.to_owned(), expires_ms, used: None });
+        tokens.insert(hash, Token { name: name.to_owned(), expires_at, used: None });
         Ok(1)
     }
 
@@ -83,12 +89,12 @@ impl Hosts {
         &mut self,
         token: &Hash,
         new: &NewHost,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Result<HostId, CommandError> {
         let bad =
             || CommandError::invalid("the token is unknown, used, expired or for another name");
         let found = self.tokens.get(token).ok_or_else(bad)?;
-        if found.expires_ms <= now_ms || found.name != new.name {
+        if found.expires_at <= now || found.name != new.name {
             return Err(bad());
         }
         if let Some(used) = found.used {
@@ -99,14 +105,14 @@ impl Hosts {
         if self.named(&new.name).is_some() {
             return Err(CommandError::conflict(format!("host {} is in the fleet", new.name)));
         }
-        let id = self.add(new, now_ms)?;
+        let id = self.add(new, now)?;
         if let Some(found) = Arc::make_mut(&mut self.tokens).get_mut(token) {
             found.used = Some(Used { key: new.key, id });
         }
         Ok(id)
     }
 
-    fn add(&mut self, new: &NewHost, now_ms: u64) -> Result<HostId, CommandError> {
+    fn add(&mut self, new: &NewHost, now: UnixTime) -> Result<HostId, CommandError> {
         if self.rows.len() >= HOSTS_MAX || self.last_id == HostId::MAX {
             return Err(CommandError::conflict("the fleet has no room for another host"));
         }
@@ -116,7 +122,7 @@ impl Hosts {
             name: new.name.clone(),
             address: new.address.clone(),
             version: new.version.clone(),
-            joined_ms: now_ms,
+            joined_at: now,
             preferred: false,
             protocol_version: new.protocol_version,
             addresses: Vec::new(),
@@ -192,6 +198,8 @@ fn check_version(version: &str) -> Result<(), CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::testing::{EPOCH, at_ms};
+    use crate::duration::MILLISECOND;
     use crate::state::hosts::{Presence, Standing};
 
     fn new(name: &str, key: u8) -> NewHost {
@@ -207,80 +215,87 @@ mod tests {
     #[test]
     fn a_token_admits_one_host_of_its_name_in_time() {
         let mut hosts = Hosts::default();
-        assert_eq!(hosts.add_first(&new("mx1", 1), 0), Ok(1));
-        assert_eq!(hosts.issue_token([7; 32], "mx2", 1000, 0), Ok(1));
-        assert!(hosts.join(&[8; 32], &new("mx2", 2), 1).is_err(), "another secret");
-        assert!(hosts.join(&[7; 32], &new("mx3", 2), 1).is_err(), "another name");
-        assert!(hosts.join(&[7; 32], &new("mx2", 2), 1000).is_err(), "too late");
-        assert_eq!(hosts.join(&[7; 32], &new("mx2", 2), 999), Ok(2));
-        assert!(hosts.join(&[7; 32], &new("mx2", 3), 999).is_err(), "used");
+        assert_eq!(hosts.add_first(&new("mx1", 1), EPOCH), Ok(1));
+        assert_eq!(hosts.issue_token([7; 32], "mx2", at_ms(1000), EPOCH), Ok(1));
+        assert!(hosts.join(&[8; 32], &new("mx2", 2), at_ms(1)).is_err(), "another secret");
+        assert!(hosts.join(&[7; 32], &new("mx3", 2), at_ms(1)).is_err(), "another name");
+        assert!(hosts.join(&[7; 32], &new("mx2", 2), at_ms(1000)).is_err(), "too late");
+        assert_eq!(hosts.join(&[7; 32], &new("mx2", 2), at_ms(999)), Ok(2));
+        assert!(hosts.join(&[7; 32], &new("mx2", 3), at_ms(999)).is_err(), "used");
     }
 
     #[test]
     fn a_host_that_missed_the_answer_can_ask_again() {
         let mut hosts = Hosts::default();
-        hosts.add_first(&new("mx1", 1), 0).unwrap();
-        hosts.issue_token([7; 32], "mx2", 1000, 0).unwrap();
-        assert_eq!(hosts.join(&[7; 32], &new("mx2", 2), 1), Ok(2));
-        assert_eq!(hosts.join(&[7; 32], &new("mx2", 2), 2), Ok(2));
-        assert!(hosts.is_valid_token(&[7; 32], 999) && !hosts.is_valid_token(&[7; 32], 1000));
-        assert!(hosts.join(&[7; 32], &new("mx2", 2), 1000).is_err(), "too late");
+        hosts.add_first(&new("mx1", 1), EPOCH).unwrap();
+        hosts.issue_token([7; 32], "mx2", at_ms(1000), EPOCH).unwrap();
+        assert_eq!(hosts.join(&[7; 32], &new("mx2", 2), at_ms(1)), Ok(2));
+        assert_eq!(hosts.join(&[7; 32], &new("mx2", 2), at_ms(2)), Ok(2));
+        assert!(
+            hosts.is_valid_token(&[7; 32], at_ms(999))
+                && !hosts.is_valid_token(&[7; 32], at_ms(1000))
+        );
+        assert!(hosts.join(&[7; 32], &new("mx2", 2), at_ms(1000)).is_err(), "too late");
         hosts.remove("mx2").unwrap();
-        assert!(hosts.join(&[7; 32], &new("mx2", 2), 3).is_err(), "removed in the meantime");
+        assert!(hosts.join(&[7; 32], &new("mx2", 2), at_ms(3)).is_err(), "removed in the meantime");
     }
 
     #[test]
     fn used_tokens_make_room_for_new_ones() {
         let mut hosts = Hosts::default();
-        hosts.add_first(&new("mx1", 1), 0).unwrap();
+        hosts.add_first(&new("mx1", 1), EPOCH).unwrap();
         let token = |n: usize| [u8::try_from(n).unwrap(); 32];
         for n in 0..TOKENS_MAX {
-            hosts.issue_token(token(n), &format!("h{n}"), 1000, 0).unwrap();
+            hosts.issue_token(token(n), &format!("h{n}"), at_ms(1000), EPOCH).unwrap();
         }
-        assert!(hosts.issue_token(token(200), "late", 1000, 0).is_err());
-        hosts.join(&token(5), &new("h5", 5), 1).unwrap();
-        assert_eq!(hosts.issue_token(token(200), "late", 1000, 1), Ok(1));
-        assert!(!hosts.is_valid_token(&token(5), 1) && hosts.is_valid_token(&token(6), 1));
+        assert!(hosts.issue_token(token(200), "late", at_ms(1000), EPOCH).is_err());
+        hosts.join(&token(5), &new("h5", 5), at_ms(1)).unwrap();
+        assert_eq!(hosts.issue_token(token(200), "late", at_ms(1000), at_ms(1)), Ok(1));
+        assert!(
+            !hosts.is_valid_token(&token(5), at_ms(1)) && hosts.is_valid_token(&token(6), at_ms(1))
+        );
     }
 
     #[test]
     fn an_id_is_never_reused() {
         let mut hosts = Hosts::default();
-        hosts.add_first(&new("mx1", 1), 0).unwrap();
-        hosts.issue_token([7; 32], "mx2", 1000, 0).unwrap();
-        hosts.join(&[7; 32], &new("mx2", 2), 1).unwrap();
+        hosts.add_first(&new("mx1", 1), EPOCH).unwrap();
+        hosts.issue_token([7; 32], "mx2", at_ms(1000), EPOCH).unwrap();
+        hosts.join(&[7; 32], &new("mx2", 2), at_ms(1)).unwrap();
         hosts.remove("mx2").unwrap();
         assert!(hosts.was_removed(2) && !hosts.was_removed(3));
         assert_eq!(hosts.standing(1, &[1; 32]), Standing::Member);
         assert_eq!(hosts.standing(1, &[2; 32]), Standing::OtherKey);
         assert_eq!(hosts.standing(2, &[2; 32]), Standing::Removed);
         assert_eq!(hosts.standing(60_000, &[1; 32]), Standing::Unknown);
-        hosts.issue_token([9; 32], "mx2", 1000, 0).unwrap();
-        assert_eq!(hosts.join(&[9; 32], &new("mx2", 2), 1), Ok(3));
+        hosts.issue_token([9; 32], "mx2", at_ms(1000), EPOCH).unwrap();
+        assert_eq!(hosts.join(&[9; 32], &new("mx2", 2), at_ms(1)), Ok(3));
     }
 
     #[test]
     fn a_recovered_fleet_skips_ids_that_lost_hosts_may_have_used() {
         let mut hosts = Hosts::default();
-        hosts.add_first(&new("mx1", 1), 0).unwrap();
+        hosts.add_first(&new("mx1", 1), EPOCH).unwrap();
         let mut backup = hosts.clone();
         for (secret, name) in [(7, "mx2"), (8, "mx3")] {
-            hosts.issue_token([secret; 32], name, 1000, 0).unwrap();
-            hosts.join(&[secret; 32], &new(name, secret), 1).unwrap();
+            hosts.issue_token([secret; 32], name, at_ms(1000), EPOCH).unwrap();
+            hosts.join(&[secret; 32], &new(name, secret), at_ms(1)).unwrap();
         }
         assert_eq!(backup.presence(3), Presence::Unknown);
         backup.keep_only(1);
         assert_eq!(backup.presence(3), Presence::RemovedLost, "its mail must not be dropped");
-        backup.issue_token([9; 32], "mx4", 1000, 0).unwrap();
-        assert!(backup.join(&[9; 32], &new("mx4", 9), 1).unwrap() > 3);
+        backup.issue_token([9; 32], "mx4", at_ms(1000), EPOCH).unwrap();
+        assert!(backup.join(&[9; 32], &new("mx4", 9), at_ms(1)).unwrap() > 3);
     }
 
     #[test]
     fn the_last_host_cannot_be_removed_and_long_tokens_are_refused() {
         let mut hosts = Hosts::default();
-        hosts.add_first(&new("mx1", 1), 0).unwrap();
+        hosts.add_first(&new("mx1", 1), EPOCH).unwrap();
         assert!(hosts.remove("mx1").is_err());
-        assert!(hosts.issue_token([1; 32], "mx2", TOKEN_LIFE_MS_MAX + 1, 0).is_err());
-        assert!(hosts.issue_token([1; 32], "MX2", 10, 0).is_err());
+        assert!(
+            hosts.issue_token([1; 32], "mx2", EPOCH + TOKEN_LIFE_MAX + MILLISECOND, EPOCH).is_err()
+        );
+        assert!(hosts.issue_token([1; 32], "MX2", at_ms(10), EPOCH).is_err());
     }
 }

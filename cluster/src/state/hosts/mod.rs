@@ -25,13 +25,14 @@ use serde::{Deserialize, Serialize};
 pub use cluster::{ClusterCommand, Resealed};
 pub use commands::HostCommand;
 pub(super) use commands::due;
-pub(crate) use joining::TOKEN_LIFE_MS_MAX;
+pub(crate) use joining::TOKEN_LIFE_MAX;
 use joining::Token;
 pub use node_address::{NodeAddress, NodeAddressError};
 pub use outbound::Outbound;
 pub use state::{Drain, HostState, MovedName};
 
 use super::{CommandError, HostId, Outcome, State};
+use crate::clocks::UnixTime;
 
 const AUTHORITY_BYTES_MAX: usize = 4096;
 /// IDs that a recovered or restored fleet skips: hosts that joined after the backup was made may
@@ -52,8 +53,8 @@ pub struct Host {
     pub address: String,
     /// The version of its program.
     pub version: String,
-    /// When it joined: milliseconds since 1970, UTC.
-    pub joined_ms: u64,
+    /// When it joined.
+    pub joined_at: UnixTime,
     /// Whether an operator prefers it as a voter.
     pub preferred: bool,
     /// The newest cluster version that it understands.
@@ -133,11 +134,11 @@ pub struct Hosts {
     authority: Option<Arc<Vec<u8>>>,
     /// The cluster version, once there is a host.
     version: Option<u16>,
-    /// Since when customers can see each address that mail is or was delivered from: milliseconds
-    /// since 1970, UTC. 0 if they needed no notice.
-    published: Arc<BTreeMap<IpAddr, u64>>,
+    /// Since when customers can see each address that mail is or was delivered from. The epoch if
+    /// they needed no notice.
+    published: Arc<BTreeMap<IpAddr, UnixTime>>,
     /// When the delivery addresses last changed.
-    delivery_changed_ms: u64,
+    delivery_changed_at: UnixTime,
 }
 
 impl Hosts {
@@ -261,10 +262,10 @@ impl Hosts {
 impl State {
     /// Whether the host accepts mail: it is in service, or names that leave it may still lead to
     /// it.
-    pub fn accepts_mail(&self, host: HostId, now_ms: u64) -> bool {
+    pub fn accepts_mail(&self, host: HostId, now: UnixTime) -> bool {
         self.hosts.get(host).is_some_and(|row| match row.state {
             HostState::InService => true,
-            HostState::Draining(_) => self.names().leading_to(host, now_ms).next().is_some(),
+            HostState::Draining(_) => self.names().leading_to(host, now).next().is_some(),
             HostState::Retired { .. } => false,
         })
     }
@@ -278,6 +279,6 @@ impl State {
     /// Restore a fleet of which no host is left, with a new one; outside of the log.
     pub(crate) fn restore_with(&mut self, host: &NewHost) -> Result<HostId, CommandError> {
         self.keep_only(0);
-        self.hosts.add_first(host, self.clock_ms)
+        self.hosts.add_first(host, self.clock)
     }
 }

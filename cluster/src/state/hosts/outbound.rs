@@ -8,6 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Host, HostState, Hosts};
+use crate::clocks::UnixTime;
+use crate::duration::millis;
 use crate::state::names::ADDRESSES_MAX;
 use crate::state::text::is_host_name;
 use crate::state::{CommandError, HostId, Outcome, State, settings};
@@ -61,14 +63,14 @@ impl Hosts {
         rows.filter(|(_, addresses)| !addresses.is_empty())
     }
 
-    /// When the delivery addresses of the fleet last changed: milliseconds since 1970, UTC.
-    pub fn delivery_addresses_changed_ms(&self) -> u64 {
-        self.delivery_changed_ms
+    /// When the delivery addresses of the fleet last changed.
+    pub fn delivery_addresses_changed_at(&self) -> UnixTime {
+        self.delivery_changed_at
     }
 
     /// Record which addresses customers can see from now on.
-    fn publish(&mut self, delivering: &[(HostId, Vec<IpAddr>)], now_ms: u64) {
-        self.delivery_changed_ms = now_ms;
+    fn publish(&mut self, delivering: &[(HostId, Vec<IpAddr>)], now: UnixTime) {
+        self.delivery_changed_at = now;
         let published = Arc::make_mut(&mut self.published);
         if published.len() >= PUBLISHED_MAX {
             published.retain(|address, _| delivering.iter().any(|(_, all)| all.contains(address)));
@@ -76,7 +78,7 @@ impl Hosts {
         for (id, addresses) in delivering {
             let is_exempt = self.rows.get(id).is_some_and(|host| host.outbound.is_exempt);
             for address in addresses {
-                published.entry(*address).or_insert(if is_exempt { 0 } else { now_ms });
+                published.entry(*address).or_insert(if is_exempt { UnixTime::EPOCH } else { now });
             }
         }
     }
@@ -132,37 +134,37 @@ impl State {
         self.remember_authserv_ids();
         let after = addresses(&self.hosts);
         if before != after {
-            self.hosts.publish(&after, self.clock_ms);
+            self.hosts.publish(&after, self.clock);
         }
         Ok(outcome)
     }
 
     /// From when on MX names can point to this host: customers had `delivery.address_notice` to
-    /// allow one of its addresses. 0 if they need no notice.
-    pub fn allowed_from_ms(&self, host: &Host) -> u64 {
+    /// allow one of its addresses. The epoch if they need no notice.
+    pub fn allowed_from(&self, host: &Host) -> UnixTime {
         if host.outbound.is_exempt {
-            return 0;
+            return UnixTime::EPOCH;
         }
-        let notice_ms = self.settings.ms(settings::delivery::ADDRESS_NOTICE);
+        let notice = self.settings.get(settings::delivery::ADDRESS_NOTICE);
         let addresses = host.delivery_addresses();
         let since = addresses.iter().filter_map(|address| self.hosts.published.get(address)).min();
-        let since_ms = since.copied().unwrap_or(self.clock_ms);
-        if notice_ms == 0 || since_ms == 0 { 0 } else { since_ms.saturating_add(notice_ms) }
+        let since = since.copied().unwrap_or(self.clock);
+        if notice.is_zero() || since == UnixTime::EPOCH { UnixTime::EPOCH } else { since + notice }
     }
 
-    /// Refuse to let an MX name point to a host at `from_ms` if customers' servers do not know its
+    /// Refuse to let an MX name point to a host at `starts_at` if customers' servers do not know its
     /// addresses by then.
     pub(in crate::state) fn check_notice(
         &self,
         host: &str,
-        from_ms: u64,
+        starts_at: UnixTime,
     ) -> Result<(), CommandError> {
         let row = self.hosts.require(host)?;
-        let allowed_ms = self.allowed_from_ms(row);
-        if from_ms >= allowed_ms {
+        let allowed_at = self.allowed_from(row);
+        if starts_at >= allowed_at {
             return Ok(());
         }
-        let hours = (allowed_ms - from_ms).div_ceil(3_600_000);
+        let hours = millis(allowed_at - starts_at).div_ceil(3_600_000);
         Err(CommandError::conflict(format!(
             "{host} is new, and customers have {hours} more hours to allow its addresses on their \
              servers (delivery.address_notice); if it is needed at once, `mxfleet settings set \
@@ -174,16 +176,16 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::testing::{EPOCH, at_ms};
+    use crate::duration::{DAY, MILLISECOND};
     use crate::state::{
         CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus,
         Domain, DomainCommand, HostCommand, NewHost, Request, SettingCommand,
     };
 
-    const DAY_MS: u64 = 86_400_000;
-
-    fn apply(state: &mut State, at_ms: u64, command: impl Into<Command>) -> Outcome {
+    fn apply(state: &mut State, at: UnixTime, command: impl Into<Command>) -> Outcome {
         let index = state.applied_index() + 1;
-        state.apply(index, &Request::new(index.into(), "test", at_ms, command))
+        state.apply(index, &Request::new(index.into(), "test", at, command))
     }
 
     fn new_host(n: u8) -> NewHost {
@@ -212,10 +214,14 @@ mod tests {
             Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
             Command::Customer(CustomerCommand::Add(customer)),
             Command::Domain(DomainCommand::Add(domain)),
-            Command::Cluster(ClusterCommand::IssueToken { hash: token, name, expires_ms: 1000 }),
+            Command::Cluster(ClusterCommand::IssueToken {
+                hash: token,
+                name,
+                expires_at: at_ms(1000),
+            }),
             Command::Cluster(ClusterCommand::Join { token, host: new_host(2) }),
         ] {
-            apply(&mut state, 1, command).unwrap();
+            apply(&mut state, at_ms(1), command).unwrap();
         }
         state
     }
@@ -235,50 +241,50 @@ mod tests {
         assert_eq!(addresses(&state), [""; 0]);
         let address = |text: &str| vec![text.parse().unwrap()];
         let set = HostCommand::Set { name: "mx1".to_owned(), addresses: address("192.0.2.1") };
-        apply(&mut state, 10, set).unwrap();
+        apply(&mut state, at_ms(10), set).unwrap();
         assert_eq!(addresses(&state), ["192.0.2.1"]);
-        apply(&mut state, 20, report(1, "198.51.100.1")).unwrap();
+        apply(&mut state, at_ms(20), report(1, "198.51.100.1")).unwrap();
         assert_eq!(addresses(&state), ["192.0.2.1", "198.51.100.1"]);
         let gateway = address("203.0.113.1");
         let set = HostCommand::SetOutbound { name: "mx1".to_owned(), addresses: gateway };
-        apply(&mut state, 30, set).unwrap();
+        apply(&mut state, at_ms(30), set).unwrap();
         assert_eq!(addresses(&state), ["198.51.100.1", "203.0.113.1"]);
-        assert_eq!(state.hosts().delivery_addresses_changed_ms(), 30);
-        apply(&mut state, 40, report(1, "198.51.100.1")).unwrap();
-        assert_eq!(state.hosts().delivery_addresses_changed_ms(), 30, "nothing has changed");
+        assert_eq!(state.hosts().delivery_addresses_changed_at(), at_ms(30));
+        apply(&mut state, at_ms(40), report(1, "198.51.100.1")).unwrap();
+        assert_eq!(state.hosts().delivery_addresses_changed_at(), at_ms(30), "nothing has changed");
     }
 
     #[test]
     fn mx_names_point_to_a_new_host_only_after_its_addresses_were_published_for_a_week() {
         let mut state = fleet_with_domain();
-        let now_ms = state.clock_ms;
-        apply(&mut state, now_ms, report(1, "198.51.100.1")).unwrap();
-        assert_eq!(state.allowed_from_ms(state.hosts().get(1).unwrap()), 0, "it was there first");
-        apply(&mut state, now_ms, report(2, "198.51.100.2")).unwrap();
-        let allowed_ms = state.allowed_from_ms(state.hosts().get(2).unwrap());
-        assert_eq!(allowed_ms, now_ms + 7 * DAY_MS);
-        let refused = state.check_notice("mx2", allowed_ms - 1).unwrap_err().to_string();
+        let now = state.clock;
+        apply(&mut state, now, report(1, "198.51.100.1")).unwrap();
+        assert_eq!(state.allowed_from(state.hosts().get(1).unwrap()), EPOCH, "it was there first");
+        apply(&mut state, now, report(2, "198.51.100.2")).unwrap();
+        let allowed_at = state.allowed_from(state.hosts().get(2).unwrap());
+        assert_eq!(allowed_at, now + 7 * DAY);
+        let refused = state.check_notice("mx2", allowed_at - MILLISECOND).unwrap_err().to_string();
         assert!(refused.contains("mx2 is new, and customers have 1 more hours"), "{refused}");
-        assert_eq!(state.check_notice("mx2", allowed_ms), Ok(()));
+        assert_eq!(state.check_notice("mx2", allowed_at), Ok(()));
         let mut first = state.clone();
         first.hosts.exempt_all_from_notice().unwrap();
-        assert_eq!(first.check_notice("mx2", now_ms), Ok(()), "the first names may point to it");
+        assert_eq!(first.check_notice("mx2", now), Ok(()), "the first names may point to it");
         let setting = |value: &str| SettingCommand::Set {
             name: "delivery.address_notice".to_owned(),
             value: Some(value.to_owned()),
         };
-        apply(&mut state, now_ms, setting("0s")).unwrap();
-        assert_eq!(state.check_notice("mx2", now_ms), Ok(()));
+        apply(&mut state, now, setting("0s")).unwrap();
+        assert_eq!(state.check_notice("mx2", now), Ok(()));
     }
 
     #[test]
     fn a_host_with_the_address_of_a_former_one_needs_no_notice() {
         let mut state = fleet_with_domain();
-        let now_ms = state.clock_ms;
-        apply(&mut state, now_ms, report(1, "198.51.100.1")).unwrap();
+        let now = state.clock;
+        apply(&mut state, now, report(1, "198.51.100.1")).unwrap();
         let other = report(1, "198.51.100.9");
-        apply(&mut state, now_ms, other).unwrap();
-        apply(&mut state, now_ms, report(2, "198.51.100.1")).unwrap();
-        assert_eq!(state.check_notice("mx2", now_ms), Ok(()));
+        apply(&mut state, now, other).unwrap();
+        apply(&mut state, now, report(2, "198.51.100.1")).unwrap();
+        assert_eq!(state.check_notice("mx2", now), Ok(()));
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
 use crate::state::{HostId, PendingMove};
 
 /// Whether a host is in service.
@@ -14,8 +15,8 @@ pub enum HostState {
     Draining(Drain),
     /// It accepts no mail, does not vote, and can be shut down.
     Retired {
-        /// When it was retired: milliseconds since 1970, UTC.
-        at_ms: u64,
+        /// When it was retired.
+        at: UnixTime,
         /// The names that pointed to it before it was drained.
         moved: Vec<MovedName>,
         /// Whether its queue was empty, so that no mail was lost with it.
@@ -39,12 +40,12 @@ impl HostState {
 /// The progress of a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// When it began: milliseconds since 1970, UTC.
-    pub since_ms: u64,
+    /// When it began.
+    pub since: UnixTime,
     /// The log index of the change that began it. Older counts of the queue are ignored.
     pub since_index: u64,
     /// When the host should be retired; operators are alerted if it is not.
-    pub deadline_ms: Option<u64>,
+    pub deadline: Option<UnixTime>,
     /// The names that pointed to the host. They return when it resumes.
     pub moved: Vec<MovedName>,
     /// The largest number of messages in its queue since then.
@@ -55,8 +56,8 @@ pub struct Drain {
 
 impl Drain {
     /// Whether the deadline has passed.
-    pub fn is_late(&self, now_ms: u64) -> bool {
-        self.deadline_ms.is_some_and(|deadline_ms| now_ms > deadline_ms)
+    pub fn is_late(&self, now: UnixTime) -> bool {
+        self.deadline.is_some_and(|deadline| now > deadline)
     }
 }
 

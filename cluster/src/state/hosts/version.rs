@@ -105,6 +105,8 @@ fn outdated(hosts: &Hosts, version: u16) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::UnixTime;
+    use crate::duration::SECOND;
     use crate::state::HostId;
     use crate::state::{ClusterCommand, Command, NewHost, Request, State};
 
@@ -131,16 +133,17 @@ mod tests {
 
         fn apply(&mut self, command: Command) -> Outcome {
             let index = self.0.applied_index() + 1;
-            self.0.apply(index, &Request::new(index.into(), "ops", index, command))
+            self.0
+                .apply(index, &Request::new(index.into(), "ops", UnixTime::from_ms(index), command))
         }
 
         fn join(&mut self, name: &str, protocol_version: u16) -> Outcome {
             let (hash, token) = ([9; 32], [9; 32]);
-            let expires_ms = self.0.clock_ms + 1000;
+            let expires_at = self.0.clock + SECOND;
             self.apply(Command::Cluster(ClusterCommand::IssueToken {
                 hash,
                 name: name.to_owned(),
-                expires_ms,
+                expires_at,
             }))
             .unwrap();
             self.apply(Command::Cluster(ClusterCommand::Join {

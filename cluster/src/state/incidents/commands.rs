@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Finding, Incidents, MaintenanceWindow, Reported, ServerReport, WaitedMail, maintenance, outages,
 };
+use crate::clocks::UnixTime;
 use crate::state::text::clip;
 use crate::state::{CommandError, HostId, Outcome, State};
 
@@ -64,7 +65,7 @@ impl IncidentCommand {
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
-        let now_ms = state.clock_ms;
+        let now = state.clock;
         match self {
             Self::Report { host, servers, reports } => {
                 if reports.len() > REPORTS_MAX {
@@ -74,7 +75,7 @@ impl IncidentCommand {
                 let served =
                     reports.iter().filter(|report| state.domains.get(&report.domain).is_some());
                 for report in served {
-                    state.incidents.report(*host, report, now_ms);
+                    state.incidents.report(*host, report, now);
                 }
                 outages::follow(state);
                 Ok(reports.len() as u64)
@@ -91,7 +92,7 @@ impl IncidentCommand {
                 // Only existing domains, so that the customer's budget bounds this row too.
                 let mut started = started.clone();
                 started.retain(|domain| state.domains.get(domain).is_some());
-                state.incidents.notifications.record(customer, &started, ended, now_ms);
+                state.incidents.notifications.record(customer, &started, ended, now);
                 Ok(1)
             }
             Self::SetMaintenance { domains, window } => maintenance::set(state, domains, *window),
@@ -100,7 +101,7 @@ impl IncidentCommand {
 }
 
 impl Incidents {
-    fn report(&mut self, host: HostId, report: &ServerReport, now_ms: u64) {
+    fn report(&mut self, host: HostId, report: &ServerReport, now: UnixTime) {
         let ServerReport { domain, finding } = report;
         let is_known = self.domains.contains_key(domain);
         let is_problem = matches!(finding, Finding::Fails(_));
@@ -112,12 +113,12 @@ impl Incidents {
         let mut finding = finding.clone();
         if let Finding::Fails(problem) = &mut finding {
             problem.reply = clip(&problem.reply, REPLY_BYTES_MAX).to_owned();
-            problem.since_ms = problem.since_ms.min(now_ms);
+            problem.since = problem.since.min(now);
             if !is_known {
-                row.since_ms = problem.since_ms;
+                row.since = problem.since;
             }
         }
-        row.hosts.insert(host, Reported { at_ms: now_ms, finding });
+        row.hosts.insert(host, Reported { at: now, finding });
         if row.hosts.values().all(|reported| reported.problem().is_none()) {
             domains.remove(domain);
         }

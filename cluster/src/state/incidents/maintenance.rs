@@ -1,32 +1,30 @@
 //! Announced maintenance of customers' servers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{IncidentsView, outages};
-use crate::clocks::AgreedTime;
-use crate::duration::render_duration;
+use crate::clocks::{AgreedTime, UnixTime};
+use crate::duration::{days, render_duration};
 use crate::state::{CommandError, Outcome, State};
 
-const HOUR_MS: u64 = 3_600_000;
-const DAY_MS: u64 = 24 * HOUR_MS;
-const MAINTENANCE_MS_MAX: u64 = 7 * DAY_MS;
+const MAINTENANCE_MAX: Duration = days(7);
 /// How far ahead maintenance can be announced.
-const AHEAD_MS_MAX: u64 = 60 * DAY_MS;
+const AHEAD_MAX: Duration = days(60);
 
 /// Maintenance of a customer's server. Its mail is not delivered meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaintenanceWindow {
-    /// Its start: milliseconds since 1970, UTC.
-    pub starts_ms: u64,
-    pub ends_ms: u64,
+    pub starts_at: UnixTime,
+    pub ends_at: UnixTime,
 }
 
 /// The change of domains' windows for the audit log.
 pub(in crate::state) fn summary(domains: &[String], window: Option<MaintenanceWindow>) -> String {
     let change = window.map_or("end of maintenance".to_owned(), |window| {
-        let ms = window.ends_ms.saturating_sub(window.starts_ms);
+        let ms = window.ends_at - window.starts_at;
         format!("maintenance of {}", render_duration(ms / 1000 * 1000))
     });
     format!("domain set {}: {change}", domains.join(", "))
@@ -39,9 +37,9 @@ impl IncidentsView<'_> {
     }
 
     /// When that maintenance ends, if it has begun.
-    pub fn maintenance_until(self, domain: &str, now: AgreedTime) -> Option<u64> {
-        let MaintenanceWindow { starts_ms, ends_ms } = self.maintenance(domain)?;
-        (starts_ms..ends_ms).contains(&now.ms()).then_some(ends_ms)
+    pub fn maintenance_until(self, domain: &str, now: AgreedTime) -> Option<UnixTime> {
+        let MaintenanceWindow { starts_at, ends_at } = self.maintenance(domain)?;
+        (starts_at..ends_at).contains(&now.time()).then_some(ends_at)
     }
 }
 
@@ -52,7 +50,7 @@ pub(in crate::state) fn set(
     window: Option<MaintenanceWindow>,
 ) -> Outcome {
     domains.iter().try_for_each(|domain| state.domains.require(domain).map(drop))?;
-    window.map_or(Ok(()), |window| check(window, state.clock_ms))?;
+    window.map_or(Ok(()), |window| check(window, state.clock))?;
     let rows = Arc::make_mut(&mut state.incidents.maintenance);
     let replaced = domains.iter().map(|domain| match window {
         Some(window) => rows.insert(domain.clone(), window),
@@ -63,15 +61,15 @@ pub(in crate::state) fn set(
     Ok(changed as u64)
 }
 
-fn check(window: MaintenanceWindow, now_ms: u64) -> Result<(), CommandError> {
-    let MaintenanceWindow { starts_ms, ends_ms } = window;
-    if ends_ms <= starts_ms || ends_ms <= now_ms {
+fn check(window: MaintenanceWindow, now: UnixTime) -> Result<(), CommandError> {
+    let MaintenanceWindow { starts_at, ends_at } = window;
+    if ends_at <= starts_at || ends_at <= now {
         return Err(CommandError::invalid("the maintenance ends before it starts, or in the past"));
     }
-    if ends_ms - starts_ms > MAINTENANCE_MS_MAX {
+    if ends_at - starts_at > MAINTENANCE_MAX {
         return Err(CommandError::invalid("maintenance takes at most 7 days"));
     }
-    if starts_ms > now_ms.saturating_add(AHEAD_MS_MAX) {
+    if starts_at > now + AHEAD_MAX {
         return Err(CommandError::invalid("maintenance can be announced up to 60 days ahead"));
     }
     Ok(())

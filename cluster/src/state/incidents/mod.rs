@@ -14,10 +14,12 @@ mod queries;
 #[cfg(test)]
 mod tests;
 
+use crate::clocks::UnixTime;
 use crate::state::HostId;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,7 +33,7 @@ pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 use notifications::Notifications;
 
 /// A report expires after this time.
-const REPORT_LIFETIME_MS: u64 = 30 * 60_000;
+const REPORT_LIFETIME: Duration = Duration::from_mins(30);
 
 /// What is wrong with a customer's server.
 #[derive(
@@ -71,8 +73,7 @@ impl ProblemKind {
 pub struct ServerProblem {
     /// What is wrong.
     pub kind: ProblemKind,
-    /// Since when: milliseconds since 1970, UTC.
-    pub since_ms: u64,
+    pub since: UnixTime,
     /// The server's last reply, or why it cannot be reached.
     pub reply: String,
 }
@@ -82,8 +83,8 @@ pub struct ServerProblem {
 pub enum Finding {
     /// It accepts mail.
     Works {
-        /// When it last did so: milliseconds since 1970, UTC.
-        at_ms: u64,
+        /// When it last did so.
+        at: UnixTime,
     },
     /// It does not.
     Fails(ServerProblem),
@@ -101,18 +102,18 @@ pub struct ServerReport {
 /// The last report of a host about a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reported {
-    at_ms: u64,
+    at: UnixTime,
     finding: Finding,
 }
 
 impl Reported {
-    fn is_current(&self, now_ms: u64) -> bool {
-        now_ms < self.at_ms.saturating_add(REPORT_LIFETIME_MS)
+    fn is_current(&self, now: UnixTime) -> bool {
+        now < self.at + REPORT_LIFETIME
     }
 
-    /// Whether the server has worked since `since_ms`.
-    fn works_since(&self, since_ms: u64) -> bool {
-        matches!(self.finding, Finding::Works { at_ms } if at_ms > since_ms)
+    /// Whether the server has worked since `since`.
+    fn works_since(&self, since: UnixTime) -> bool {
+        matches!(self.finding, Finding::Works { at } if at > since)
     }
 
     fn problem(&self) -> Option<&ServerProblem> {
@@ -127,7 +128,7 @@ impl Reported {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct DomainReports {
     /// When the first problem began.
-    since_ms: u64,
+    since: UnixTime,
     /// By the host's ID.
     hosts: BTreeMap<HostId, Reported>,
 }
@@ -153,17 +154,17 @@ pub(crate) enum IncidentsPart {
 
 impl Incidents {
     /// Delete what has expired.
-    pub(super) fn sweep(&mut self, now_ms: u64) {
-        let is_old = |row: &DomainReports| row.hosts.values().any(|one| !one.is_current(now_ms));
+    pub(super) fn sweep(&mut self, now: UnixTime) {
+        let is_old = |row: &DomainReports| row.hosts.values().any(|one| !one.is_current(now));
         if self.domains.values().any(is_old) {
             Arc::make_mut(&mut self.domains).retain(|_, row| {
-                row.hosts.retain(|_, reported| reported.is_current(now_ms));
+                row.hosts.retain(|_, reported| reported.is_current(now));
                 row.hosts.values().any(|reported| reported.problem().is_some())
             });
         }
-        self.notifications.sweep(now_ms);
-        if self.maintenance.values().any(|window| window.ends_ms <= now_ms) {
-            Arc::make_mut(&mut self.maintenance).retain(|_, window| window.ends_ms > now_ms);
+        self.notifications.sweep(now);
+        if self.maintenance.values().any(|window| window.ends_at <= now) {
+            Arc::make_mut(&mut self.maintenance).retain(|_, window| window.ends_at > now);
         }
     }
 

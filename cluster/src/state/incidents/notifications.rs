@@ -5,13 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-const DAY_MS: u64 = 24 * 3_600_000;
+use crate::clocks::UnixTime;
+use crate::duration::DAY;
+
 /// The minimum time between two notifications about new incidents: a customer's domains often share
 /// a server, and hosts notice its fault in one domain after the other.
-const PAUSE_MS: u64 = 3_600_000;
+const PAUSE: Duration = Duration::from_hours(1);
 /// Notifications about new incidents within a day. A server that fails again and again needs no
 /// more.
 const IN_DAY_MAX: usize = 4;
@@ -22,16 +25,15 @@ pub struct IncidentNotifications {
     /// Domains with an incident that the customer was notified of.
     pub domains: BTreeSet<String>,
     /// When notifications about new incidents were sent, within the last day.
-    pub sent_ms: Vec<u64>,
+    pub sent_at: Vec<UnixTime>,
 }
 
 impl IncidentNotifications {
     /// Whether the customer may be notified of new incidents now.
-    pub fn may_notify(&self, now_ms: u64) -> bool {
-        let within = |period_ms: u64| {
-            self.sent_ms.iter().filter(|at_ms| now_ms < at_ms.saturating_add(period_ms)).count()
-        };
-        within(PAUSE_MS) == 0 && within(DAY_MS) < IN_DAY_MAX
+    pub fn may_notify(&self, now: UnixTime) -> bool {
+        let within =
+            |period: Duration| self.sent_at.iter().filter(|at| now < **at + period).count();
+        within(PAUSE) == 0 && within(DAY) < IN_DAY_MAX
     }
 }
 
@@ -54,21 +56,21 @@ impl Notifications {
         customer: &str,
         started: &[String],
         ended: &[String],
-        now_ms: u64,
+        now: UnixTime,
     ) {
         let row = Arc::make_mut(&mut self.0).entry(customer.to_owned()).or_default();
         row.domains.extend(started.iter().cloned());
         row.domains.retain(|domain| !ended.contains(domain));
         if !started.is_empty() {
-            row.sent_ms.retain(|at_ms| now_ms < at_ms.saturating_add(DAY_MS));
-            row.sent_ms.push(now_ms);
+            row.sent_at.retain(|at| now < *at + DAY);
+            row.sent_at.push(now);
         }
     }
 
-    pub(super) fn sweep(&mut self, now_ms: u64) {
+    pub(super) fn sweep(&mut self, now: UnixTime) {
         let is_needed = |row: &IncidentNotifications| {
-            let is_recent = |at_ms: &u64| now_ms < at_ms.saturating_add(DAY_MS);
-            !row.domains.is_empty() || row.sent_ms.iter().any(is_recent)
+            let is_recent = |at: &UnixTime| now < *at + DAY;
+            !row.domains.is_empty() || row.sent_at.iter().any(is_recent)
         };
         if !self.0.values().all(is_needed) {
             Arc::make_mut(&mut self.0).retain(|_, row| is_needed(row));

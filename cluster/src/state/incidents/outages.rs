@@ -5,11 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, Incident, ProblemKind};
-use crate::clocks::AgreedTime;
+use crate::clocks::{AgreedTime, UnixTime};
+use crate::duration::days;
 use crate::state::text::clip;
 use crate::state::{HostId, State};
 
@@ -21,17 +23,17 @@ const REPLY_BYTES_MAX: usize = 300;
 /// Hosts whose mail is counted for one outage; more than a fleet has.
 const HOSTS_MAX: usize = 32;
 /// After a fault of our own hosts, they reach the servers again one by one within this time.
-const RECOVERY_MS: u64 = 10 * 60_000;
+const RECOVERY: Duration = Duration::from_mins(10);
 /// For this long after an outage, a report of its problem is taken for one that came late.
-const LATE_MS: u64 = 60_000;
+const REPORT_DELAY_MAX: Duration = Duration::from_mins(1);
 
 /// An incident of a domain's server, which may have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// Its start: milliseconds since 1970, UTC. This identifies it within its domain.
-    pub began_ms: u64,
+    /// Its start. This identifies it within its domain.
+    pub began_at: UnixTime,
     /// `None` while it lasts.
-    pub ended_ms: Option<u64>,
+    pub ended_at: Option<UnixTime>,
     /// What was wrong last.
     pub kind: ProblemKind,
     /// The server's reply, or why it could not be reached.
@@ -43,8 +45,8 @@ pub struct Outage {
     waited: BTreeMap<HostId, u64>,
     /// The names of the hosts that have had the problem, while it lasts.
     failed: BTreeSet<String>,
-    /// When our own hosts were last the cause, within [`RECOVERY_MS`]. It is hidden meanwhile.
-    ours_ms: Option<u64>,
+    /// When our own hosts were last the cause, within [`RECOVERY`]. It is hidden meanwhile.
+    ours_at: Option<UnixTime>,
 }
 
 /// How many messages waited in the queue of one host during an outage.
@@ -52,8 +54,8 @@ pub struct Outage {
 pub struct WaitedMail {
     /// The domain, as lowercase A-label.
     pub domain: String,
-    /// [`Outage::began_ms`]
-    pub began_ms: u64,
+    /// [`Outage::began_at`]
+    pub began_at: UnixTime,
     /// The host that had accepted them.
     pub accepted_by: HostId,
     /// The most at one time.
@@ -66,10 +68,10 @@ impl Outage {
         self.waited.values().fold(0, |sum, messages| sum.saturating_add(*messages))
     }
 
-    fn new(began_ms: u64, kind: ProblemKind) -> Self {
+    fn new(began_at: UnixTime, kind: ProblemKind) -> Self {
         let (reply, waited, failed) = Default::default();
-        let (ended_ms, ours_ms) = (None, None);
-        Self { began_ms, ended_ms, kind, reply, is_partial: false, waited, failed, ours_ms }
+        let (ended_at, ours_at) = (None, None);
+        Self { began_at, ended_at, kind, reply, is_partial: false, waited, failed, ours_at }
     }
 
     /// Whether this count adds something.
@@ -81,16 +83,14 @@ impl Outage {
     }
 
     /// The same outage with what is known now.
-    fn continued(mut self, incident: &Incident<'_>, now_ms: u64) -> Self {
+    fn continued(mut self, incident: &Incident<'_>, now: UnixTime) -> Self {
         self.kind = incident.kind;
         clip(incident.reply, REPLY_BYTES_MAX).clone_into(&mut self.reply);
         self.failed.extend(incident.failing.iter().map(|name| (*name).to_owned()));
         self.is_partial = incident.working.iter().any(|name| !self.failed.contains(*name));
-        self.ours_ms = match incident.cause {
-            Cause::Host => Some(now_ms),
-            Cause::Server | Cause::Path => {
-                self.ours_ms.filter(|at_ms| now_ms < at_ms.saturating_add(RECOVERY_MS))
-            }
+        self.ours_at = match incident.cause {
+            Cause::Host => Some(now),
+            Cause::Server | Cause::Path => self.ours_at.filter(|at| now < *at + RECOVERY),
         };
         self
     }
@@ -104,7 +104,7 @@ pub(crate) struct DomainOutages {
 
 impl DomainOutages {
     fn ongoing(&self) -> Option<&Outage> {
-        self.outages.last().filter(|outage| outage.ended_ms.is_none())
+        self.outages.last().filter(|outage| outage.ended_at.is_none())
     }
 }
 
@@ -132,7 +132,7 @@ impl Outages {
     /// Add a count. Repeating it does no harm.
     pub(super) fn count(&mut self, mail: &WaitedMail) {
         let Some(mut row) = self.0.get(mail.domain.as_str()).cloned() else { return };
-        let is_meant = |outage: &&mut Outage| outage.began_ms == mail.began_ms;
+        let is_meant = |outage: &&mut Outage| outage.began_at == mail.began_at;
         let outage = Arc::make_mut(&mut row).outages.iter_mut().find(is_meant);
         if let Some(outage) = outage.filter(|outage| outage.lacks(mail)) {
             outage.waited.insert(mail.accepted_by, mail.messages);
@@ -151,19 +151,17 @@ impl Outages {
 
 /// Begin, continue and end outages as the incidents are now, and delete old ones.
 pub(in crate::state) fn follow(state: &mut State) {
-    let (now_ms, mut outages) = (state.clock_ms, state.outages.clone());
-    let is_old = |outage: &Outage| {
-        outage.ended_ms.is_some_and(|at_ms| at_ms.saturating_add(OUTAGE_DAYS * 86_400_000) < now_ms)
-    };
-    let incidents = state.incidents().open(AgreedTime::from_ms(now_ms));
+    let (now, mut outages) = (state.clock, state.outages.clone());
+    let is_old = |outage: &Outage| outage.ended_at.is_some_and(|at| at + days(OUTAGE_DAYS) < now);
+    let incidents = state.incidents().open(AgreedTime::new(now));
     let failing: BTreeSet<&str> = incidents.iter().map(|incident| incident.domain).collect();
     for (domain, row) in state.outages.0.iter() {
         let has_ended = row.ongoing().is_some() && !failing.contains(&**domain);
         if has_ended || row.outages.first().is_some_and(is_old) {
             let mut row = DomainOutages::clone(row);
             if let Some(mut last) = row.outages.pop_if(|_| has_ended) {
-                (last.ended_ms, last.failed) = (Some(now_ms), BTreeSet::new());
-                row.outages.extend(last.ours_ms.is_none().then_some(last));
+                (last.ended_at, last.failed) = (Some(now), BTreeSet::new());
+                row.outages.extend(last.ours_at.is_none().then_some(last));
             }
             row.outages.retain(|outage| !is_old(outage));
             outages.put(domain, row);
@@ -172,15 +170,15 @@ pub(in crate::state) fn follow(state: &mut State) {
     for incident in &incidents {
         let known = outages.0.get(incident.domain);
         let mut all = known.map(|row| row.outages.clone()).unwrap_or_default();
-        let ongoing = all.pop_if(|last| last.ended_ms.is_none());
-        let ended_ms = all.last().and_then(|last| last.ended_ms).filter(|_| ongoing.is_none());
-        if ended_ms.is_some_and(|at_ms| incident.since_ms < at_ms && now_ms < at_ms + LATE_MS) {
+        let ongoing = all.pop_if(|last| last.ended_at.is_none());
+        let ended_at = all.last().and_then(|last| last.ended_at).filter(|_| ongoing.is_none());
+        if ended_at.is_some_and(|at| incident.since < at && now < at + REPORT_DELAY_MAX) {
             continue;
         }
         let outage = ongoing
             .unwrap_or_else(|| Outage::new(start(state, incident, all.last()), incident.kind));
         all.drain(..all.len().saturating_sub(OUTAGES_MAX - 1));
-        all.push(outage.continued(incident, now_ms));
+        all.push(outage.continued(incident, now));
         let row = DomainOutages { outages: all };
         outages.put(incident.domain, row);
     }
@@ -188,12 +186,12 @@ pub(in crate::state) fn follow(state: &mut State) {
 }
 
 /// When a new outage began. A problem that outlasts maintenance or a customer begins anew.
-fn start(state: &State, incident: &Incident<'_>, previous: Option<&Outage>) -> u64 {
-    let earliest_ms = previous
-        .and_then(|outage| outage.ended_ms)
-        .unwrap_or(0)
-        .max(state.domains.former.ended_ms(incident.domain));
-    if incident.since_ms < earliest_ms { state.clock_ms } else { incident.since_ms }
+fn start(state: &State, incident: &Incident<'_>, previous: Option<&Outage>) -> UnixTime {
+    let earliest = previous
+        .and_then(|outage| outage.ended_at)
+        .unwrap_or(UnixTime::EPOCH)
+        .max(state.domains.former.ended_at(incident.domain));
+    if incident.since < earliest { state.clock } else { incident.since }
 }
 
 /// The outages of customers' servers. Faults of our own hosts and maintenance are not among them.
@@ -206,18 +204,18 @@ impl<'a> OutagesView<'a> {
     /// Those that the present customer of a domain has had, the newest first.
     pub fn of_domain(self, domain: &str) -> impl Iterator<Item = &'a Outage> + use<'a> {
         let all = self.row(domain).into_iter().flat_map(|row| row.outages.iter().rev());
-        all.filter(|outage| outage.ours_ms.is_none())
+        all.filter(|outage| outage.ours_at.is_none())
     }
 
     /// The start of the outage that a domain has now, whatever its cause.
-    pub fn ongoing_since_ms(self, domain: &str) -> Option<u64> {
-        Some(self.row(domain)?.ongoing()?.began_ms)
+    pub fn ongoing_since(self, domain: &str) -> Option<UnixTime> {
+        Some(self.row(domain)?.ongoing()?.began_at)
     }
 
     /// Whether this count would add something.
     pub fn lacks(self, mail: &WaitedMail) -> bool {
         let mut all = self.row(&mail.domain).into_iter().flat_map(|row| &row.outages);
-        all.any(|outage| outage.began_ms == mail.began_ms && outage.lacks(mail))
+        all.any(|outage| outage.began_at == mail.began_at && outage.lacks(mail))
     }
 
     fn row(self, domain: &str) -> Option<&'a DomainOutages> {

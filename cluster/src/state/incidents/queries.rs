@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{DomainReports, Finding, IncidentNotifications, ProblemKind, Reported, ServerProblem};
-use crate::clocks::AgreedTime;
+use crate::clocks::{AgreedTime, UnixTime};
 use crate::state::settings::queue;
 use crate::state::{Domain, HostId, HostState, Route, State};
 
@@ -55,8 +55,7 @@ pub struct Incident<'a> {
     pub kind: ProblemKind,
     /// Where the cause is.
     pub cause: Cause,
-    /// Since when: milliseconds since 1970, UTC.
-    pub since_ms: u64,
+    pub since: UnixTime,
     /// The server's last reply, or why it cannot be reached.
     pub reply: &'a str,
     /// The names of the hosts that have the problem.
@@ -68,10 +67,10 @@ pub struct Incident<'a> {
 /// What a host has reported about a domain with a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwnReport<'a> {
-    /// When the problem began on the first host: milliseconds since 1970, UTC.
-    pub since_ms: u64,
+    /// When the problem began on the first host.
+    pub since: UnixTime,
     /// When this host reported last, and what.
-    pub own: Option<(u64, &'a Finding)>,
+    pub own: Option<(UnixTime, &'a Finding)>,
 }
 
 /// The incidents of customers' servers.
@@ -99,7 +98,7 @@ impl<'a> IncidentsView<'a> {
         self.state.incidents.domains.get(domain).is_some_and(|row| {
             let mut problems = self.current(row, now).filter_map(|(_, one)| one.problem());
             problems.any(|problem| problem.kind == ProblemKind::Down)
-                && !self.current(row, now).any(|(_, one)| one.works_since(row.since_ms))
+                && !self.current(row, now).any(|(_, one)| one.works_since(row.since))
         })
     }
 
@@ -107,8 +106,8 @@ impl<'a> IncidentsView<'a> {
     pub fn reported(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
         let rows = self.state.incidents.domains.iter();
         let own = |row: &'a DomainReports| {
-            let own = row.hosts.get(&host).map(|own| (own.at_ms, &own.finding));
-            OwnReport { since_ms: row.since_ms, own }
+            let own = row.hosts.get(&host).map(|own| (own.at, &own.finding));
+            OwnReport { since: row.since, own }
         };
         rows.map(|(domain, row)| (domain.as_str(), own(row))).collect()
     }
@@ -152,14 +151,14 @@ impl<'a> IncidentsView<'a> {
         let is_sound = |host: &HostId| !faulty.contains(host);
         let first = |only_sound: bool| {
             let of_hosts = problems().filter(|(host, _)| !only_sound || is_sound(host));
-            of_hosts.map(|(_, problem)| problem).min_by_key(|problem| problem.since_ms)
+            of_hosts.map(|(_, problem)| problem).min_by_key(|problem| problem.since)
         };
         let names = |hosts: &mut dyn Iterator<Item = HostId>| -> Vec<&'a str> {
             let hosts = hosts.filter_map(|id| self.state.hosts.get(id));
             hosts.map(|host| host.name.as_str()).collect()
         };
         let working =
-            names(&mut reports().filter(|(_, r)| r.works_since(row.since_ms)).map(|(id, _)| id));
+            names(&mut reports().filter(|(_, r)| r.works_since(row.since)).map(|(id, _)| id));
         let (problem, cause) = match first(true) {
             Some(problem) if working.is_empty() => (problem, Cause::Server),
             Some(problem) => (problem, Cause::Path),
@@ -170,7 +169,7 @@ impl<'a> IncidentsView<'a> {
             customer,
             kind: problem.kind,
             cause,
-            since_ms: row.since_ms,
+            since: row.since,
             reply: &problem.reply,
             failing: names(&mut problems().map(|(host, _)| host)),
             working,
@@ -186,7 +185,7 @@ impl<'a> IncidentsView<'a> {
         let is_current = move |(host, reported): &(&HostId, &Reported)| {
             let host = self.state.hosts.get(**host);
             let is_in_fleet = host.is_some_and(|h| !matches!(h.state, HostState::Retired { .. }));
-            is_in_fleet && reported.is_current(now.ms())
+            is_in_fleet && reported.is_current(now.time())
         };
         row.hosts.iter().filter(is_current).map(|(host, reported)| (*host, reported))
     }
@@ -206,7 +205,7 @@ impl<'a> IncidentsView<'a> {
             let is_relevant = |problem: &ServerProblem| {
                 matches!(problem.kind, ProblemKind::Down | ProblemKind::RejectsRelay)
             };
-            let works_elsewhere = self.current(row, now).any(|(_, r)| r.works_since(row.since_ms));
+            let works_elsewhere = self.current(row, now).any(|(_, r)| r.works_since(row.since));
             for (host, reported) in self.current(row, now) {
                 if reported.problem().is_some_and(is_relevant) {
                     let problems = hosts.entry(host).or_default();

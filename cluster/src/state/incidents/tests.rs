@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use super::*;
 use crate::clocks::AgreedTime;
+use crate::clocks::testing::EPOCH;
+use crate::duration::{MILLISECOND, MINUTE, days};
 use crate::state::{
     ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainChange,
     DomainCommand, HostCommand, HostId, NewHost, Request, State,
 };
 
-const MINUTE: u64 = 60_000;
-
 /// A fleet whose customers have one domain and one server each.
 struct Fleet {
     state: State,
     index: u64,
-    now_ms: u64,
+    now: UnixTime,
 }
 
 impl Fleet {
     fn new(hosts: u8, customers: u64) -> Self {
-        let mut fleet = Self { state: State::default(), index: 0, now_ms: MINUTE };
+        let mut fleet = Self { state: State::default(), index: 0, now: EPOCH + MINUTE };
         for n in 1..=hosts {
             let host = NewHost {
                 name: format!("mx{n}"),
@@ -34,7 +34,11 @@ impl Fleet {
                 continue;
             }
             let (token, name) = ([n; 32], host.name.clone());
-            fleet.apply(ClusterCommand::IssueToken { hash: token, name, expires_ms: 2 * MINUTE });
+            fleet.apply(ClusterCommand::IssueToken {
+                hash: token,
+                name,
+                expires_at: EPOCH + 2 * MINUTE,
+            });
             fleet.apply(ClusterCommand::Join { token, host });
         }
         for n in 0..customers {
@@ -53,7 +57,7 @@ impl Fleet {
 
     fn apply(&mut self, command: impl Into<Command>) {
         self.index += 1;
-        let request = Request::new(self.index.into(), "test", self.now_ms, command);
+        let request = Request::new(self.index.into(), "test", self.now, command);
         self.state.apply(self.index, &request).unwrap();
     }
 
@@ -65,17 +69,17 @@ impl Fleet {
 
     /// The open incidents as `domain kind cause`.
     fn open(&self) -> Vec<String> {
-        let open = self.state.incidents().open(AgreedTime::from_ms(self.now_ms)).into_iter();
+        let open = self.state.incidents().open(AgreedTime::new(self.now)).into_iter();
         let words =
             |i: Incident<'_>| format!("{} {} {}", i.domain, i.kind.as_str(), i.cause.as_str());
         open.map(words).collect()
     }
 }
 
-const WORKS: Finding = Finding::Works { at_ms: 2 * MINUTE };
+const WORKS: Finding = Finding::Works { at: UnixTime::from_secs(2 * 60) };
 
 fn fails(kind: ProblemKind) -> Finding {
-    Finding::Fails(ServerProblem { kind, since_ms: MINUTE, reply: "no".to_owned() })
+    Finding::Fails(ServerProblem { kind, since: EPOCH + MINUTE, reply: "no".to_owned() })
 }
 
 #[test]
@@ -86,12 +90,12 @@ fn the_hosts_that_have_the_problem_show_its_cause() {
     fleet.report(2, 1..2, &fails(ProblemKind::Down));
     fleet.report(3, 1..2, &WORKS);
     assert_eq!(fleet.open(), ["c1.test down path"]);
-    let (index, before) = (fleet.state.clone(), Finding::Works { at_ms: MINUTE });
+    let (index, before) = (fleet.state.clone(), Finding::Works { at: EPOCH + MINUTE });
     fleet.report(3, 1..2, &before);
     assert_eq!(fleet.open(), ["c1.test down server"], "it worked before the problem began");
     fleet.state = index;
     let view = fleet.state.incidents();
-    let incident = view.of_domain("c1.test", AgreedTime::from_ms(fleet.now_ms)).unwrap();
+    let incident = view.of_domain("c1.test", AgreedTime::new(fleet.now)).unwrap();
     assert_eq!((incident.failing, incident.working), (vec!["mx1", "mx2"], vec!["mx3"]));
     fleet.report(1, 1..2, &WORKS);
     fleet.report(2, 1..2, &WORKS);
@@ -127,7 +131,7 @@ fn a_host_that_reaches_nobody_blames_no_customer() {
 fn reports_of_a_lost_host_expire() {
     let mut fleet = Fleet::new(2, 2);
     fleet.report(2, 0..1, &fails(ProblemKind::Slow));
-    fleet.now_ms += REPORT_LIFETIME_MS;
+    fleet.now += REPORT_LIFETIME;
     assert!(fleet.open().is_empty());
     fleet.apply(Command::Tick);
     assert!(fleet.state.incidents.domains.is_empty());
@@ -138,14 +142,14 @@ fn a_customer_is_notified_once_an_hour_and_four_times_a_day() {
     let mut fleet = Fleet::new(1, 1);
     let mut sent = 0;
     for minute in 0..24 * 60 {
-        fleet.now_ms = (minute + 1) * MINUTE;
-        if fleet.state.incidents().notifications("c0").may_notify(fleet.now_ms) {
+        fleet.now = EPOCH + (minute + 1) * MINUTE;
+        if fleet.state.incidents().notifications("c0").may_notify(fleet.now) {
             assert!(sent > 0 || minute == 0);
             sent += 1;
             let (customer, started) = ("c0".to_owned(), vec!["c0.test".to_owned()]);
             fleet.apply(IncidentCommand::Notified { customer, started, ended: Vec::new() });
             assert!(
-                !fleet.state.incidents().notifications("c0").may_notify(fleet.now_ms + 59 * MINUTE)
+                !fleet.state.incidents().notifications("c0").may_notify(fleet.now + 59 * MINUTE)
             );
         }
     }
@@ -160,12 +164,12 @@ fn a_customer_is_notified_once_an_hour_and_four_times_a_day() {
 fn maintenance_hides_the_incident_until_it_ends() {
     let mut fleet = Fleet::new(1, 1);
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
-    let window = MaintenanceWindow { starts_ms: 2 * MINUTE, ends_ms: 3 * MINUTE };
+    let window = MaintenanceWindow { starts_at: EPOCH + 2 * MINUTE, ends_at: EPOCH + 3 * MINUTE };
     let domains = vec!["c0.test".to_owned()];
     let window = Some(window);
     fleet.apply(IncidentCommand::SetMaintenance { domains, window });
     let open = [1, 2, 3].map(|minute| {
-        fleet.now_ms = minute * MINUTE;
+        fleet.now = EPOCH + minute * MINUTE;
         fleet.open().len()
     });
     assert_eq!(open, [1, 0, 1]);
@@ -188,8 +192,8 @@ fn a_queue_lifetime_can_only_be_extended() {
     let mut copy = State::default();
     fleet.state.parts().for_each(|part| copy.restore(part));
     assert_eq!(
-        copy.incidents().open(AgreedTime::from_ms(fleet.now_ms)),
-        fleet.state.incidents().open(AgreedTime::from_ms(fleet.now_ms))
+        copy.incidents().open(AgreedTime::new(fleet.now)),
+        fleet.state.incidents().open(AgreedTime::new(fleet.now))
     );
     assert_eq!(
         copy.incidents().lifetime(copy.domains().get("c0.test")),
@@ -200,14 +204,15 @@ fn a_queue_lifetime_can_only_be_extended() {
 impl Fleet {
     /// The outages of `c0.test`: first minute, last minute, and messages.
     fn outages(&self) -> Vec<(u64, Option<u64>, u64)> {
-        let row =
-            |o: &Outage| (o.began_ms / MINUTE, o.ended_ms.map(|ms| ms / MINUTE), o.messages());
+        let row = |o: &Outage| {
+            (o.began_at.periods(MINUTE), o.ended_at.map(|at| at.periods(MINUTE)), o.messages())
+        };
         self.state.outages().of_domain("c0.test").map(row).collect()
     }
 
     fn waited(&mut self, accepted_by: HostId, messages: u64) {
         let domain = "c0.test".to_owned();
-        let counts = vec![WaitedMail { domain, began_ms: MINUTE, accepted_by, messages }];
+        let counts = vec![WaitedMail { domain, began_at: EPOCH + MINUTE, accepted_by, messages }];
         self.apply(IncidentCommand::Waited { counts });
     }
 }
@@ -219,16 +224,16 @@ fn an_outage_outlasts_its_incident_for_90_days_and_counts_transferred_mail_once(
     // The third count is that of the host to which the first has transferred a part of its mail.
     [(1, 5), (2, 3), (1, 4)].into_iter().for_each(|(host, messages)| fleet.waited(host, messages));
     assert_eq!(fleet.outages(), [(1, None, 8)]);
-    fleet.now_ms = 7 * MINUTE;
+    fleet.now = EPOCH + 7 * MINUTE;
     fleet.report(1, 0..1, &WORKS);
     fleet.waited(2, 4);
     let parts: Vec<_> = fleet.state.parts().collect();
     fleet.state = State::default();
     parts.into_iter().for_each(|part| fleet.state.restore(part));
-    fleet.now_ms += OUTAGE_DAYS * 24 * 60 * MINUTE;
+    fleet.now += days(OUTAGE_DAYS);
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(1, Some(7), 9)]);
-    fleet.now_ms += 1;
+    fleet.now += MILLISECOND;
     fleet.apply(Command::Tick);
     assert_eq!(fleet.state.outages.rows().count(), 0);
 }
@@ -238,7 +243,7 @@ fn a_server_that_flaps_pushes_out_only_its_own_outages() {
     let mut fleet = Fleet::new(1, 2);
     for customer in std::iter::once(0).chain([1; 100]) {
         fleet.report(1, customer..=customer, &fails(ProblemKind::Down));
-        fleet.now_ms += MINUTE;
+        fleet.now += MINUTE;
         fleet.report(1, customer..=customer, &WORKS);
     }
     assert_eq!(fleet.outages(), [(1, Some(2), 0)]);
@@ -262,11 +267,11 @@ fn a_fault_of_our_own_host_is_no_outage_of_a_customer() {
 fn a_late_report_of_an_outage_begins_no_second_one() {
     let mut fleet = Fleet::new(2, 1);
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
-    fleet.now_ms = 7 * MINUTE;
+    fleet.now = EPOCH + 7 * MINUTE;
     fleet.report(1, 0..1, &WORKS);
     fleet.report(2, 0..1, &fails(ProblemKind::Down));
     assert_eq!(fleet.outages(), [(1, Some(7), 0)]);
-    fleet.now_ms = 9 * MINUTE;
+    fleet.now = EPOCH + 9 * MINUTE;
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(9, None, 0), (1, Some(7), 0)], "unless the problem stays");
 }
@@ -275,7 +280,7 @@ fn a_late_report_of_an_outage_begins_no_second_one() {
 fn an_outage_ends_when_the_last_host_that_reports_it_is_retired() {
     let mut fleet = Fleet::new(2, 1);
     fleet.report(2, 0..1, &fails(ProblemKind::Down));
-    fleet.now_ms = 2 * MINUTE;
+    fleet.now = EPOCH + 2 * MINUTE;
     fleet.apply(HostCommand::Retire { name: "mx2".to_owned(), force: true, moves: Vec::new() });
     assert_eq!(fleet.outages(), [(1, Some(2), 0)]);
 }
@@ -284,11 +289,11 @@ fn an_outage_ends_when_the_last_host_that_reports_it_is_retired() {
 fn maintenance_interrupts_an_outage() {
     let mut fleet = Fleet::new(1, 1);
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
-    fleet.now_ms = 2 * MINUTE;
-    let window = MaintenanceWindow { starts_ms: 2 * MINUTE, ends_ms: 9 * MINUTE };
+    fleet.now = EPOCH + 2 * MINUTE;
+    let window = MaintenanceWindow { starts_at: EPOCH + 2 * MINUTE, ends_at: EPOCH + 9 * MINUTE };
     let window = Some(window);
     fleet.apply(IncidentCommand::SetMaintenance { domains: vec!["c0.test".to_owned()], window });
-    fleet.now_ms = 9 * MINUTE;
+    fleet.now = EPOCH + 9 * MINUTE;
     fleet.apply(Command::Tick);
     assert_eq!(fleet.outages(), [(9, None, 0), (1, Some(2), 0)]);
 }
@@ -298,7 +303,7 @@ fn a_later_customer_of_a_domain_sees_no_earlier_outage() {
     let mut fleet = Fleet::new(1, 2);
     fleet.report(1, 0..1, &fails(ProblemKind::Down));
     fleet.waited(1, 5);
-    fleet.now_ms = 5 * MINUTE;
+    fleet.now = EPOCH + 5 * MINUTE;
     let name = "c0.test".to_owned();
     let change = DomainChange { customer: Some("c1".to_owned()), ..DomainChange::default() };
     fleet.apply(DomainCommand::Set { name: name.clone(), change });

@@ -99,18 +99,18 @@ impl LinkCommand {
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
-        let (now_ms, life_ms) = (state.clock_ms, state.links().lifetime_ms());
+        let (now, lifetime) = (state.clock, state.links().lifetime());
         match self {
             Self::Issue { hash, customer, request } => {
                 state.customers.require(customer)?;
                 if let LinkRequest::Named(operator) = request {
                     state.operators.require(operator)?;
                 }
-                let ends_ms = now_ms.saturating_add(life_ms);
+                let ends_at = now + lifetime;
                 let (customer, request) = (customer.clone(), request.clone());
-                let link = Link { customer, made_ms: now_ms, ends_ms, request };
-                state.links.sweep(life_ms, now_ms);
-                state.links.issue(*hash, link, (life_ms, now_ms))
+                let link = Link { customer, created_at: now, ends_at, request };
+                state.links.sweep(lifetime, now);
+                state.links.issue(*hash, link, (lifetime, now))
             }
             Self::Unlist { hash, address } => {
                 require_own(state, hash, domain_of(address))?;
@@ -130,7 +130,7 @@ impl LinkCommand {
                 Ok(changed)
             }
             Self::End { hash } => {
-                state.links.valid(hash, life_ms, now_ms).ok_or_else(invalid)?;
+                state.links.valid(hash, lifetime, now).ok_or_else(invalid)?;
                 Arc::make_mut(&mut state.links.rows).remove(hash);
                 Ok(1)
             }
@@ -140,7 +140,7 @@ impl LinkCommand {
 
 /// The domain must belong to the customer of the link, who may make changes.
 fn require_own(state: &State, hash: &[u8; 32], domain: &str) -> Result<(), CommandError> {
-    let (customer, _) = state.links().customer(hash, state.clock_ms).ok_or_else(invalid)?;
+    let (customer, _) = state.links().customer(hash, state.clock).ok_or_else(invalid)?;
     let domain = state.domains.get(domain);
     if domain.is_none_or(|domain| domain.customer != customer.id) {
         return Err(CommandError::not_found("this domain does not belong to the customer"));

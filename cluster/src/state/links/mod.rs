@@ -14,6 +14,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ pub use queries::LinksView;
 use super::collections::in_pieces;
 use super::hosts::Hash;
 use super::{CommandError, Outcome};
+use crate::clocks::UnixTime;
+use crate::duration::{DAY, HOUR};
 
 /// Links of one customer that were requested in the same way. A new one replaces the one that
 /// expires first, so that requests of strangers cannot replace links of an operator or a contact.
@@ -32,22 +35,20 @@ const MAILED_IN_HOUR_MAX: usize = 3;
 /// Notifications to all contacts of a customer within a day. Its domains, by which strangers can
 /// request them, are public.
 const MAILED_IN_DAY_MAX: usize = 6;
-const HOUR_MS: u64 = 3_600_000;
-const DAY_MS: u64 = 24 * HOUR_MS;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Link {
     customer: String,
-    made_ms: u64,
+    created_at: UnixTime,
     /// According to the setting when it was made.
-    ends_ms: u64,
+    ends_at: UnixTime,
     request: LinkRequest,
 }
 
 /// A notification with a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mailed {
-    at_ms: u64,
+    at: UnixTime,
     customer: String,
     request: LinkRequest,
 }
@@ -69,47 +70,52 @@ pub(super) struct Links {
 
 impl Link {
     /// A lower setting also applies to old links.
-    fn ends_ms(&self, life_ms: u64) -> u64 {
-        self.ends_ms.min(self.made_ms.saturating_add(life_ms))
+    fn ends_at(&self, lifetime: Duration) -> UnixTime {
+        self.ends_at.min(self.created_at + lifetime)
     }
 }
 
 impl Links {
     /// A valid link, and when it expires.
-    fn valid(&self, hash: &Hash, life_ms: u64, now_ms: u64) -> Option<(&Link, u64)> {
+    fn valid(&self, hash: &Hash, lifetime: Duration, now: UnixTime) -> Option<(&Link, UnixTime)> {
         let link = self.rows.get(hash)?;
-        let ends_ms = link.ends_ms(life_ms);
-        (now_ms < ends_ms).then_some((link, ends_ms))
+        let ends_at = link.ends_at(lifetime);
+        (now < ends_at).then_some((link, ends_at))
     }
 
     /// Whether a notification can be sent now.
-    fn may_mail(&self, customer: &str, request: &LinkRequest, life_ms: u64, now_ms: u64) -> bool {
-        let mailed_within = |period_ms| {
+    fn may_mail(
+        &self,
+        customer: &str,
+        request: &LinkRequest,
+        lifetime: Duration,
+        now: UnixTime,
+    ) -> bool {
+        let mailed_within = |period| {
             let alike = |one: &&Mailed| one.customer == customer && one.request == *request;
-            let recent =
-                self.mailed.iter().filter(move |one| is_within(period_ms, one.at_ms, now_ms));
+            let recent = self.mailed.iter().filter(move |one| is_within(period, one.at, now));
             recent.filter(alike).count()
         };
         // All contacts got a link within the last hour that still works.
         let has_link = |link: &Link| {
             link.customer == customer
                 && link.request == LinkRequest::Domain
-                && is_within(HOUR_MS, link.made_ms, now_ms)
-                && now_ms < link.ends_ms(life_ms)
+                && is_within(HOUR, link.created_at, now)
+                && now < link.ends_at(lifetime)
         };
         match request {
             LinkRequest::Operator | LinkRequest::Named(_) => true,
-            LinkRequest::Contact(_) => mailed_within(HOUR_MS) < MAILED_IN_HOUR_MAX,
+            LinkRequest::Contact(_) => mailed_within(HOUR) < MAILED_IN_HOUR_MAX,
             LinkRequest::Domain => {
-                mailed_within(HOUR_MS) < MAILED_IN_HOUR_MAX
-                    && mailed_within(DAY_MS) < MAILED_IN_DAY_MAX
+                mailed_within(HOUR) < MAILED_IN_HOUR_MAX
+                    && mailed_within(DAY) < MAILED_IN_DAY_MAX
                     && !self.rows.values().any(has_link)
             }
         }
     }
 
-    fn issue(&mut self, hash: Hash, link: Link, (life_ms, now_ms): (u64, u64)) -> Outcome {
-        if !self.may_mail(&link.customer, &link.request, life_ms, now_ms) {
+    fn issue(&mut self, hash: Hash, link: Link, (lifetime, now): (Duration, UnixTime)) -> Outcome {
+        if !self.may_mail(&link.customer, &link.request, lifetime, now) {
             return Err(CommandError::conflict(
                 "links were mailed lately and still work; request another one later",
             ));
@@ -119,13 +125,13 @@ impl Links {
         }
         let alike = |other: &Link| other.customer == link.customer && other.request == link.request;
         let theirs = || self.rows.iter().filter(|(_, other)| alike(other));
-        let first = theirs().min_by_key(|(hash, other)| (other.ends_ms, **hash));
+        let first = theirs().min_by_key(|(hash, other)| (other.ends_at, **hash));
         let replaced = first.map(|(hash, _)| *hash).filter(|_| theirs().count() >= OF_CUSTOMER_MAX);
         if link.request.is_mailed() {
             let mailed = Arc::make_mut(&mut self.mailed);
-            mailed.retain(|one| is_within(DAY_MS, one.at_ms, now_ms));
+            mailed.retain(|one| is_within(DAY, one.at, now));
             let (customer, request) = (link.customer.clone(), link.request.clone());
-            mailed.push(Mailed { at_ms: now_ms, customer, request });
+            mailed.push(Mailed { at: now, customer, request });
         }
         let rows = Arc::make_mut(&mut self.rows);
         if let Some(replaced) = replaced {
@@ -136,8 +142,8 @@ impl Links {
     }
 
     /// Delete expired links.
-    pub(super) fn sweep(&mut self, life_ms: u64, now_ms: u64) {
-        let has_ended = |link: &Link| link.ends_ms(life_ms) <= now_ms;
+    pub(super) fn sweep(&mut self, lifetime: Duration, now: UnixTime) {
+        let has_ended = |link: &Link| link.ends_at(lifetime) <= now;
         if self.rows.values().any(has_ended) {
             Arc::make_mut(&mut self.rows).retain(|_, link| !has_ended(link));
         }
@@ -177,6 +183,6 @@ impl Links {
     }
 }
 
-fn is_within(period_ms: u64, at_ms: u64, now_ms: u64) -> bool {
-    now_ms < at_ms.saturating_add(period_ms)
+fn is_within(period: Duration, at: UnixTime, now: UnixTime) -> bool {
+    now < at + period
 }

@@ -1,6 +1,9 @@
 //! Queries about login links.
 
+use std::time::Duration;
+
 use super::LinkRequest;
+use crate::clocks::UnixTime;
 use crate::state::settings::customer;
 use crate::state::{Customer, Operator, State};
 
@@ -13,10 +16,10 @@ pub struct LinksView<'a> {
 impl<'a> LinksView<'a> {
     /// The customer that a link belongs to, and when the link expires; `None` if it is not valid.
     /// `hash` is SHA-256 of the link's secret.
-    pub fn customer(self, hash: &[u8; 32], now_ms: u64) -> Option<(&'a Customer, u64)> {
-        let now_ms = now_ms.max(self.state.clock_ms);
-        let (link, ends_ms) = self.state.links.valid(hash, self.lifetime_ms(), now_ms)?;
-        Some((self.state.customers.get(&link.customer)?, ends_ms))
+    pub fn customer(self, hash: &[u8; 32], now: UnixTime) -> Option<(&'a Customer, UnixTime)> {
+        let now = now.max(self.state.clock);
+        let (link, ends_at) = self.state.links.valid(hash, self.lifetime(), now)?;
+        Some((self.state.customers.get(&link.customer)?, ends_at))
     }
 
     /// The operator whose rights a link has; `None` if it has those of its customer.
@@ -28,12 +31,12 @@ impl<'a> LinksView<'a> {
     }
 
     /// Whether a link can be mailed to a customer now because of this request.
-    pub fn may_mail(self, customer: &str, request: &LinkRequest, now_ms: u64) -> bool {
-        let now_ms = now_ms.max(self.state.clock_ms);
-        self.state.links.may_mail(customer, request, self.lifetime_ms(), now_ms)
+    pub fn may_mail(self, customer: &str, request: &LinkRequest, now: UnixTime) -> bool {
+        let now = now.max(self.state.clock);
+        self.state.links.may_mail(customer, request, self.lifetime(), now)
     }
 
-    pub(in crate::state) fn lifetime_ms(self) -> u64 {
-        self.state.settings.ms(customer::LINK_LIFETIME)
+    pub(in crate::state) fn lifetime(self) -> Duration {
+        self.state.settings.get(customer::LINK_LIFETIME)
     }
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
+use crate::clocks::testing::{EPOCH, at_ms};
+use crate::duration::{MILLISECOND, SECOND, millis};
 use crate::state::{
     BlacklistCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand,
     MessageKey, RecipientEvent, Request, SettingCommand, State,
@@ -22,7 +24,7 @@ impl Bench {
         for id in ["acme", "bolt"] {
             bench
                 .ask(
-                    0,
+                    EPOCH,
                     Command::Customer(CustomerCommand::Add(Customer {
                         id: id.to_owned(),
                         name: id.to_owned(),
@@ -32,11 +34,11 @@ impl Bench {
                 )
                 .unwrap();
             let domain = Domain::new(&format!("{id}.test"), id, "mx".parse().unwrap());
-            bench.ask(0, Command::Domain(DomainCommand::Add(domain))).unwrap();
+            bench.ask(EPOCH, Command::Domain(DomainCommand::Add(domain))).unwrap();
         }
         let rejected = |id: &str| RecipientEvent::Rejected {
             address: format!("gone@{id}.test"),
-            at_ms: 0,
+            at: EPOCH,
             reply: "550 5.1.1 no".to_owned(),
             message: MessageKey { node: 1, accepted_us: 0 },
         };
@@ -47,61 +49,67 @@ impl Bench {
             sequence: 1,
             events,
         });
-        assert_eq!(bench.ask(0, report), Ok(2));
+        assert_eq!(bench.ask(EPOCH, report), Ok(2));
         bench
     }
 
-    fn ask(&mut self, at_ms: u64, command: Command) -> Outcome {
+    fn ask(&mut self, at: UnixTime, command: Command) -> Outcome {
         self.index += 1;
-        self.state.apply(self.index, &Request::new(self.index.into(), "test", at_ms, command))
+        self.state.apply(self.index, &Request::new(self.index.into(), "test", at, command))
     }
 
     /// By an operator.
-    fn issue(&mut self, at_ms: u64, number: u8, customer: &str) -> Outcome {
-        self.request(at_ms, number, customer, LinkRequest::Operator)
+    fn issue(&mut self, at: UnixTime, number: u8, customer: &str) -> Outcome {
+        self.request(at, number, customer, LinkRequest::Operator)
     }
 
-    fn request(&mut self, at_ms: u64, number: u8, of: &str, request: LinkRequest) -> Outcome {
+    fn request(&mut self, at: UnixTime, number: u8, of: &str, request: LinkRequest) -> Outcome {
         let (hash, customer) = ([number; 32], of.to_owned());
-        self.ask(at_ms, Command::Link(LinkCommand::Issue { hash, customer, request }))
+        self.ask(at, Command::Link(LinkCommand::Issue { hash, customer, request }))
     }
 
-    fn unlist(&mut self, at_ms: u64, number: u8, address: &str) -> Outcome {
+    fn unlist(&mut self, at: UnixTime, number: u8, address: &str) -> Outcome {
         let (hash, address) = ([number; 32], address.to_owned());
-        self.ask(at_ms, Command::Link(LinkCommand::Unlist { hash, address }))
+        self.ask(at, Command::Link(LinkCommand::Unlist { hash, address }))
     }
 
     fn set(&mut self, name: &str, value: &str) {
         let (name, value) = (name.to_owned(), Some(value.to_owned()));
-        self.ask(0, Command::Setting(SettingCommand::Set { name, value })).unwrap();
+        self.ask(EPOCH, Command::Setting(SettingCommand::Set { name, value })).unwrap();
     }
 
-    fn whose(&self, number: u8, now_ms: u64) -> Option<&str> {
-        self.state.links().customer(&[number; 32], now_ms).map(|(customer, _)| &*customer.id)
+    fn whose(&self, number: u8, now: UnixTime) -> Option<&str> {
+        self.state.links().customer(&[number; 32], now).map(|(customer, _)| &*customer.id)
     }
 
     fn refused(&self, domain: &str) -> usize {
-        self.state.blacklist().rejected_in(&BTreeSet::from([domain]), 1).count()
+        self.state.blacklist().rejected_in(&BTreeSet::from([domain]), at_ms(1)).count()
     }
 }
 
 #[test]
 fn a_link_is_valid_for_its_customer_and_a_limited_time() {
     let mut bench = Bench::new();
-    bench.issue(0, 1, "nobody").unwrap_err();
-    assert_eq!(bench.issue(0, 1, "acme"), Ok(1));
-    assert_eq!(bench.issue(0, 2, "bolt"), Ok(1));
-    bench.issue(0, 2, "acme").unwrap_err();
-    assert_eq!((bench.whose(1, 5), bench.whose(2, 5)), (Some("acme"), Some("bolt")));
-    assert_eq!((bench.whose(3, 5), bench.whose(1, DAY_MS)), (None, None));
+    bench.issue(EPOCH, 1, "nobody").unwrap_err();
+    assert_eq!(bench.issue(EPOCH, 1, "acme"), Ok(1));
+    assert_eq!(bench.issue(EPOCH, 2, "bolt"), Ok(1));
+    bench.issue(EPOCH, 2, "acme").unwrap_err();
+    assert_eq!((bench.whose(1, at_ms(5)), bench.whose(2, at_ms(5))), (Some("acme"), Some("bolt")));
+    assert_eq!((bench.whose(3, at_ms(5)), bench.whose(1, EPOCH + DAY)), (None, None));
     // A lower lifetime also applies to old links; a higher one does not revive them.
     bench.set("customer.link_lifetime", "1h");
-    assert_eq!((bench.whose(1, HOUR_MS - 1), bench.whose(1, HOUR_MS)), (Some("acme"), None));
+    assert_eq!(
+        (bench.whose(1, EPOCH + HOUR - MILLISECOND), bench.whose(1, EPOCH + HOUR)),
+        (Some("acme"), None)
+    );
     bench.set("customer.link_lifetime", "2d");
-    assert_eq!((bench.whose(1, DAY_MS - 1), bench.whose(1, DAY_MS)), (Some("acme"), None));
+    assert_eq!(
+        (bench.whose(1, EPOCH + DAY - MILLISECOND), bench.whose(1, EPOCH + DAY)),
+        (Some("acme"), None)
+    );
     // The fleet's clock counts if a host's clock is behind.
-    bench.ask(DAY_MS, Command::Tick).unwrap();
-    assert_eq!(bench.whose(1, 5), None);
+    bench.ask(EPOCH + DAY, Command::Tick).unwrap();
+    assert_eq!(bench.whose(1, at_ms(5)), None);
     assert!(bench.state.links.rows.is_empty(), "expired links are deleted");
 }
 
@@ -109,44 +117,48 @@ fn a_link_is_valid_for_its_customer_and_a_limited_time() {
 fn links_end_with_their_customer_its_contacts_or_on_request() {
     let mut bench = Bench::new();
     for number in 1..=4 {
-        bench.issue(0, number, if number == 4 { "bolt" } else { "acme" }).unwrap();
+        bench.issue(EPOCH, number, if number == 4 { "bolt" } else { "acme" }).unwrap();
     }
     let end = |number| Command::Link(LinkCommand::End { hash: [number; 32] });
-    assert_eq!(bench.ask(1, end(1)), Ok(1));
-    bench.ask(1, end(1)).unwrap_err();
-    assert_eq!((bench.whose(1, 1), bench.whose(2, 1)), (None, Some("acme")));
+    assert_eq!(bench.ask(at_ms(1), end(1)), Ok(1));
+    bench.ask(at_ms(1), end(1)).unwrap_err();
+    assert_eq!((bench.whose(1, at_ms(1)), bench.whose(2, at_ms(1))), (None, Some("acme")));
     let rename = |contacts| {
         Command::Customer(CustomerCommand::Set { id: "acme".to_owned(), name: None, contacts })
     };
-    bench.ask(1, rename(None)).unwrap();
-    assert_eq!(bench.whose(2, 1), Some("acme"));
-    bench.ask(1, rename(Some(vec!["new@acme.test".to_owned()]))).unwrap();
-    assert_eq!((bench.whose(2, 1), bench.whose(3, 1)), (None, None));
-    assert_eq!(bench.issue(1, 5, "acme"), Ok(1));
-    bench.ask(1, Command::Domain(DomainCommand::Remove { name: "acme.test".to_owned() })).unwrap();
-    bench.ask(1, Command::Customer(CustomerCommand::Remove { id: "acme".to_owned() })).unwrap();
-    assert_eq!((bench.whose(5, 1), bench.whose(4, 1)), (None, Some("bolt")));
+    bench.ask(at_ms(1), rename(None)).unwrap();
+    assert_eq!(bench.whose(2, at_ms(1)), Some("acme"));
+    bench.ask(at_ms(1), rename(Some(vec!["new@acme.test".to_owned()]))).unwrap();
+    assert_eq!((bench.whose(2, at_ms(1)), bench.whose(3, at_ms(1))), (None, None));
+    assert_eq!(bench.issue(at_ms(1), 5, "acme"), Ok(1));
+    bench
+        .ask(at_ms(1), Command::Domain(DomainCommand::Remove { name: "acme.test".to_owned() }))
+        .unwrap();
+    bench
+        .ask(at_ms(1), Command::Customer(CustomerCommand::Remove { id: "acme".to_owned() }))
+        .unwrap();
+    assert_eq!((bench.whose(5, at_ms(1)), bench.whose(4, at_ms(1))), (None, Some("bolt")));
 }
 
 #[test]
 fn a_link_unlists_recipients_of_its_customer_only() {
     let mut bench = Bench::new();
-    bench.issue(0, 1, "acme").unwrap();
+    bench.issue(EPOCH, 1, "acme").unwrap();
     assert_eq!((bench.refused("acme.test"), bench.refused("bolt.test")), (1, 1));
     for address in ["gone@bolt.test", "gone@elsewhere.test", "gone", "gone@"] {
-        bench.unlist(1, 1, address).unwrap_err();
+        bench.unlist(at_ms(1), 1, address).unwrap_err();
     }
-    bench.unlist(1, 9, "gone@acme.test").unwrap_err();
+    bench.unlist(at_ms(1), 9, "gone@acme.test").unwrap_err();
     let status =
         |status| Command::Customer(CustomerCommand::SetStatus { id: "acme".to_owned(), status });
-    bench.ask(1, status(CustomerStatus::Suspended)).unwrap();
-    let why = bench.unlist(1, 1, "gone@acme.test").unwrap_err().to_string();
+    bench.ask(at_ms(1), status(CustomerStatus::Suspended)).unwrap();
+    let why = bench.unlist(at_ms(1), 1, "gone@acme.test").unwrap_err().to_string();
     assert!(why.contains("suspended"), "{why}");
     assert_eq!(bench.refused("acme.test"), 1);
-    bench.ask(1, status(CustomerStatus::Active)).unwrap();
-    assert_eq!(bench.unlist(1, 1, "gone@acme.test"), Ok(1));
+    bench.ask(at_ms(1), status(CustomerStatus::Active)).unwrap();
+    assert_eq!(bench.unlist(at_ms(1), 1, "gone@acme.test"), Ok(1));
     assert_eq!((bench.refused("acme.test"), bench.refused("bolt.test")), (0, 1));
-    bench.unlist(DAY_MS, 1, "gone@acme.test").unwrap_err();
+    bench.unlist(EPOCH + DAY, 1, "gone@acme.test").unwrap_err();
     let audited: Vec<&str> = bench.state.audit().map(|record| record.what.as_str()).collect();
     assert!(audited.contains(&"blacklist remove gone@acme.test, by a link"), "{audited:?}");
     assert!(audited.contains(&"customer link acme"), "{audited:?}");
@@ -159,23 +171,31 @@ fn contact(name: &str) -> LinkRequest {
 #[test]
 fn a_domain_gets_no_second_notification_while_the_first_link_works() {
     let mut bench = Bench::new();
-    assert_eq!(bench.request(0, 1, "acme", LinkRequest::Domain), Ok(1));
-    assert!(!bench.state.links().may_mail("acme", &LinkRequest::Domain, HOUR_MS - 1));
-    bench.request(HOUR_MS - 1, 2, "acme", LinkRequest::Domain).unwrap_err();
-    assert_eq!(bench.issue(HOUR_MS - 1, 3, "acme"), Ok(1), "operators may");
-    assert_eq!(bench.request(HOUR_MS - 1, 4, "bolt", LinkRequest::Domain), Ok(1), "others may");
-    assert_eq!(bench.request(HOUR_MS, 5, "acme", LinkRequest::Domain), Ok(1));
+    assert_eq!(bench.request(EPOCH, 1, "acme", LinkRequest::Domain), Ok(1));
+    assert!(!bench.state.links().may_mail(
+        "acme",
+        &LinkRequest::Domain,
+        EPOCH + HOUR - MILLISECOND
+    ));
+    bench.request(EPOCH + HOUR - MILLISECOND, 2, "acme", LinkRequest::Domain).unwrap_err();
+    assert_eq!(bench.issue(EPOCH + HOUR - MILLISECOND, 3, "acme"), Ok(1), "operators may");
+    assert_eq!(
+        bench.request(EPOCH + HOUR - MILLISECOND, 4, "bolt", LinkRequest::Domain),
+        Ok(1),
+        "others may"
+    );
+    assert_eq!(bench.request(EPOCH + HOUR, 5, "acme", LinkRequest::Domain), Ok(1));
     // New contacts delete the links and need new ones, but notifications are still limited.
     for number in 6..9 {
         let contacts = Some(vec![format!("new{number}@acme.test")]);
         let set =
             Command::Customer(CustomerCommand::Set { id: "acme".to_owned(), name: None, contacts });
-        bench.ask(HOUR_MS, set).unwrap();
-        let issued = bench.request(HOUR_MS, number, "acme", LinkRequest::Domain);
+        bench.ask(EPOCH + HOUR, set).unwrap();
+        let issued = bench.request(EPOCH + HOUR, number, "acme", LinkRequest::Domain);
         assert_eq!(issued.is_ok(), number < 8, "three notifications an hour: {number}");
     }
     let hourly = (2..24_u8).filter(|n| {
-        bench.request(u64::from(*n) * HOUR_MS, 100 + n, "acme", LinkRequest::Domain).is_ok()
+        bench.request(EPOCH + u32::from(*n) * HOUR, 100 + n, "acme", LinkRequest::Domain).is_ok()
     });
     assert_eq!(hourly.count(), 2, "six notifications a day");
 }
@@ -184,16 +204,16 @@ fn a_domain_gets_no_second_notification_while_the_first_link_works() {
 fn a_contact_gets_a_link_despite_requests_of_strangers() {
     let mut bench = Bench::new();
     for number in 0..100 {
-        let _ = bench.request(u64::from(number), number, "acme", LinkRequest::Domain);
-        let _ = bench.request(u64::from(number), 100 + number, "acme", contact("boss"));
+        let _ = bench.request(at_ms(u64::from(number)), number, "acme", LinkRequest::Domain);
+        let _ = bench.request(at_ms(u64::from(number)), 100 + number, "acme", contact("boss"));
     }
-    let at_ms = 100;
+    let at = at_ms(100);
     for number in 201..204 {
-        assert_eq!(bench.request(at_ms, number, "acme", contact("ops")), Ok(1));
+        assert_eq!(bench.request(at, number, "acme", contact("ops")), Ok(1));
     }
-    bench.request(at_ms, 204, "acme", contact("ops")).unwrap_err();
-    assert_eq!(bench.request(at_ms + HOUR_MS, 204, "acme", contact("ops")), Ok(1));
-    assert_eq!(bench.whose(201, at_ms + HOUR_MS), Some("acme"));
+    bench.request(at, 204, "acme", contact("ops")).unwrap_err();
+    assert_eq!(bench.request(at + HOUR, 204, "acme", contact("ops")), Ok(1));
+    assert_eq!(bench.whose(201, at + HOUR), Some("acme"));
 }
 
 #[test]
@@ -203,13 +223,14 @@ fn notifications_to_many_customers_do_not_block_others() {
         let mut hash = [0; 32];
         hash[..4].copy_from_slice(&n.to_le_bytes());
         let request = LinkRequest::Domain;
-        let link = Link { customer: n.to_string(), made_ms: 0, ends_ms: DAY_MS, request };
-        assert_eq!(links.issue(hash, link, (DAY_MS, 0)), Ok(1), "{n}");
+        let link =
+            Link { customer: n.to_string(), created_at: EPOCH, ends_at: EPOCH + DAY, request };
+        assert_eq!(links.issue(hash, link, (DAY, EPOCH)), Ok(1), "{n}");
     }
 }
 
 fn step() -> impl Strategy<Value = (u8, u8, u8, u64)> {
-    (0_u8..60, 0_u8..4, 0_u8..4, 0..HOUR_MS / 4)
+    (0_u8..60, 0_u8..4, 0_u8..4, 0..millis(HOUR / 4))
 }
 
 fn requested(how: u8) -> LinkRequest {
@@ -225,32 +246,32 @@ proptest! {
     fn limits_hold_for_any_requests(
         steps in proptest::collection::vec(step(), 1..120)
     ) {
-        let (mut links, mut now_ms) = (Links::default(), 0);
-        let mut mailed: Vec<(u64, String, LinkRequest)> = Vec::new();
-        for (number, customer, how, pause_ms) in steps {
-            now_ms += pause_ms;
+        let (mut links, mut now) = (Links::default(), EPOCH);
+        let mut mailed: Vec<(UnixTime, String, LinkRequest)> = Vec::new();
+        for (number, customer, how, pause) in steps {
+            now += Duration::from_millis(pause);
             let (customer, request) = (customer.to_string(), requested(how));
-            let (made_ms, ends_ms) = (now_ms, now_ms + 1000);
+            let (created_at, ends_at) = (now, now + SECOND);
             let link =
-                Link { customer: customer.clone(), made_ms, ends_ms, request: request.clone() };
-            let taken = links.issue([number; 32], link, (DAY_MS, now_ms));
+                Link { customer: customer.clone(), created_at, ends_at, request: request.clone() };
+            let taken = links.issue([number; 32], link, (DAY, now));
             if taken.is_ok() {
-                prop_assert!(links.valid(&[number; 32], DAY_MS, now_ms).is_some());
+                prop_assert!(links.valid(&[number; 32], DAY, now).is_some());
                 if request != LinkRequest::Operator {
-                    mailed.push((now_ms, customer.clone(), request.clone()));
+                    mailed.push((now, customer.clone(), request.clone()));
                 }
             }
             let theirs = links.rows.values().filter(|link| link.customer == customer);
             prop_assert!(theirs.count() <= 4 * OF_CUSTOMER_MAX);
-            let lately = mailed.iter().filter(|(at_ms, whom, how)| {
-                *whom == customer && *how == request && now_ms < at_ms + HOUR_MS
+            let lately = mailed.iter().filter(|(at, whom, how)| {
+                *whom == customer && *how == request && now < *at + HOUR
             });
             prop_assert!(lately.count() <= MAILED_IN_HOUR_MAX);
         }
         let mut copy = Links::default();
         links.parts().for_each(|part| copy.restore(part));
         prop_assert_eq!((&copy.rows, &copy.mailed), (&links.rows, &links.mailed));
-        links.sweep(DAY_MS, now_ms + 1000);
+        links.sweep(DAY, now + SECOND);
         prop_assert!(links.rows.is_empty());
     }
 }
@@ -258,28 +279,34 @@ proptest! {
 #[test]
 fn requests_of_strangers_replace_no_link_of_others() {
     let mut links = Links::default();
-    let link = |made_ms: u64, request| Link {
+    let link = |created_at: UnixTime, request| Link {
         customer: "acme".to_owned(),
-        made_ms,
-        ends_ms: made_ms + DAY_MS,
+        created_at,
+        ends_at: created_at + DAY,
         request,
     };
-    links.issue([0; 32], link(0, LinkRequest::Operator), (DAY_MS, 0)).unwrap();
-    links.issue([1; 32], link(0, contact("ops")), (DAY_MS, 0)).unwrap();
+    links.issue([0; 32], link(EPOCH, LinkRequest::Operator), (DAY, EPOCH)).unwrap();
+    links.issue([1; 32], link(EPOCH, contact("ops")), (DAY, EPOCH)).unwrap();
     for n in 2..=60_u8 {
-        let now_ms = u64::from(n) * HOUR_MS / 3;
-        let _ = links.issue([n; 32], link(now_ms, contact("boss")), (DAY_MS, now_ms));
-        let _ = links.issue([100 + n; 32], link(now_ms, LinkRequest::Domain), (DAY_MS, now_ms));
-    }
-    assert!(links.valid(&[0; 32], DAY_MS, DAY_MS - 1).is_some(), "the operator's still works");
-    assert!(links.valid(&[1; 32], DAY_MS, DAY_MS - 1).is_some(), "and so does the contact's");
-    assert!(links.rows.len() <= 2 + OF_CUSTOMER_MAX + MAILED_IN_DAY_MAX);
-    for n in 0..10_u8 {
-        let operators = link(1, LinkRequest::Operator);
-        links.issue([200 + n; 32], operators, (DAY_MS, 1)).unwrap();
+        let now = EPOCH + u32::from(n) * HOUR / 3;
+        let _ = links.issue([n; 32], link(now, contact("boss")), (DAY, now));
+        let _ = links.issue([100 + n; 32], link(now, LinkRequest::Domain), (DAY, now));
     }
     assert!(
-        links.valid(&[0; 32], DAY_MS, 1).is_none(),
+        links.valid(&[0; 32], DAY, EPOCH + DAY - MILLISECOND).is_some(),
+        "the operator's still works"
+    );
+    assert!(
+        links.valid(&[1; 32], DAY, EPOCH + DAY - MILLISECOND).is_some(),
+        "and so does the contact's"
+    );
+    assert!(links.rows.len() <= 2 + OF_CUSTOMER_MAX + MAILED_IN_DAY_MAX);
+    for n in 0..10_u8 {
+        let operators = link(at_ms(1), LinkRequest::Operator);
+        links.issue([200 + n; 32], operators, (DAY, at_ms(1))).unwrap();
+    }
+    assert!(
+        links.valid(&[0; 32], DAY, at_ms(1)).is_none(),
         "an operator's new link replaces the first one"
     );
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::{plan, plan_steps};
 use super::queries::record_surveys;
 use super::{Migration, MigrationStage, MigrationStep, Notified, Survey, SurveyRow};
+use crate::clocks::UnixTime;
 use crate::state::names::{edit, remove_from_dns};
 use crate::state::text::{counted, some_of};
 use crate::state::{CommandError, MxName, NameStage, NoticeCommand, Outcome, State};
@@ -21,8 +22,8 @@ pub enum MigrationCommand {
         retire: Vec<String>,
         /// Names to add, with their hosts.
         introduce: Vec<(String, String)>,
-        /// When the old names are removed: milliseconds since 1970, UTC.
-        ends_ms: u64,
+        /// When the old names are removed.
+        ends_at: UnixTime,
         /// The reason, in the operator's words.
         text: String,
     },
@@ -98,8 +99,8 @@ impl MigrationCommand {
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         match self {
-            Self::Plan { retire, introduce, ends_ms, text } => {
-                plan(state, retire, introduce, *ends_ms, text)
+            Self::Plan { retire, introduce, ends_at, text } => {
+                plan(state, retire, introduce, *ends_at, text)
             }
             Self::Announce { title, text } => announce(state, title, text),
             Self::Notified { migration, round, customers, without_contact } => {
@@ -116,14 +117,14 @@ impl MigrationCommand {
 
 fn announce(state: &mut State, title: &str, text: &str) -> Outcome {
     let mut migration = require_open(state)?.clone();
-    let now_ms = state.clock_ms;
+    let now = state.clock;
     if migration.stage != MigrationStage::Planned {
         return Err(CommandError::conflict(format!(
             "migration {} is already announced",
             migration.id
         )));
     }
-    if migration.ends_ms <= now_ms {
+    if migration.ends_at <= now {
         return Err(CommandError::conflict(
             "the planned date has passed; plan the migration again",
         ));
@@ -131,19 +132,19 @@ fn announce(state: &mut State, title: &str, text: &str) -> Outcome {
     for name in &migration.introduce {
         let home = state.hosts.name_of(state.names.require(name)?.home);
         let id = state.hosts.require_target(&home)?.id;
-        state.check_notice(&home, now_ms)?;
-        edit(state, name, |row, now_ms| row.point(Some(id), now_ms, true, now_ms))?;
+        state.check_notice(&home, now)?;
+        edit(state, name, |row, now| row.point(Some(id), now, true, now))?;
     }
     plan_steps(state, &migration)?;
-    let at_ms = migration.ends_ms;
+    let at = migration.ends_at;
     for name in &migration.retire {
-        edit(state, name, |row, _| row.stage = NameStage::Retiring { at_ms })?;
+        edit(state, name, |row, _| row.stage = NameStage::Retiring { at })?;
     }
     for (customer, step) in state.migrations.step_rows().collect::<Vec<_>>() {
         state.assignments.put(&customer, step.after);
     }
-    migration.notice = Some(state.notices.announce(title, text, "mx names", now_ms)?);
-    migration.stage = MigrationStage::Announced { at_ms: now_ms };
+    migration.notice = Some(state.notices.announce(title, text, "mx names", now)?);
+    migration.stage = MigrationStage::Announced { at: now };
     migration.rounds = 1;
     state.migrations.put(migration);
     Ok(1)
@@ -161,7 +162,7 @@ fn record_notifications(
     if newest.is_none_or(|newest| newest.id != migration || newest.rounds < round) {
         return 0;
     }
-    let sent = Notified::Yes { at_ms: state.clock_ms };
+    let sent = Notified::Yes { at: state.clock };
     let sent = customers.iter().map(|customer| (customer, sent));
     let without_contact = without_contact.iter().map(|id| (id, Notified::NoContact));
     let mut changed = 0;
@@ -210,8 +211,8 @@ fn remind(state: &mut State) -> Outcome {
 
 fn finish(state: &mut State, force: bool) -> Outcome {
     let mut migration = require_announced(state)?.clone();
-    let now_ms = state.clock_ms;
-    if !force && migration.ends_ms > now_ms {
+    let now = state.clock;
+    if !force && migration.ends_at > now {
         return Err(CommandError::conflict(
             "the announced date has not come; --force removes the old names now",
         ));
@@ -233,18 +234,18 @@ fn finish(state: &mut State, force: bool) -> Outcome {
         }
     }
     resolve_notice(state, &migration, "The old names are removed.");
-    migration.stage = MigrationStage::Finished { at_ms: now_ms };
+    migration.stage = MigrationStage::Finished { at: now };
     state.migrations.put(migration);
     Ok(1)
 }
 
 fn report_overdue(state: &mut State) -> Outcome {
     let mut migration = require_announced(state)?.clone();
-    let now_ms = state.clock_ms;
-    if migration.overdue_ms.is_some() || state.migrations().overdue_customers(now_ms) == 0 {
+    let now = state.clock;
+    if migration.overdue_at.is_some() || state.migrations().overdue_customers(now) == 0 {
         return Err(CommandError::conflict("the notice is up to date"));
     }
-    migration.overdue_ms = Some(now_ms);
+    migration.overdue_at = Some(now);
     let text = "The date has come, but some customers still use the old names. The names continue \
                 to work until all customers have changed their MX records.";
     update_notice(state, &migration, text);
@@ -275,7 +276,7 @@ fn cancel(state: &mut State) -> Outcome {
             edit(state, name, |row, _| row.stage = NameStage::Planned)?;
         }
     }
-    migration.stage = MigrationStage::Cancelled { at_ms: state.clock_ms };
+    migration.stage = MigrationStage::Cancelled { at: state.clock };
     state.migrations.put(migration);
     Ok(1)
 }
@@ -308,8 +309,8 @@ fn is_adopted(state: &State, name: &str) -> bool {
 
 /// Update the migration's notice, unless an operator resolved it.
 fn update_notice(state: &mut State, migration: &Migration, text: &str) {
-    let (text, starts_ms, ends_ms) = (text.to_owned(), None, None);
-    let update = migration.notice.map(|id| NoticeCommand::Update { id, text, starts_ms, ends_ms });
+    let (text, starts_at, ends_at) = (text.to_owned(), None, None);
+    let update = migration.notice.map(|id| NoticeCommand::Update { id, text, starts_at, ends_at });
     let _ = update.map(|update| update.apply(state));
 }
 
@@ -338,9 +339,12 @@ fn require_announced(state: &State) -> Result<&Migration, CommandError> {
 
 /// Changes that are due because the date of a migration has come: its end, or else an update of its
 /// notice.
-pub(in crate::state) fn due(state: &State, now_ms: u64) -> impl Iterator<Item = MigrationCommand> {
-    let past = state.migrations().past_date(now_ms);
+pub(in crate::state) fn due(
+    state: &State,
+    now: UnixTime,
+) -> impl Iterator<Item = MigrationCommand> {
+    let past = state.migrations().past_date(now);
     let finish = past.map(|_| MigrationCommand::Finish { force: false });
-    let overdue = past.filter(|migration| migration.overdue_ms.is_none());
+    let overdue = past.filter(|migration| migration.overdue_at.is_none());
     finish.into_iter().chain(overdue.map(|_| MigrationCommand::Overdue))
 }

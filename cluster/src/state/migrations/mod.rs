@@ -9,6 +9,7 @@ mod queries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,11 +19,13 @@ pub use queries::{MigrationsView, Need};
 
 use super::CommandError;
 use super::collections::Sharded;
+use crate::clocks::UnixTime;
+use crate::duration::days;
 
 /// Migrations that are kept, the newest.
 const MIGRATIONS_MAX: usize = 1000;
 /// How long after a cancellation notifications about it are sent.
-const CANCELLATION_MS_MAX: u64 = 86_400_000;
+const CANCELLATION_MAX: Duration = days(1);
 
 /// A planned change of MX names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,20 +36,20 @@ pub struct Migration {
     pub retire: Vec<String>,
     /// Names that it adds.
     pub introduce: Vec<String>,
-    /// When the old names are removed: milliseconds since 1970, UTC.
-    pub ends_ms: u64,
+    /// When the old names are removed.
+    pub ends_at: UnixTime,
     /// The reason, in the operator's words, for the notifications to customers.
     pub text: String,
     /// Its progress.
     pub stage: MigrationStage,
     /// When it was planned.
-    pub planned_ms: u64,
+    pub planned_at: UnixTime,
     /// Its notice on the status page.
     pub notice: Option<u64>,
     /// How many rounds of notifications there were: the announcement, reminders, the cancellation.
     pub rounds: u32,
     /// When its date had come but customers still used the old names.
-    pub overdue_ms: Option<u64>,
+    pub overdue_at: Option<UnixTime>,
 }
 
 /// The progress of a migration.
@@ -55,20 +58,11 @@ pub enum MigrationStage {
     /// Nothing has changed yet.
     Planned,
     /// Customers are notified; old and new names work.
-    Announced {
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Announced { at: UnixTime },
     /// The old names are removed.
-    Finished {
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Finished { at: UnixTime },
     /// The old names stay.
-    Cancelled {
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Cancelled { at: UnixTime },
 }
 
 /// The part of one customer in a migration.
@@ -99,10 +93,7 @@ pub enum Notified {
     /// It cannot be: it has no contact with a valid address.
     NoContact,
     /// Its last notification is queued.
-    Yes {
-        /// Since when: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Yes { at: UnixTime },
 }
 
 /// What a customer's MX records contained when they were last checked.
@@ -112,20 +103,11 @@ pub enum Survey {
     #[default]
     Unknown,
     /// An old name.
-    Old {
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Old { at: UnixTime },
     /// Names of the fleet, but no old one.
-    Moved {
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Moved { at: UnixTime },
     /// No name of the fleet.
-    Elsewhere {
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Elsewhere { at: UnixTime },
 }
 
 /// What the DNS records of a customer contain.
@@ -158,12 +140,10 @@ impl Migration {
         matches!(self.stage, MigrationStage::Cancelled { .. })
     }
 
-    /// Whether notifications about its cancellation are sent at `now_ms`.
-    pub fn announces_cancellation(&self, now_ms: u64) -> bool {
+    /// Whether notifications about its cancellation are sent at `now`.
+    pub fn announces_cancellation(&self, now: UnixTime) -> bool {
         match self.stage {
-            MigrationStage::Cancelled { at_ms } => {
-                now_ms < at_ms.saturating_add(CANCELLATION_MS_MAX)
-            }
+            MigrationStage::Cancelled { at } => now < at + CANCELLATION_MAX,
             MigrationStage::Planned
             | MigrationStage::Announced { .. }
             | MigrationStage::Finished { .. } => false,

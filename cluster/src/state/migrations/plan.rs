@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::{Migration, MigrationStage, MigrationStep};
+use crate::clocks::UnixTime;
 use crate::state::names::{Assignment, Chooser, FIRST_NAME_WEIGHT, check_new_name};
 use crate::state::notices;
 use crate::state::text::{counted, some_of};
@@ -18,7 +19,7 @@ pub(super) fn plan(
     state: &mut State,
     retire: &[String],
     introduce: &[(String, String)],
-    ends_ms: u64,
+    ends_at: UnixTime,
     text: &str,
 ) -> Outcome {
     if let Some(open) = state.migrations.open() {
@@ -28,7 +29,7 @@ pub(super) fn plan(
         )));
     }
     check_cancellation_notifications(state)?;
-    check_request(state, retire, introduce, ends_ms, text)?;
+    check_request(state, retire, introduce, ends_at, text)?;
     let id = state.migrations.newest().map_or(1, |newest| newest.id + 1);
     for name in retire {
         if state.names.require(name)?.stage != NameStage::Active {
@@ -46,13 +47,13 @@ pub(super) fn plan(
         id,
         retire: retire.to_vec(),
         introduce: introduce.iter().map(|(name, _)| name.clone()).collect(),
-        ends_ms,
+        ends_at,
         text: text.to_owned(),
         stage: MigrationStage::Planned,
-        planned_ms: state.clock_ms,
+        planned_at: state.clock,
         notice: None,
         rounds: 0,
-        overdue_ms: None,
+        overdue_at: None,
     };
     plan_steps(state, &migration)?;
     state.migrations.put(migration);
@@ -63,7 +64,7 @@ fn check_request(
     state: &State,
     retire: &[String],
     introduce: &[(String, String)],
-    ends_ms: u64,
+    ends_at: UnixTime,
     text: &str,
 ) -> Result<(), CommandError> {
     let introduced = introduce.iter().map(|(name, _)| name);
@@ -74,7 +75,7 @@ fn check_request(
     if names.len() < retire.len() + introduce.len() {
         return Err(CommandError::invalid("a name is given twice"));
     }
-    if ends_ms <= state.clock_ms {
+    if ends_at <= state.clock {
         return Err(CommandError::invalid("the date is in the past"));
     }
     if text.len() > TEXT_BYTES_MAX || text.chars().any(|c| c.is_control() && c != '\n') {
@@ -95,7 +96,7 @@ fn check_request(
 /// to be sent first.
 fn check_cancellation_notifications(state: &State) -> Result<(), CommandError> {
     let newest = state.migrations.newest();
-    let Some(last) = newest.filter(|last| last.announces_cancellation(state.clock_ms)) else {
+    let Some(last) = newest.filter(|last| last.announces_cancellation(state.clock)) else {
         return Ok(());
     };
     let waiting = state.migrations.steps().filter(|(customer, step)| {
@@ -117,7 +118,7 @@ fn check_cancellation_notifications(state: &State) -> Result<(), CommandError> {
 /// Choose the names that each customer will have. Steps that are still possible do not change,
 /// because an operator may have checked them.
 pub(super) fn plan_steps(state: &mut State, migration: &Migration) -> Result<(), CommandError> {
-    let now_ms = state.clock_ms;
+    let now = state.clock;
     let new = migration.introduce.iter().filter_map(|name| state.names.get(name));
     let stays = state.names().offered().filter(|(name, _)| !migration.retire.contains(&name.name));
     let offered = stays.chain(new.map(|name| (name, name.home)));
@@ -128,7 +129,7 @@ pub(super) fn plan_steps(state: &mut State, migration: &Migration) -> Result<(),
     for customer in state.customers.iter() {
         let id = customer.id.as_str();
         let before = state.assignments.of(id);
-        let load = 1 + state.names().load_of_customer(id, now_ms);
+        let load = 1 + state.names().load_of_customer(id, now);
         match state.migrations.step(id) {
             Some(step) if step.before == before && step.after.iter().all(|n| chooser.offers(n)) => {
                 chooser.add_customer(&step.after, load);

@@ -2,12 +2,15 @@
 //! their MX records and by the names that mail arrives by.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Migration, MigrationStage, MigrationStep, Survey, SurveyRow};
+use crate::clocks::UnixTime;
+use crate::duration::days;
 use crate::state::{CustomerStatus, Domain, State};
 
 /// How long the result of a survey counts if later ones get no answer.
-const SURVEY_MS_MAX: u64 = 3 * 86_400_000;
+const SURVEY_LIFETIME: Duration = days(3);
 
 /// Whether a customer has to change its MX records for a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,22 +142,22 @@ impl<'a> MigrationsView<'a> {
             Survey::Unknown | Survey::Moved { .. } | Survey::Elsewhere { .. } => {
                 let used = self.state.traffic.names_of(customer);
                 let used = used.filter(|(name, _)| retire.contains(name));
-                let used = used.filter(|(_, at_ms)| self.state.names().is_recent_use(*at_ms)).min();
+                let used = used.filter(|(_, at)| self.state.names().is_recent_use(*at)).min();
                 used.map(|(name, _)| format!("mail still arrives by {name}"))
             }
         }
     }
 
     /// The open migration, if its date has come.
-    pub(super) fn past_date(self, now_ms: u64) -> Option<&'a Migration> {
+    pub(super) fn past_date(self, now: UnixTime) -> Option<&'a Migration> {
         let open = self.state.migrations.open()?;
         let is_announced = matches!(open.stage, MigrationStage::Announced { .. });
-        (is_announced && open.ends_ms <= now_ms).then_some(open)
+        (is_announced && open.ends_at <= now).then_some(open)
     }
 
     /// The number of customers that delay a migration whose date has come.
-    pub fn overdue_customers(self, now_ms: u64) -> usize {
-        self.past_date(now_ms).map_or(0, |_| self.blockers().len())
+    pub fn overdue_customers(self, now: UnixTime) -> usize {
+        self.past_date(now).map_or(0, |_| self.blockers().len())
     }
 }
 
@@ -167,8 +170,8 @@ pub(super) fn record_surveys(state: &mut State, migration: u64, rows: &[SurveyRo
         let Some(step) = step_for(state, customer, *survey) else { continue };
         let is_unknown = matches!(survey, Survey::Unknown);
         let survey = match step.survey {
-            Survey::Moved { at_ms } | Survey::Elsewhere { at_ms }
-                if is_unknown && at_ms.saturating_add(SURVEY_MS_MAX) > state.clock_ms =>
+            Survey::Moved { at } | Survey::Elsewhere { at }
+                if is_unknown && at + SURVEY_LIFETIME > state.clock =>
             {
                 step.survey
             }

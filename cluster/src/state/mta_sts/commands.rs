@@ -1,6 +1,7 @@
 //! Changes of hosted MTA-STS policies.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -52,17 +53,17 @@ fn set_mode(state: &mut State, domain: &str, mode: MtaStsMode) {
     if old.as_ref().is_some_and(|old| (old.mode, old.served) == (mode, served)) {
         return;
     }
-    let change = table.next_id(state.clock_ms);
+    let change = table.next_id(state.clock);
     let (first_id, hosts) = old.map_or((change.id, None), |old| (old.first_id, old.hosts));
     let end = (mode == MtaStsMode::Off).then_some(change);
     table.put(domain, Hosted { mode, served, first_id, end, hosts });
 }
 
 fn observe(state: &mut State, domain: &str, found: &[String]) -> u64 {
-    let hosts = state.mta_sts().changed_hosts(domain, found, state.clock_ms);
+    let hosts = state.mta_sts().changed_hosts(domain, found, state.clock);
     let (Some(hosts), Some(row)) = (hosts, state.mta_sts.get(domain).cloned()) else { return 0 };
     if row.hosts.as_ref().is_none_or(|old| !old.keys().eq(hosts.keys())) {
-        state.mta_sts.next_id(state.clock_ms);
+        state.mta_sts.next_id(state.clock);
     }
     state.mta_sts.put(domain, Hosted { hosts: Some(hosts), ..row });
     1
@@ -74,19 +75,19 @@ fn publish(state: &mut State, id: u64, ttl_s: u64) -> u64 {
         return 0;
     }
     let common = Arc::make_mut(&mut table.common);
-    let cached_ms = 1000 * (common.ttl_s.max(ttl_s) + common.replaced_max_age_s);
-    common.expired_ms = common.expired_ms.max(state.clock_ms.saturating_add(cached_ms));
+    let cached_for = Duration::from_secs(common.ttl_s.max(ttl_s) + common.replaced_max_age_s);
+    common.expired_at = common.expired_at.max(state.clock + cached_for);
     (common.published_id, common.ttl_s) = (id, ttl_s);
     if id == common.id {
         common.replaced_max_age_s = 0;
     }
-    let known_ms = Some(common.expired_ms);
-    let is_included = |change: &Change| change.id <= id && change.known_ms.is_none();
+    let known_at = Some(common.expired_at);
+    let is_included = |change: &Change| change.id <= id && change.known_at.is_none();
     for change in common.patterns.values_mut().filter(|change| is_included(change)) {
-        change.known_ms = known_ms;
+        change.known_at = known_at;
     }
     let ended = table.iter().filter_map(|(domain, row)| {
-        let end = Change { known_ms, ..row.end.filter(is_included)? };
+        let end = Change { known_at, ..row.end.filter(is_included)? };
         Some((domain.to_owned(), Hosted { end: Some(end), ..row.clone() }))
     });
     for (domain, row) in ended.collect::<Vec<_>>() {
@@ -96,7 +97,7 @@ fn publish(state: &mut State, id: u64, ttl_s: u64) -> u64 {
 }
 
 fn expire(state: &mut State) -> u64 {
-    let ended: Vec<String> = state.mta_sts().ended(state.clock_ms).map(str::to_owned).collect();
+    let ended: Vec<String> = state.mta_sts().ended(state.clock).map(str::to_owned).collect();
     for domain in &ended {
         state.mta_sts.rows.remove(domain.as_str());
     }
@@ -119,7 +120,7 @@ pub(in crate::state) fn follow_domain(state: &mut State, domain: &str) {
 
 /// Take over the MX names and the settings.
 pub(in crate::state) fn follow_fleet(state: &mut State) {
-    let patterns = state.mta_sts().wanted_patterns(state.clock_ms);
+    let patterns = state.mta_sts().wanted_patterns(state.clock);
     let max_age_s = state.settings.get(mta_sts::MAX_AGE).as_secs();
-    state.mta_sts.set_common(patterns, max_age_s, state.clock_ms);
+    state.mta_sts.set_common(patterns, max_age_s, state.clock);
 }

@@ -20,26 +20,26 @@ pub use queries::{MtaStsPolicy, MtaStsView, MtaStsWait};
 
 use super::MtaStsMode;
 use super::collections::{Sharded, in_pieces};
+use crate::clocks::UnixTime;
 
 /// A change of policies, and when all senders have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Change {
     /// The first ID that includes it.
     id: u64,
-    /// When all earlier policies have expired: milliseconds since 1970, UTC. `None` while DNS has
-    /// an earlier ID.
-    known_ms: Option<u64>,
+    /// When all earlier policies have expired. `None` while DNS has an earlier ID.
+    known_at: Option<UnixTime>,
 }
 
 impl Change {
-    fn is_known(self, now_ms: u64) -> bool {
-        self.known_ms.is_some_and(|known_ms| known_ms <= now_ms)
+    fn is_known(self, now: UnixTime) -> bool {
+        self.known_at.is_some_and(|known_at| known_at <= now)
     }
 }
 
 /// The MX hosts of a domain that are not names of the fleet. One that its MX records no longer have
-/// is listed until a time: milliseconds since 1970, UTC.
-type OtherHosts = BTreeMap<String, Option<u64>>;
+/// is listed until a time.
+type OtherHosts = BTreeMap<String, Option<UnixTime>>;
 
 /// The policy of a domain. It outlives the domain, because senders must learn that it has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,8 +70,8 @@ pub(crate) struct Common {
     ttl_s: u64,
     /// The longest `max_age` of the policies from `published_id` on, without the present one.
     replaced_max_age_s: u64,
-    /// When the policies before `published_id` have expired: milliseconds since 1970, UTC.
-    expired_ms: u64,
+    /// When the policies before `published_id` have expired.
+    expired_at: UnixTime,
 }
 
 /// The table of policies.
@@ -108,19 +108,19 @@ impl MtaSts {
 
     /// Replace the ID. It follows the clock, so a fleet that is restored from a backup does not use
     /// one again.
-    fn next_id(&mut self, now_ms: u64) -> Change {
+    fn next_id(&mut self, now: UnixTime) -> Change {
         let common = Arc::make_mut(&mut self.common);
-        common.id = now_ms.max(common.id.saturating_add(1));
+        common.id = now.ms().max(common.id.saturating_add(1));
         common.replaced_max_age_s = common.replaced_max_age_s.max(common.max_age_s);
-        Change { id: common.id, known_ms: None }
+        Change { id: common.id, known_at: None }
     }
 
     /// Give all policies these patterns and this lifetime.
-    fn set_common(&mut self, patterns: BTreeSet<String>, max_age_s: u64, now_ms: u64) {
+    fn set_common(&mut self, patterns: BTreeSet<String>, max_age_s: u64, now: UnixTime) {
         if self.common.max_age_s == max_age_s && self.common.patterns.keys().eq(&patterns) {
             return;
         }
-        let change = self.next_id(now_ms);
+        let change = self.next_id(now);
         let common = Arc::make_mut(&mut self.common);
         let with_change = |pattern: String| {
             let by_wildcard = || common.patterns.get(&wildcard_over(&pattern));

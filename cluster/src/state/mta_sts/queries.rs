@@ -1,8 +1,10 @@
 //! What the hosted MTA-STS policies contain, and which MX names customers can use safely.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::{Hosted, MtaStsCommand, MtaStsMode, OtherHosts, wildcard_over};
+use crate::clocks::UnixTime;
 use crate::state::settings::mta_sts;
 use crate::state::text::is_host_name;
 use crate::state::{Domain, MxName, State};
@@ -30,8 +32,8 @@ pub struct MtaStsPolicy {
 /// may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MtaStsWait {
-    /// Senders may have a policy without it until then: milliseconds since 1970, UTC.
-    Caches { until_ms: u64 },
+    /// Senders may have a policy without it until then.
+    Caches { until: UnixTime },
     /// DNS still has the ID of a policy without it.
     Record,
     /// The policy is enforced, and the fleet has certificates, but none for this name.
@@ -59,11 +61,11 @@ impl<'a> MtaStsView<'a> {
         self.state.mta_sts.iter().filter(|(_, row)| row.end.is_none()).map(|(domain, _)| domain)
     }
 
-    /// The policy of a domain (lowercase A-label) at `now_ms`. After the mode was set to `off`, or
+    /// The policy of a domain (lowercase A-label) at `now`. After the mode was set to `off`, or
     /// the domain was removed, there is one until all earlier ones have expired.
-    pub fn policy(self, domain: &str, now_ms: u64) -> Option<MtaStsPolicy> {
+    pub fn policy(self, domain: &str, now: UnixTime) -> Option<MtaStsPolicy> {
         let common = &self.state.mta_sts.common;
-        let row = self.state.mta_sts.get(domain).filter(|row| !has_ended(row, now_ms))?;
+        let row = self.state.mta_sts.get(domain).filter(|row| !has_ended(row, now))?;
         let others = row.hosts.iter().flat_map(OtherHosts::keys);
         Some(MtaStsPolicy {
             mode: row.served,
@@ -74,56 +76,56 @@ impl<'a> MtaStsView<'a> {
     }
 
     /// What an MX name waits for before it can be in the MX records of a domain.
-    pub fn wait(self, domain: &str, name: &str, now_ms: u64) -> Option<MtaStsWait> {
+    pub fn wait(self, domain: &str, name: &str, now: UnixTime) -> Option<MtaStsWait> {
         let row = self.state.mta_sts.get(domain)?;
         let added = self.state.mta_sts.common.patterns.get(name)?;
-        if row.served == MtaStsMode::Enforce && self.lacks_certificate(name, now_ms) {
+        if row.served == MtaStsMode::Enforce && self.lacks_certificate(name, now) {
             return Some(MtaStsWait::Certificate);
         }
-        let is_safe = added.id <= row.first_id || added.is_known(now_ms) || has_ended(row, now_ms);
-        let caches = |until_ms| MtaStsWait::Caches { until_ms };
-        (!is_safe).then(|| added.known_ms.map_or(MtaStsWait::Record, caches))
+        let is_safe = added.id <= row.first_id || added.is_known(now) || has_ended(row, now);
+        let caches = |until| MtaStsWait::Caches { until };
+        (!is_safe).then(|| added.known_at.map_or(MtaStsWait::Record, caches))
     }
 
     /// The longest wait of the names that are assigned to a domain's customer, with that name.
-    pub fn wait_of_domain(self, domain: &Domain, now_ms: u64) -> Option<(MtaStsWait, &'a str)> {
+    pub fn wait_of_domain(self, domain: &Domain, now: UnixTime) -> Option<(MtaStsWait, &'a str)> {
         let names = self.state.assignments.of(&domain.customer).iter().map(String::as_str);
-        names.filter_map(|name| Some((self.wait(&domain.name, name, now_ms)?, name))).max()
+        names.filter_map(|name| Some((self.wait(&domain.name, name, now)?, name))).max()
     }
 
     /// The same for all domains of a customer.
-    pub fn wait_of_customer(self, customer: &str, now_ms: u64) -> Option<(MtaStsWait, &'a str)> {
+    pub fn wait_of_customer(self, customer: &str, now: UnixTime) -> Option<(MtaStsWait, &'a str)> {
         self.id()?;
         let domains = self.state.domains.of_customer(customer);
-        domains.filter_map(|domain| self.wait_of_domain(domain, now_ms)).max()
+        domains.filter_map(|domain| self.wait_of_domain(domain, now)).max()
     }
 
     /// Whether [`MtaStsCommand::Observed`] with these hosts would change anything.
-    pub fn differs(self, domain: &str, found: &[String], now_ms: u64) -> bool {
-        self.changed_hosts(domain, found, now_ms).is_some()
+    pub fn differs(self, domain: &str, found: &[String], now: UnixTime) -> bool {
+        self.changed_hosts(domain, found, now).is_some()
     }
 
     /// Whether [`MtaStsCommand::Expire`] would change anything.
-    pub fn has_expired(self, now_ms: u64) -> bool {
+    pub fn has_expired(self, now: UnixTime) -> bool {
         let listed = self.state.mta_sts.common.patterns.keys();
         self.state.mta_sts.is_used()
-            && (self.ended(now_ms).next().is_some() || !listed.eq(&self.wanted_patterns(now_ms)))
+            && (self.ended(now).next().is_some() || !listed.eq(&self.wanted_patterns(now)))
     }
 
     /// A fleet without any certificates may have them in the hosts' own files.
-    fn lacks_certificate(self, name: &str, now_ms: u64) -> bool {
+    fn lacks_certificate(self, name: &str, now: UnixTime) -> bool {
         let all = || self.state.certificates().iter();
-        all().next().is_some() && !all().any(|row| row.covers(name) && row.ends_ms > now_ms)
+        all().next().is_some() && !all().any(|row| row.covers(name) && row.ends_at > now)
     }
 
-    pub(super) fn ended(self, now_ms: u64) -> impl Iterator<Item = &'a str> {
-        let rows = self.state.mta_sts.iter().filter(move |(_, row)| has_ended(row, now_ms));
+    pub(super) fn ended(self, now: UnixTime) -> impl Iterator<Item = &'a str> {
+        let rows = self.state.mta_sts.iter().filter(move |(_, row)| has_ended(row, now));
         rows.map(|(domain, _)| domain)
     }
 
     /// Any name may be in any customer's MX records, from its plan until it has left all caches.
-    pub(super) fn wanted_patterns(self, now_ms: u64) -> BTreeSet<String> {
-        let may_be_used = |row: &&MxName| !row.is_removed() || now_ms < row.cached_until_ms;
+    pub(super) fn wanted_patterns(self, now: UnixTime) -> BTreeSet<String> {
+        let may_be_used = |row: &&MxName| !row.is_removed() || now < row.cached_until;
         let names = || self.state.names.iter().filter(may_be_used).map(|row| row.name.clone());
         let has_wildcards = self.state.settings.get(mta_sts::WILDCARD) == "on";
         let wildcards = names().filter(|_| has_wildcards).map(|name| wildcard_over(&name));
@@ -136,24 +138,24 @@ impl<'a> MtaStsView<'a> {
         self,
         domain: &str,
         found: &[String],
-        now_ms: u64,
+        now: UnixTime,
     ) -> Option<OtherHosts> {
         let (row, common) = (self.state.mta_sts.get(domain)?, &self.state.mta_sts.common);
         let is_other = |host: &&String| is_host_name(host) && !common.patterns.contains_key(*host);
         let present = found.iter().take(MtaStsCommand::HOSTS_MAX).filter(is_other);
         let mut hosts: OtherHosts = present.map(|host| (host.clone(), None)).collect();
-        let kept_ms = now_ms.saturating_add(1000 * common.max_age_s);
+        let kept_until = now + Duration::from_secs(common.max_age_s);
         let gone = row.hosts.iter().flatten().filter(|(host, _)| !hosts.contains_key(*host));
-        let mut gone: Vec<(u64, &String)> =
-            gone.map(|(host, until_ms)| (until_ms.unwrap_or(kept_ms), host)).collect();
+        let mut gone: Vec<(UnixTime, &String)> =
+            gone.map(|(host, until)| (until.unwrap_or(kept_until), host)).collect();
         gone.sort_unstable();
-        let kept = gone.into_iter().rev().filter(|(until_ms, _)| now_ms < *until_ms);
+        let kept = gone.into_iter().rev().filter(|(until, _)| now < *until);
         let kept = kept.take(MtaStsCommand::HOSTS_MAX);
-        hosts.extend(kept.map(|(until_ms, host)| (host.clone(), Some(until_ms))));
+        hosts.extend(kept.map(|(until, host)| (host.clone(), Some(until))));
         (row.hosts.as_ref() != Some(&hosts)).then_some(hosts)
     }
 }
 
-fn has_ended(row: &Hosted, now_ms: u64) -> bool {
-    row.end.is_some_and(|end| end.is_known(now_ms))
+fn has_ended(row: &Hosted, now: UnixTime) -> bool {
+    row.end.is_some_and(|end| end.is_known(now))
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::{MxName, NameStage, assign};
+use crate::clocks::UnixTime;
 use crate::state::settings::mx;
 use crate::state::text::{counted, is_host_name, some_of};
 use crate::state::{CommandError, HostId, Outcome, State};
@@ -26,26 +27,22 @@ pub enum NameCommand {
         name: String,
         /// The host that becomes its home.
         host: String,
-        /// The earliest time to publish it: milliseconds since 1970, UTC; `None` is now.
-        from_ms: Option<u64>,
+        /// The earliest time to publish it; `None` is now.
+        starts_at: Option<UnixTime>,
     },
     /// Point names to other hosts; all or none.
     Point {
         /// Names and their new hosts.
         moves: Vec<(String, String)>,
-        /// The earliest time for it: milliseconds since 1970, UTC; `None` is now.
-        from_ms: Option<u64>,
+        /// The earliest time for it; `None` is now.
+        starts_at: Option<UnixTime>,
         /// Whether the new host becomes the name's home.
         rehome: bool,
     },
     /// Cancel a move that is planned or under way.
     CancelMove { name: String },
     /// Remove a name from DNS at a date, unless customers still use it then.
-    Retire {
-        name: String,
-        /// The date: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Retire { name: String, at: UnixTime },
     /// Keep a name that was to be retired.
     CancelRetire { name: String },
     /// Remove a name from DNS for good.
@@ -104,18 +101,18 @@ impl NameCommand {
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         match self {
-            Self::Add { name, host, from_ms } => add(state, name, host, *from_ms),
-            Self::Point { moves, from_ms, rehome } => {
-                let from_ms = future(state, *from_ms)?;
+            Self::Add { name, host, starts_at } => add(state, name, host, *starts_at),
+            Self::Point { moves, starts_at, rehome } => {
+                let starts_at = future(state, *starts_at)?;
                 let mut changed = 0;
                 for (name, host) in moves {
-                    changed += point(state, name, host, from_ms, *rehome)?;
+                    changed += point(state, name, host, starts_at, *rehome)?;
                     state.failovers.release(name);
                 }
                 Ok(changed)
             }
             Self::CancelMove { name } => cancel_move(state, name),
-            Self::Retire { name, at_ms } => retire(state, name, *at_ms),
+            Self::Retire { name, at } => retire(state, name, *at),
             Self::CancelRetire { name } => cancel_retire(state, name),
             Self::Remove { name, force } => remove(state, name, *force),
             Self::Observed { name, host, ttl_s, addresses } => {
@@ -125,7 +122,7 @@ impl NameCommand {
                 check_count(names.len())?;
                 let names = names.iter().map(|(name, text)| (name.as_str(), text.as_str()));
                 let by_name: BTreeMap<&str, &str> = names.collect();
-                Ok(state.names.record_faults(all.as_deref(), &by_name, state.clock_ms))
+                Ok(state.names.record_faults(all.as_deref(), &by_name, state.clock))
             }
             Self::AssignMissing => assign::assign_missing(state),
             Self::AnnounceTtls { ttls } => announce_ttls(state, ttls),
@@ -133,15 +130,15 @@ impl NameCommand {
     }
 }
 
-fn add(state: &mut State, name: &str, host: &str, from_ms: Option<u64>) -> Outcome {
-    let from_ms = future(state, from_ms)?;
+fn add(state: &mut State, name: &str, host: &str, starts_at: Option<UnixTime>) -> Outcome {
+    let starts_at = future(state, starts_at)?;
     let home = check_new_name(state, name, host)?;
     if state.names.iter().next().is_none() {
         state.hosts.exempt_all_from_notice()?;
     }
-    state.check_notice(host, from_ms)?;
+    state.check_notice(host, starts_at)?;
     let mut row = MxName::new(name, home);
-    row.point(Some(home), from_ms, true, state.clock_ms);
+    row.point(Some(home), starts_at, true, state.clock);
     state.names.put(row);
     Ok(1)
 }
@@ -185,9 +182,9 @@ pub(in crate::state) fn check_new_name(
     Ok(state.hosts.require_target(host)?.id)
 }
 
-fn point(state: &mut State, name: &str, host: &str, from_ms: u64, rehome: bool) -> Outcome {
+fn point(state: &mut State, name: &str, host: &str, starts_at: UnixTime, rehome: bool) -> Outcome {
     let target = state.hosts.require_target(host)?.id;
-    state.check_notice(host, from_ms)?;
+    state.check_notice(host, starts_at)?;
     let row = state.names.require(name)?;
     match row.stage {
         NameStage::Removed { .. } => {
@@ -213,7 +210,7 @@ fn point(state: &mut State, name: &str, host: &str, from_ms: u64, rehome: bool) 
         })?;
         return Ok(u64::from(changes_home));
     }
-    edit(state, name, |row, now_ms| row.point(Some(target), from_ms, rehome, now_ms))
+    edit(state, name, |row, now| row.point(Some(target), starts_at, rehome, now))
 }
 
 fn cancel_move(state: &mut State, name: &str) -> Outcome {
@@ -231,7 +228,7 @@ fn cancel_move(state: &mut State, name: &str) -> Outcome {
 
 /// Refuse to leave a name at a host that accepts no mail, or is being drained.
 fn check_can_stay(state: &State, row: &MxName) -> Result<(), CommandError> {
-    let Some(id) = row.host_after_cancel(state.clock_ms) else { return Ok(()) };
+    let Some(id) = row.host_after_cancel(state.clock) else { return Ok(()) };
     let name = &row.name;
     let Some(host) = state.hosts.get(id) else {
         return Err(CommandError::conflict(format!(
@@ -246,9 +243,9 @@ fn check_can_stay(state: &State, row: &MxName) -> Result<(), CommandError> {
     Err(CommandError::conflict(format!("{name} cannot stay: {why}{resume}")))
 }
 
-fn retire(state: &mut State, name: &str, at_ms: u64) -> Outcome {
+fn retire(state: &mut State, name: &str, at: UnixTime) -> Outcome {
     state.migrations.check_free(name)?;
-    if at_ms <= state.clock_ms {
+    if at <= state.clock {
         return Err(CommandError::invalid("the date is in the past"));
     }
     match state.names.require(name)?.stage {
@@ -279,7 +276,7 @@ fn retire(state: &mut State, name: &str, at_ms: u64) -> Outcome {
             some_of(&left)
         )));
     }
-    edit(state, name, |row, _| row.stage = NameStage::Retiring { at_ms })
+    edit(state, name, |row, _| row.stage = NameStage::Retiring { at })
 }
 
 fn cancel_retire(state: &mut State, name: &str) -> Outcome {
@@ -291,10 +288,10 @@ fn cancel_retire(state: &mut State, name: &str) -> Outcome {
     if row.desired_host().is_none() {
         check_can_stay(state, row)?;
     }
-    edit(state, name, |row, now_ms| {
+    edit(state, name, |row, now| {
         row.stage = NameStage::Active;
         if row.desired_host().is_none() {
-            row.cancel_move(now_ms);
+            row.cancel_move(now);
         }
     })
 }
@@ -307,7 +304,7 @@ fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
             return Err(CommandError::conflict(format!("{name} was removed already")));
         }
         NameStage::Planned => true,
-        NameStage::Retiring { at_ms } => at_ms <= state.clock_ms,
+        NameStage::Retiring { at } => at <= state.clock,
         NameStage::Active => false,
     };
     if row.pending.is_some() && row.desired_host().is_none() {
@@ -344,14 +341,14 @@ pub(in crate::state) fn remove_from_dns(state: &mut State, name: &str) -> Outcom
         state.assignments.put(&customer, rest);
     }
     let row = state.names.require(name)?;
-    let now_ms = state.clock_ms;
+    let now = state.clock;
     let was_published = row.observed_host.is_some()
-        || row.pending.as_ref().is_some_and(|pending| pending.from_ms <= now_ms);
+        || row.pending.as_ref().is_some_and(|pending| pending.starts_at <= now);
     if !was_published {
         state.names.delete(name);
         return Ok(1);
     }
-    edit(state, name, |row, now_ms| row.point(None, now_ms, false, now_ms))
+    edit(state, name, |row, now| row.point(None, now, false, now))
 }
 
 fn observe(
@@ -365,15 +362,15 @@ fn observe(
         return Err(CommandError::invalid("a host has at most 16 addresses"));
     }
     let row = state.names.require(name)?;
-    if row.desired_host_at(state.clock_ms) != host && row.observed_host != host {
+    if row.desired_host_at(state.clock) != host && row.observed_host != host {
         return Err(CommandError::conflict(format!("{name} should point to another host by now")));
     }
     if row.pending.is_none() && row.has_ttl(ttl_s) && row.has_addresses(addresses) {
         return Ok(0);
     }
     let was_planned = row.stage == NameStage::Planned;
-    edit(state, name, |row, now_ms| {
-        row.observe(host, ttl_s, now_ms);
+    edit(state, name, |row, now| {
+        row.observe(host, ttl_s, now);
         row.addresses = addresses.to_vec();
     })?;
     state.names.delete_removed(REMOVED_MAX);
@@ -396,9 +393,9 @@ fn announce_ttls(state: &mut State, ttls: &[(String, u32)]) -> Outcome {
 }
 
 /// Removals that are due because a name's date has come.
-pub(in crate::state) fn due(state: &State, now_ms: u64) -> impl Iterator<Item = NameCommand> {
+pub(in crate::state) fn due(state: &State, now: UnixTime) -> impl Iterator<Item = NameCommand> {
     let is_due = move |name: &&MxName| {
-        matches!(name.stage, NameStage::Retiring { at_ms } if at_ms <= now_ms)
+        matches!(name.stage, NameStage::Retiring { at } if at <= now)
             && name.desired_host().is_some()
     };
     let due = state.names.iter().filter(is_due);
@@ -409,11 +406,11 @@ pub(in crate::state) fn due(state: &State, now_ms: u64) -> impl Iterator<Item = 
 pub(in crate::state) fn edit(
     state: &mut State,
     name: &str,
-    change: impl FnOnce(&mut MxName, u64),
+    change: impl FnOnce(&mut MxName, UnixTime),
 ) -> Outcome {
     state.names.require(name)?;
     if let Some(row) = state.names.get_mut(name) {
-        change(row, state.clock_ms);
+        change(row, state.clock);
     }
     Ok(1)
 }
@@ -425,11 +422,11 @@ fn check_count(names: usize) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn future(state: &State, from_ms: Option<u64>) -> Result<u64, CommandError> {
-    match from_ms {
-        Some(from_ms) if from_ms < state.clock_ms => {
+fn future(state: &State, starts_at: Option<UnixTime>) -> Result<UnixTime, CommandError> {
+    match starts_at {
+        Some(starts_at) if starts_at < state.clock => {
             Err(CommandError::invalid("the date is in the past"))
         }
-        from_ms => Ok(from_ms.unwrap_or(state.clock_ms)),
+        starts_at => Ok(starts_at.unwrap_or(state.clock)),
     }
 }

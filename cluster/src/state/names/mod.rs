@@ -30,6 +30,7 @@ pub use usage::{USED_NAMES_MAX, UsedNames};
 pub(super) use usage::{Usage, Usages, record_usage};
 
 use super::{CommandError, Fault};
+use crate::clocks::UnixTime;
 
 /// The table of names. Removed ones are kept for long, so that none is reused.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,10 +75,10 @@ impl Names {
     /// Delete removed names beyond this many, the oldest first.
     fn delete_removed(&mut self, keep: usize) {
         let removed = self.rows.values().filter_map(|row| match row.stage {
-            NameStage::Removed { at_ms } => Some((at_ms, row.name.clone())),
+            NameStage::Removed { at } => Some((at, row.name.clone())),
             NameStage::Planned | NameStage::Active | NameStage::Retiring { .. } => None,
         });
-        let mut removed: Vec<(u64, String)> = removed.collect();
+        let mut removed: Vec<(UnixTime, String)> = removed.collect();
         let Some(more) = removed.len().checked_sub(keep).filter(|more| *more > 0) else { return };
         removed.sort_unstable();
         for (_, name) in removed.iter().take(more) {
@@ -90,12 +91,12 @@ impl Names {
         &mut self,
         all: Option<&str>,
         by_name: &BTreeMap<&str, &str>,
-        now_ms: u64,
+        now: UnixTime,
     ) -> u64 {
-        let mut changed = u64::from(Fault::record(&mut self.dns_fault, all, now_ms));
+        let mut changed = u64::from(Fault::record(&mut self.dns_fault, all, now));
         for row in self.iter_mut() {
             let text = by_name.get(row.name.as_str()).copied();
-            changed += u64::from(Fault::record(&mut row.dns_fault, text, now_ms));
+            changed += u64::from(Fault::record(&mut row.dns_fault, text, now));
         }
         changed
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{MxName, NameStage, Ttl};
+use crate::clocks::UnixTime;
 use crate::state::settings::{Key, mx};
 use crate::state::{Fault, HostId, State};
 
@@ -35,12 +36,12 @@ impl<'a> NamesView<'a> {
     }
 
     /// Messages per day for a customer.
-    pub fn load_of_customer(self, customer: &str, now_ms: u64) -> u64 {
-        self.state.traffic.per_day(customer, now_ms)
+    pub fn load_of_customer(self, customer: &str, now: UnixTime) -> u64 {
+        self.state.traffic.per_day(customer, now)
     }
 
     /// When the last mail for a customer arrived by this name.
-    pub fn last_use(self, customer: &str, name: &str) -> Option<u64> {
+    pub fn last_use(self, customer: &str, name: &str) -> Option<UnixTime> {
         self.state.traffic.last_use(customer, name)
     }
 
@@ -58,28 +59,28 @@ impl<'a> NamesView<'a> {
     }
 
     /// Names by which mail may arrive at the host.
-    pub fn leading_to(self, host: HostId, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
-        self.iter().filter(move |name| name.possible_hosts(now_ms).any(|id| id == host))
+    pub fn leading_to(self, host: HostId, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
+        self.iter().filter(move |name| name.possible_hosts(now).any(|id| id == host))
     }
 
     /// Names in DNS whose host accepts no mail. There are none unless an operator forced it.
     #[cfg(test)]
-    pub fn stranded(self, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
-        let accepts_mail = move |host| self.state.accepts_mail(host, now_ms);
+    pub fn stranded(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
+        let accepts_mail = move |host| self.state.accepts_mail(host, now);
         self.iter().filter(move |name| name.observed_host.is_some_and(|host| !accepts_mail(host)))
     }
 
     /// Whether a name should point to a host that is not in the fleet or has no address, for
     /// example after a recovery from a backup.
-    pub fn lacks_host(self, row: &MxName, now_ms: u64) -> bool {
+    pub fn lacks_host(self, row: &MxName, now: UnixTime) -> bool {
         let hosts = &self.state.hosts;
         let has_address = |id: HostId| hosts.get(id).is_some_and(|host| !host.addresses.is_empty());
-        row.desired_host_at(now_ms).is_some_and(|id| !has_address(id))
+        row.desired_host_at(now).is_some_and(|id| !has_address(id))
     }
 
     /// Names that point to no host of the fleet.
-    pub fn orphaned(self, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
-        self.iter().filter(move |row| self.lacks_host(row, now_ms))
+    pub fn orphaned(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
+        self.iter().filter(move |row| self.lacks_host(row, now))
     }
 
     /// The number of customers with several names, all on one host. 0 in a fleet of one host.
@@ -96,8 +97,8 @@ impl<'a> NamesView<'a> {
 
     /// Whether DNS is not updated for a name: it waits for its first certificate, or has no host.
     /// The old answer for an orphaned name may still be right.
-    pub fn is_unmanaged(self, row: &MxName, now_ms: u64) -> bool {
-        self.state.certificates().awaits_first(row, now_ms) || self.lacks_host(row, now_ms)
+    pub fn is_unmanaged(self, row: &MxName, now: UnixTime) -> bool {
+        self.state.certificates().awaits_first(row, now) || self.lacks_host(row, now)
     }
 
     /// Why DNS cannot be updated at all. For a single name see [`MxName::dns_fault`].
@@ -122,19 +123,19 @@ impl<'a> NamesView<'a> {
 
     /// Whether mail for the customer arrived by this name lately.
     pub(in crate::state) fn is_in_use(self, customer: &str, name: &str) -> bool {
-        self.last_use(customer, name).is_some_and(|at_ms| self.is_recent_use(at_ms))
+        self.last_use(customer, name).is_some_and(|at| self.is_recent_use(at))
     }
 
     /// Whether a name that was used at this time counts as in use.
-    pub(in crate::state) fn is_recent_use(self, at_ms: u64) -> bool {
-        let quiet_ms = self.state.settings.ms(mx::UNUSED_AFTER);
-        at_ms.saturating_add(quiet_ms) > self.state.clock_ms
+    pub(in crate::state) fn is_recent_use(self, at: UnixTime) -> bool {
+        let unused_after = self.state.settings.get(mx::UNUSED_AFTER);
+        at + unused_after > self.state.clock
     }
 
     /// Customers whose use of a name delays its removal. Names that belong to a migration are
     /// removed by it.
-    pub fn overdue_users(self, row: &MxName, now_ms: u64) -> Vec<&'a str> {
-        let is_due = matches!(row.stage, NameStage::Retiring { at_ms } if at_ms <= now_ms);
+    pub fn overdue_users(self, row: &MxName, now: UnixTime) -> Vec<&'a str> {
+        let is_due = matches!(row.stage, NameStage::Retiring { at } if at <= now);
         let is_migrating = || self.state.migrations.check_free(&row.name).is_err();
         if !is_due || row.desired_host().is_none() || is_migrating() {
             return Vec::new();
@@ -143,7 +144,7 @@ impl<'a> NamesView<'a> {
     }
 
     /// Names that were to be removed by now, but customers still use them.
-    pub fn overdue(self, now_ms: u64) -> impl Iterator<Item = &'a MxName> {
-        self.iter().filter(move |row| !self.overdue_users(row, now_ms).is_empty())
+    pub fn overdue(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
+        self.iter().filter(move |row| !self.overdue_users(row, now).is_empty())
     }
 }

@@ -9,6 +9,8 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
+use crate::duration::SECOND;
 use crate::state::{Fault, HostId};
 
 /// A hostname that customers put in their MX records.
@@ -27,15 +29,15 @@ pub struct MxName {
     pub pending: Option<PendingMove>,
     /// The TTL that DNS was last observed to answer, in seconds.
     pub ttl_s: u32,
-    /// Until when resolvers may have cached an older answer: milliseconds since 1970, UTC.
-    pub cached_until_ms: u64,
+    /// Until when resolvers may have cached an older answer.
+    pub cached_until: UnixTime,
     /// Hosts in older answers, which resolvers may still have; see [`MxName::cached_hosts`].
     pub cached: Vec<CachedHost>,
     /// The longest TTL that any server may have answered since the last observation, in seconds.
     pub announced_ttl_s: u32,
-    /// Until when resolvers may have its TLSA records although the fleet no longer publishes them:
-    /// milliseconds since 1970, UTC. `u64::MAX` while the records may be in DNS.
-    pub tlsa_until_ms: u64,
+    /// Until when resolvers may have its TLSA records although the fleet no longer publishes them.
+    /// `UnixTime::MAX` while the records may be in DNS.
+    pub tlsa_until: UnixTime,
     /// The longest TTL of those records, in seconds.
     pub tlsa_ttl_s: u32,
     /// The addresses that DNS was last observed to answer.
@@ -49,9 +51,8 @@ pub struct MxName {
 pub struct CachedHost {
     /// The ID of the host.
     pub host: HostId,
-    /// Until when resolvers may have it: milliseconds since 1970, UTC. `u64::MAX` while a server
-    /// may still answer it.
-    pub until_ms: u64,
+    /// Until when resolvers may have it. `UnixTime::MAX` while a server may still answer it.
+    pub until: UnixTime,
 }
 
 /// The life cycle of a name.
@@ -62,15 +63,9 @@ pub enum NameStage {
     /// In use.
     Active,
     /// In use until a date.
-    Retiring {
-        /// The date: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Retiring { at: UnixTime },
     /// Removed from DNS, and never reused.
-    Removed {
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Removed { at: UnixTime },
 }
 
 /// A change of where a name points.
@@ -78,11 +73,11 @@ pub enum NameStage {
 pub struct PendingMove {
     /// The ID of the new host; `None` removes the name from DNS.
     pub to: Option<HostId>,
-    /// The earliest time for it: milliseconds since 1970, UTC.
-    pub from_ms: u64,
+    /// The earliest time for it.
+    pub starts_at: UnixTime,
     /// Whether the new host becomes the name's home.
     pub rehome: bool,
-    /// The ID of the host that the name points to until `from_ms`, if that is a pending change too.
+    /// The ID of the host that the name points to until `starts_at`, if that is a pending change too.
     pub meanwhile: Option<HostId>,
 }
 
@@ -120,10 +115,10 @@ impl MxName {
             stage: NameStage::Planned,
             pending: None,
             ttl_s: 0,
-            cached_until_ms: 0,
+            cached_until: UnixTime::EPOCH,
             cached: Vec::new(),
             announced_ttl_s: 0,
-            tlsa_until_ms: 0,
+            tlsa_until: UnixTime::EPOCH,
             tlsa_ttl_s: 0,
             addresses: Vec::new(),
             dns_fault: None,
@@ -151,89 +146,87 @@ impl MxName {
         self.pending.as_ref().map_or(self.observed_host, |pending| pending.to)
     }
 
-    /// The host that DNS should answer at `now_ms`; `None` if it should not have the name.
-    pub(in crate::state) fn desired_host_at(&self, now_ms: u64) -> Option<HostId> {
+    /// The host that DNS should answer at `now`; `None` if it should not have the name.
+    pub(in crate::state) fn desired_host_at(&self, now: UnixTime) -> Option<HostId> {
         match &self.pending {
-            Some(pending) if pending.from_ms <= now_ms => pending.to,
+            Some(pending) if pending.starts_at <= now => pending.to,
             Some(pending) => pending.meanwhile.or(self.observed_host),
             None => self.observed_host,
         }
     }
 
-    /// The host that it points to if the pending change is cancelled at `now_ms`.
-    pub fn host_after_cancel(&self, now_ms: u64) -> Option<HostId> {
+    /// The host that it points to if the pending change is cancelled at `now`.
+    pub fn host_after_cancel(&self, now: UnixTime) -> Option<HostId> {
         match &self.pending {
-            Some(pending) if pending.from_ms > now_ms => pending.meanwhile.or(self.observed_host),
+            Some(pending) if pending.starts_at > now => pending.meanwhile.or(self.observed_host),
             _ => self.observed_host,
         }
     }
 
-    /// Whether DNS should answer something at `now_ms` that it has not been observed to answer.
-    pub fn is_moving(&self, now_ms: u64) -> bool {
+    /// Whether DNS should answer something at `now` that it has not been observed to answer.
+    pub fn is_moving(&self, now: UnixTime) -> bool {
         let is_due =
-            |pending: &PendingMove| pending.from_ms <= now_ms || pending.meanwhile.is_some();
+            |pending: &PendingMove| pending.starts_at <= now || pending.meanwhile.is_some();
         self.pending.as_ref().is_some_and(is_due)
     }
 
-    /// The hosts that may receive mail for this name at `now_ms`: the observed, pending and cached
+    /// The hosts that may receive mail for this name at `now`: the observed, pending and cached
     /// ones.
-    pub fn possible_hosts(&self, now_ms: u64) -> impl Iterator<Item = HostId> {
+    pub fn possible_hosts(&self, now: UnixTime) -> impl Iterator<Item = HostId> {
         let pending = self.pending.iter().flat_map(|pending| [pending.to, pending.meanwhile]);
-        let cached = self.cached_hosts(now_ms).map(|cached| cached.host);
+        let cached = self.cached_hosts(now).map(|cached| cached.host);
         self.observed_host.into_iter().chain(pending.flatten()).chain(cached)
     }
 
     /// Hosts that DNS should no longer answer, but a server may, or resolvers may have cached.
-    pub fn cached_hosts(&self, now_ms: u64) -> impl Iterator<Item = CachedHost> {
-        self.cached.iter().copied().filter(move |cached| now_ms < cached.until_ms)
+    pub fn cached_hosts(&self, now: UnixTime) -> impl Iterator<Item = CachedHost> {
+        self.cached.iter().copied().filter(move |cached| now < cached.until)
     }
 
     /// Whether resolvers may have its TLSA records. `publishes` is whether the fleet publishes
     /// them now.
-    pub(in crate::state) fn may_have_tlsa(&self, publishes: bool, now_ms: u64) -> bool {
+    pub(in crate::state) fn may_have_tlsa(&self, publishes: bool, now: UnixTime) -> bool {
         let may_be_in_dns =
-            self.observed_host.is_some() || self.is_moving(now_ms) || now_ms < self.cached_until_ms;
-        may_be_in_dns && (publishes || now_ms < self.tlsa_until_ms)
+            self.observed_host.is_some() || self.is_moving(now) || now < self.cached_until;
+        may_be_in_dns && (publishes || now < self.tlsa_until)
     }
 
-    /// When the TLSA records that are in DNS at `now_ms` have left all caches, with a margin of
+    /// When the TLSA records that are in DNS at `now` have left all caches, with a margin of
     /// `ttls` TTLs.
-    pub(in crate::state) fn tlsa_expired_ms(&self, now_ms: u64, ttls: u64) -> u64 {
-        let ttl_ms = 1000 * u64::from(self.ttl_max_s().max(self.tlsa_ttl_s));
-        self.cached_until_ms.max(now_ms.saturating_add(ttls * ttl_ms))
+    pub(in crate::state) fn tlsa_expired_at(&self, now: UnixTime, ttls: u32) -> UnixTime {
+        let ttl = self.ttl_max_s().max(self.tlsa_ttl_s) * SECOND;
+        self.cached_until.max(now + ttls * ttl)
     }
 
-    /// The host and TTL that DNS should answer at `now_ms`. The TTL is lowered before a planned
+    /// The host and TTL that DNS should answer at `now`. The TTL is lowered before a planned
     /// move, early enough for the answer with the long TTL to leave all caches.
-    pub fn desired_record(&self, now_ms: u64, ttl: Ttl) -> Option<(HostId, u32)> {
-        let host = self.desired_host_at(now_ms)?;
-        let ahead_ms = 2 * 1000 * u64::from(ttl.normal_s);
+    pub fn desired_record(&self, now: UnixTime, ttl: Ttl) -> Option<(HostId, u32)> {
+        let host = self.desired_host_at(now)?;
+        let ahead = ttl.normal_s * SECOND * 2;
         let is_low = match &self.pending {
-            Some(pending) => {
-                self.is_moving(now_ms) || pending.from_ms <= now_ms.saturating_add(ahead_ms)
-            }
-            None => self.cached_hosts(now_ms).next().is_some(),
+            Some(pending) => self.is_moving(now) || pending.starts_at <= now + ahead,
+            None => self.cached_hosts(now).next().is_some(),
         };
         Some((host, if is_low { ttl.low_s } else { ttl.normal_s }))
     }
 
-    /// Point the name to another host from `from_ms` on. Until then a change that is due goes on.
+    /// Point the name to another host from `starts_at` on. Until then a change that is due goes on.
     pub(in crate::state) fn point(
         &mut self,
         to: Option<HostId>,
-        from_ms: u64,
+        starts_at: UnixTime,
         rehome: bool,
-        now_ms: u64,
+        now: UnixTime,
     ) {
-        let is_ahead = from_ms > now_ms && self.is_moving(now_ms);
-        let meanwhile = self.desired_host_at(now_ms).filter(|_| is_ahead);
-        self.cached.retain(|cached| now_ms < cached.until_ms);
+        let is_ahead = starts_at > now && self.is_moving(now);
+        let meanwhile = self.desired_host_at(now).filter(|_| is_ahead);
+        self.cached.retain(|cached| now < cached.until);
         if let Some(before) = self.pending.take() {
             // Some servers may answer it already.
-            let published = [before.to.filter(|_| before.from_ms <= now_ms), before.meanwhile];
+            let published = [before.to.filter(|_| before.starts_at <= now), before.meanwhile];
             published.into_iter().flatten().for_each(|host| self.add_cached(host));
         }
-        self.pending = Some(PendingMove { to, from_ms, rehome, meanwhile });
+        self.pending = Some(PendingMove { to, starts_at, rehome, meanwhile });
     }
 
     /// Point the name to `host` until the date of `later`, and then do that.
@@ -241,25 +234,25 @@ impl MxName {
         &mut self,
         host: Option<HostId>,
         later: &PendingMove,
-        now_ms: u64,
+        now: UnixTime,
     ) {
-        let is_there = self.observed_host == host && !self.is_moving(now_ms);
+        let is_there = self.observed_host == host && !self.is_moving(now);
         if !is_there {
-            self.point(host, now_ms, false, now_ms);
+            self.point(host, now, false, now);
         }
         let meanwhile = host.filter(|_| !is_there);
         self.pending = Some(PendingMove { meanwhile, ..later.clone() });
     }
 
     /// Cancel the pending change; see [`Self::host_after_cancel`].
-    pub(in crate::state) fn cancel_move(&mut self, now_ms: u64) {
+    pub(in crate::state) fn cancel_move(&mut self, now: UnixTime) {
         match &self.pending {
             None => {}
-            Some(pending) if pending.from_ms > now_ms => match pending.meanwhile {
+            Some(pending) if pending.starts_at > now => match pending.meanwhile {
                 None => self.pending = None,
-                Some(host) => self.point(Some(host), now_ms, false, now_ms),
+                Some(host) => self.point(Some(host), now, false, now),
             },
-            Some(_) => self.point(self.observed_host, now_ms, false, now_ms),
+            Some(_) => self.point(self.observed_host, now, false, now),
         }
     }
 
@@ -284,16 +277,16 @@ impl MxName {
         (self.ttl_s, self.ttl_max_s()) == (ttl_s, ttl_s)
     }
 
-    /// All servers answer `host` with this TTL at `now_ms`.
-    pub(in crate::state) fn observe(&mut self, host: Option<HostId>, ttl_s: u32, now_ms: u64) {
-        self.cached.retain(|cached| now_ms < cached.until_ms);
-        let done = self.pending.take_if(|p| p.from_ms <= now_ms && p.to == host);
-        let ahead = self.pending.as_mut().filter(|p| p.from_ms > now_ms);
+    /// All servers answer `host` with this TTL at `now`.
+    pub(in crate::state) fn observe(&mut self, host: Option<HostId>, ttl_s: u32, now: UnixTime) {
+        self.cached.retain(|cached| now < cached.until);
+        let done = self.pending.take_if(|p| p.starts_at <= now && p.to == host);
+        let ahead = self.pending.as_mut().filter(|p| p.starts_at > now);
         let interim = ahead.and_then(|p| p.meanwhile.take_if(|wanted| Some(*wanted) == host));
         let moved = done.is_some() || interim.is_some();
         if moved || !self.has_ttl(ttl_s) {
-            let old_ms = 1000 * u64::from(self.ttl_max_s().max(ttl_s));
-            self.cached_until_ms = self.cached_until_ms.max(now_ms.saturating_add(old_ms));
+            let old_ttl = self.ttl_max_s().max(ttl_s) * SECOND;
+            self.cached_until = self.cached_until.max(now + old_ttl);
         }
         (self.ttl_s, self.announced_ttl_s) = (ttl_s, ttl_s);
         if !moved {
@@ -305,12 +298,12 @@ impl MxName {
             self.add_cached(before);
         }
         self.cached.retain(|cached| Some(cached.host) != host);
-        for cached in self.cached.iter_mut().filter(|cached| cached.until_ms == u64::MAX) {
-            cached.until_ms = self.cached_until_ms; // no server answers it any more
+        for cached in self.cached.iter_mut().filter(|cached| cached.until == UnixTime::MAX) {
+            cached.until = self.cached_until; // no server answers it any more
         }
         self.observed_host = host;
         match (host, self.stage) {
-            (None, _) => self.stage = NameStage::Removed { at_ms: now_ms },
+            (None, _) => self.stage = NameStage::Removed { at: now },
             (Some(_), NameStage::Planned) => self.stage = NameStage::Active,
             (Some(_), _) => {}
         }
@@ -322,21 +315,22 @@ impl MxName {
     /// A server may answer this host.
     fn add_cached(&mut self, host: HostId) {
         self.cached.retain(|cached| cached.host != host);
-        self.cached.push(CachedHost { host, until_ms: u64::MAX });
+        self.cached.push(CachedHost { host, until: UnixTime::MAX });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::testing::EPOCH;
+    use crate::duration::{HOUR, MILLISECOND, MINUTE};
 
     const TTL: Ttl = Ttl { normal_s: 3600, low_s: 60 };
-    const HOUR_MS: u64 = 3_600_000;
 
     fn active() -> MxName {
         let mut name = MxName::new("mx-a.relay.example", 1);
-        name.point(Some(1), 0, false, 0);
-        name.observe(Some(1), 3600, 0);
+        name.point(Some(1), EPOCH, false, EPOCH);
+        name.observe(Some(1), 3600, EPOCH);
         assert_eq!((name.status(), name.observed_host), (NameStatus::Active, Some(1)));
         name
     }
@@ -344,91 +338,97 @@ mod tests {
     #[test]
     fn a_move_is_done_once_dns_answers_it_and_the_old_host_counts_until_caches_expire() {
         let mut name = active();
-        let now = 10 * HOUR_MS;
+        let now = EPOCH + 10 * HOUR;
         name.point(Some(2), now, false, now);
         assert_eq!(name.desired_record(now, TTL), Some((2, 60)));
         assert_eq!(name.observed_host, Some(1), "DNS does not answer it yet");
         name.observe(Some(1), 3600, now);
         assert_eq!(name.observed_host, Some(1), "DNS still answers the old host");
-        name.observe(Some(2), 60, now + 5);
+        name.observe(Some(2), 60, now + 5 * MILLISECOND);
         assert_eq!((name.status(), name.observed_host), (NameStatus::Redirected, Some(2)));
         let hosts = |name: &MxName, now| name.possible_hosts(now).collect::<Vec<_>>();
-        assert_eq!(hosts(&name, now + HOUR_MS), [2, 1], "the old TTL was an hour");
-        assert_eq!(hosts(&name, now + 5 + HOUR_MS), [2]);
+        assert_eq!(hosts(&name, now + HOUR), [2, 1], "the old TTL was an hour");
+        assert_eq!(hosts(&name, now + 5 * MILLISECOND + HOUR), [2]);
         assert_eq!(
-            name.desired_record(now + 5 + HOUR_MS, TTL),
+            name.desired_record(now + 5 * MILLISECOND + HOUR, TTL),
             Some((2, 3600)),
             "raised afterwards"
         );
-        name.observe(Some(2), 3600, now + 6 + HOUR_MS);
-        assert_eq!(hosts(&name, now + 7 + HOUR_MS), [2], "which adds no old host");
+        name.observe(Some(2), 3600, now + 6 * MILLISECOND + HOUR);
+        assert_eq!(hosts(&name, now + 7 * MILLISECOND + HOUR), [2], "which adds no old host");
     }
 
     #[test]
     fn a_ttl_that_only_some_servers_answered_counts_in_full() {
         let mut name = active();
-        name.observe(Some(1), 60, HOUR_MS);
-        let now = 10 * HOUR_MS;
+        name.observe(Some(1), 60, EPOCH + HOUR);
+        let now = EPOCH + 10 * HOUR;
         assert_eq!(name.desired_record(now, TTL), Some((1, 3600)), "the normal TTL");
         name.announce_ttl(3600);
         name.announce_ttl(60);
         assert!(!name.has_ttl(3600) && !name.has_ttl(60));
         // Another server was down until the name had moved.
         name.point(Some(2), now, false, now);
-        name.observe(Some(2), 60, now + 5);
+        name.observe(Some(2), 60, now + 5 * MILLISECOND);
         assert_eq!(
-            name.possible_hosts(now + HOUR_MS).collect::<Vec<_>>(),
+            name.possible_hosts(now + HOUR).collect::<Vec<_>>(),
             [2, 1],
             "some resolvers cached it for an hour"
         );
-        assert_eq!(name.possible_hosts(now + 5 + HOUR_MS).collect::<Vec<_>>(), [2]);
+        assert_eq!(name.possible_hosts(now + 5 * MILLISECOND + HOUR).collect::<Vec<_>>(), [2]);
         assert!(name.has_ttl(60));
     }
 
     #[test]
     fn the_ttl_is_lowered_before_a_planned_move() {
         let mut name = active();
-        let date = 100 * HOUR_MS;
-        name.point(Some(2), date, false, HOUR_MS);
-        assert_eq!(name.desired_record(97 * HOUR_MS, TTL), Some((1, 3600)));
-        assert_eq!(name.desired_record(98 * HOUR_MS, TTL), Some((1, 60)));
-        name.observe(Some(1), 60, 98 * HOUR_MS);
-        assert_eq!(name.cached_until_ms, 99 * HOUR_MS);
+        let date = EPOCH + 100 * HOUR;
+        name.point(Some(2), date, false, EPOCH + HOUR);
+        assert_eq!(name.desired_record(EPOCH + 97 * HOUR, TTL), Some((1, 3600)));
+        assert_eq!(name.desired_record(EPOCH + 98 * HOUR, TTL), Some((1, 60)));
+        name.observe(Some(1), 60, EPOCH + 98 * HOUR);
+        assert_eq!(name.cached_until, EPOCH + 99 * HOUR);
         assert_eq!(name.desired_record(date, TTL), Some((2, 60)));
         name.observe(Some(2), 60, date);
-        assert_eq!(name.possible_hosts(date + 59_000).collect::<Vec<_>>(), [2, 1]);
-        assert_eq!(name.possible_hosts(date + 60_000).collect::<Vec<_>>(), [2]);
+        assert_eq!(name.possible_hosts(date + 59 * SECOND).collect::<Vec<_>>(), [2, 1]);
+        assert_eq!(name.possible_hosts(date + MINUTE).collect::<Vec<_>>(), [2]);
     }
 
     #[test]
     fn a_move_cancelled_half_way_counts_both_hosts_until_caches_expire() {
         let mut name = active();
-        let now = 10 * HOUR_MS;
+        let now = EPOCH + 10 * HOUR;
         name.point(Some(2), now, false, now);
-        name.cancel_move(now + 1);
+        name.cancel_move(now + MILLISECOND);
         assert_eq!(name.desired_host(), Some(1));
-        assert!(name.possible_hosts(now + 1).any(|host| host == 2), "a server may answer 2");
-        name.observe(Some(1), 60, now + 2);
-        assert!(name.possible_hosts(now + 3).any(|host| host == 2), "and resolvers may have it");
-        assert_eq!(name.possible_hosts(now + 2 + HOUR_MS).collect::<Vec<_>>(), [1]);
+        assert!(
+            name.possible_hosts(now + MILLISECOND).any(|host| host == 2),
+            "a server may answer 2"
+        );
+        name.observe(Some(1), 60, now + 2 * MILLISECOND);
+        assert!(
+            name.possible_hosts(now + 3 * MILLISECOND).any(|host| host == 2),
+            "and resolvers may have it"
+        );
+        assert_eq!(name.possible_hosts(now + 2 * MILLISECOND + HOUR).collect::<Vec<_>>(), [1]);
     }
 
     #[test]
     fn a_name_can_point_elsewhere_until_its_planned_move() {
         let mut name = active();
-        let (now, date) = (10 * HOUR_MS, 100 * HOUR_MS);
-        let later = PendingMove { to: Some(2), from_ms: date, rehome: true, meanwhile: None };
+        let (now, date) = (EPOCH + 10 * HOUR, EPOCH + 100 * HOUR);
+        let later = PendingMove { to: Some(2), starts_at: date, rehome: true, meanwhile: None };
         name.point_until(Some(1), &later, now);
         assert_eq!(name.pending, Some(later.clone()), "DNS answers 1 already");
         name.point(Some(2), now, true, now);
         name.observe(Some(2), 60, now);
-        name.point_until(Some(1), &later, now + 1);
-        assert_eq!(name.desired_record(now + 1, TTL), Some((1, 60)));
-        assert_eq!((name.desired_host(), name.is_moving(now + 1)), (Some(2), true));
-        name.observe(Some(1), 60, now + 2);
+        name.point_until(Some(1), &later, now + MILLISECOND);
+        assert_eq!(name.desired_record(now + MILLISECOND, TTL), Some((1, 60)));
+        assert_eq!((name.desired_host(), name.is_moving(now + MILLISECOND)), (Some(2), true));
+        name.observe(Some(1), 60, now + 2 * MILLISECOND);
         assert_eq!(name.pending, Some(later));
-        assert_eq!((name.observed_host, name.is_moving(now + 2)), (Some(1), false));
-        assert_eq!(name.desired_record(now + 2, TTL), Some((1, 3600)));
+        assert_eq!((name.observed_host, name.is_moving(now + 2 * MILLISECOND)), (Some(1), false));
+        assert_eq!(name.desired_record(now + 2 * MILLISECOND, TTL), Some((1, 3600)));
         name.observe(Some(2), 60, date);
         assert_eq!((name.status(), name.observed_host), (NameStatus::Active, Some(2)));
     }
@@ -436,38 +436,41 @@ mod tests {
     #[test]
     fn a_planned_move_does_not_extend_how_long_an_old_host_counts() {
         let mut name = active();
-        let (now, date) = (10 * HOUR_MS, 100 * HOUR_MS);
+        let (now, date) = (EPOCH + 10 * HOUR, EPOCH + 100 * HOUR);
         name.point(Some(2), now, false, now);
         name.observe(Some(2), 60, now);
-        name.point(Some(3), date, false, now + 1);
+        name.point(Some(3), date, false, now + MILLISECOND);
         let hosts = |name: &MxName, now| name.possible_hosts(now).collect::<Vec<_>>();
-        assert_eq!(hosts(&name, now + HOUR_MS - 1), [2, 3, 1], "the old TTL");
-        assert_eq!(hosts(&name, now + HOUR_MS), [2, 3], "and no longer");
+        assert_eq!(hosts(&name, now + HOUR - MILLISECOND), [2, 3, 1], "the old TTL");
+        assert_eq!(hosts(&name, now + HOUR), [2, 3], "and no longer");
         assert_eq!(hosts(&name, date), [2, 3], "nor again at the date");
         name.point(Some(4), date, false, date);
-        assert_eq!(hosts(&name, date + 1), [2, 4, 3], "a server may answer 3");
+        assert_eq!(hosts(&name, date + MILLISECOND), [2, 4, 3], "a server may answer 3");
     }
 
     #[test]
     fn a_move_under_way_continues_until_the_next_planned_one() {
         let mut name = active();
-        let (now, date) = (10 * HOUR_MS, 100 * HOUR_MS);
+        let (now, date) = (EPOCH + 10 * HOUR, EPOCH + 100 * HOUR);
         name.point(Some(2), now, false, now);
-        name.point(Some(3), date, false, now + 1);
-        assert_eq!(name.desired_record(now + 1, TTL), Some((2, 60)));
-        assert!(name.possible_hosts(date - 1).any(|host| host == 2), "a server may answer 2");
-        name.observe(Some(2), 60, now + 2);
+        name.point(Some(3), date, false, now + MILLISECOND);
+        assert_eq!(name.desired_record(now + MILLISECOND, TTL), Some((2, 60)));
+        assert!(
+            name.possible_hosts(date - MILLISECOND).any(|host| host == 2),
+            "a server may answer 2"
+        );
+        name.observe(Some(2), 60, now + 2 * MILLISECOND);
         assert_eq!((name.observed_host, name.desired_host()), (Some(2), Some(3)));
         let hosts = |name: &MxName, now| name.possible_hosts(now).collect::<Vec<_>>();
-        assert_eq!(hosts(&name, now + 2 + HOUR_MS), [2, 3]);
+        assert_eq!(hosts(&name, now + 2 * MILLISECOND + HOUR), [2, 3]);
     }
 
     #[test]
     fn cancelling_a_planned_move_restores_the_name() {
         let mut name = active();
         let before = name.clone();
-        name.point(Some(2), 100 * HOUR_MS, true, 10 * HOUR_MS);
-        name.cancel_move(11 * HOUR_MS);
+        name.point(Some(2), EPOCH + 100 * HOUR, true, EPOCH + 10 * HOUR);
+        name.cancel_move(EPOCH + 11 * HOUR);
         assert_eq!(name, before);
     }
 }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
+use crate::duration::DAY;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, Outcome, State};
 
 /// Counts in one report. A node reports its largest.
 pub const TRAFFIC_COUNTS_MAX: usize = 500;
-const DAY_MS: u64 = 86_400_000;
 /// Names recorded for one customer; the least recently used are dropped.
 const NAMES_MAX: usize = 32;
 
@@ -33,8 +34,8 @@ struct Days {
 }
 
 impl Days {
-    fn add(&mut self, messages: u64, now_ms: u64) {
-        let day = now_ms / DAY_MS;
+    fn add(&mut self, messages: u64, now: UnixTime) {
+        let day = now.periods(DAY);
         if day > self.day {
             self.before = if day == self.day + 1 { self.messages } else { 0 };
             (self.day, self.messages) = (day, 0);
@@ -42,8 +43,8 @@ impl Days {
         self.messages = self.messages.saturating_add(messages);
     }
 
-    fn per_day(&self, now_ms: u64) -> u64 {
-        match (now_ms / DAY_MS).saturating_sub(self.day) {
+    fn per_day(&self, now: UnixTime) -> u64 {
+        match now.periods(DAY).saturating_sub(self.day) {
             0 => self.messages.max(self.before),
             1 => self.messages,
             _ => 0,
@@ -55,7 +56,7 @@ impl Days {
 pub(crate) struct CustomerTraffic {
     all: Days,
     /// The names used, with the time of their last use.
-    names: Vec<(String, u64)>,
+    names: Vec<(String, UnixTime)>,
 }
 
 /// The traffic of all customers.
@@ -66,34 +67,37 @@ pub(in crate::state) struct Traffic {
 
 impl Traffic {
     /// Messages per day for this customer.
-    pub(super) fn per_day(&self, customer: &str, now_ms: u64) -> u64 {
-        self.rows.get(customer).map_or(0, |row| row.value.all.per_day(now_ms))
+    pub(super) fn per_day(&self, customer: &str, now: UnixTime) -> u64 {
+        self.rows.get(customer).map_or(0, |row| row.value.all.per_day(now))
     }
 
     /// When the last mail for the customer arrived by this name.
-    pub(super) fn last_use(&self, customer: &str, name: &str) -> Option<u64> {
-        self.names_of(customer).find(|(used, _)| *used == name).map(|(_, at_ms)| at_ms)
+    pub(super) fn last_use(&self, customer: &str, name: &str) -> Option<UnixTime> {
+        self.names_of(customer).find(|(used, _)| *used == name).map(|(_, at)| at)
     }
 
     /// Names by which mail for the customer arrived, with the time of the last.
-    pub(in crate::state) fn names_of(&self, customer: &str) -> impl Iterator<Item = (&str, u64)> {
+    pub(in crate::state) fn names_of(
+        &self,
+        customer: &str,
+    ) -> impl Iterator<Item = (&str, UnixTime)> {
         let names = self.rows.get(customer).map(|row| row.value.names.as_slice());
-        names.unwrap_or_default().iter().map(|(name, at_ms)| (name.as_str(), *at_ms))
+        names.unwrap_or_default().iter().map(|(name, at)| (name.as_str(), *at))
     }
 
-    fn add(&mut self, count: &TrafficCount, name: Option<&str>, now_ms: u64) {
+    fn add(&mut self, count: &TrafficCount, name: Option<&str>, now: UnixTime) {
         let row = self.rows.get(count.customer.as_str());
         let mut traffic = row.map(|row| CustomerTraffic::clone(&row.value)).unwrap_or_default();
-        traffic.all.add(count.messages, now_ms);
+        traffic.all.add(count.messages, now);
         if let Some(name) = name {
             let has_room = traffic.names.len() < NAMES_MAX;
             match traffic.names.iter_mut().find(|(used, _)| used == name) {
-                Some((_, at_ms)) => *at_ms = now_ms,
-                None if has_room => traffic.names.push((name.to_owned(), now_ms)),
+                Some((_, at)) => *at = now,
+                None if has_room => traffic.names.push((name.to_owned(), now)),
                 None => {
-                    let oldest = traffic.names.iter_mut().min_by_key(|(_, at_ms)| *at_ms);
+                    let oldest = traffic.names.iter_mut().min_by_key(|(_, at)| *at);
                     if let Some(oldest) = oldest {
-                        *oldest = (name.to_owned(), now_ms);
+                        *oldest = (name.to_owned(), now);
                     }
                 }
             }
@@ -125,7 +129,7 @@ pub(in crate::state) fn count(state: &mut State, counts: &[TrafficCount]) -> Out
     let mut changed = 0;
     for count in counts.iter().filter(|count| state.customers.get(&count.customer).is_some()) {
         let name = count.name.as_deref().filter(|name| state.names.get(name).is_some());
-        state.traffic.add(count, name, state.clock_ms);
+        state.traffic.add(count, name, state.clock);
         changed += 1;
     }
     Ok(changed)
@@ -134,36 +138,38 @@ pub(in crate::state) fn count(state: &mut State, counts: &[TrafficCount]) -> Out
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::testing::{EPOCH, at_ms};
+    use crate::duration::MILLISECOND;
 
-    fn add(traffic: &mut Traffic, name: Option<&str>, messages: u64, now_ms: u64) {
+    fn add(traffic: &mut Traffic, name: Option<&str>, messages: u64, now: UnixTime) {
         let count = TrafficCount { customer: "acme".to_owned(), name: None, messages };
-        traffic.add(&count, name, now_ms);
+        traffic.add(&count, name, now);
     }
 
     #[test]
     fn the_load_is_that_of_the_busier_of_two_days() {
         let mut traffic = Traffic::default();
-        add(&mut traffic, None, 70, DAY_MS);
-        add(&mut traffic, None, 30, DAY_MS + 1);
-        assert_eq!(traffic.per_day("acme", DAY_MS + 2), 100);
-        assert_eq!(traffic.per_day("acme", 2 * DAY_MS), 100);
-        add(&mut traffic, None, 5, 2 * DAY_MS);
-        assert_eq!(traffic.per_day("acme", 2 * DAY_MS), 100);
-        assert_eq!(traffic.per_day("acme", 3 * DAY_MS), 5);
-        assert_eq!(traffic.per_day("acme", 9 * DAY_MS), 0);
+        add(&mut traffic, None, 70, EPOCH + DAY);
+        add(&mut traffic, None, 30, EPOCH + DAY + MILLISECOND);
+        assert_eq!(traffic.per_day("acme", EPOCH + DAY + 2 * MILLISECOND), 100);
+        assert_eq!(traffic.per_day("acme", EPOCH + 2 * DAY), 100);
+        add(&mut traffic, None, 5, EPOCH + 2 * DAY);
+        assert_eq!(traffic.per_day("acme", EPOCH + 2 * DAY), 100);
+        assert_eq!(traffic.per_day("acme", EPOCH + 3 * DAY), 5);
+        assert_eq!(traffic.per_day("acme", EPOCH + 9 * DAY), 0);
     }
 
     #[test]
     fn the_names_used_last_are_recorded() {
         let mut traffic = Traffic::default();
-        add(&mut traffic, Some("mx-a.test"), 1, 5);
-        add(&mut traffic, Some("mx-a.test"), 1, 9);
-        assert_eq!(traffic.last_use("acme", "mx-a.test"), Some(9));
+        add(&mut traffic, Some("mx-a.test"), 1, at_ms(5));
+        add(&mut traffic, Some("mx-a.test"), 1, at_ms(9));
+        assert_eq!(traffic.last_use("acme", "mx-a.test"), Some(at_ms(9)));
         assert_eq!(traffic.last_use("acme", "mx-b.test"), None);
         for n in 0..100 {
-            add(&mut traffic, Some(&format!("n{n}.test")), 1, 10 + n);
+            add(&mut traffic, Some(&format!("n{n}.test")), 1, at_ms(10 + n));
         }
-        assert_eq!(traffic.last_use("acme", "n99.test"), Some(109), "the oldest made room");
+        assert_eq!(traffic.last_use("acme", "n99.test"), Some(at_ms(109)), "the oldest made room");
         assert_eq!(traffic.last_use("acme", "mx-a.test"), None);
         assert_eq!(traffic.rows().next().unwrap().1.names.len(), NAMES_MAX);
     }

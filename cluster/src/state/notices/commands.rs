@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{NoticeUpdate, Notices, check};
+use crate::clocks::UnixTime;
 use crate::state::{Outcome, State};
 
 /// A change of notices.
@@ -17,10 +18,10 @@ pub enum NoticeCommand {
         text: String,
         /// The affected part of the service.
         component: Option<String>,
-        /// When the outage or work starts: milliseconds since 1970, UTC; `None` is now.
-        starts_ms: Option<u64>,
+        /// When the outage or work starts; `None` is now.
+        starts_at: Option<UnixTime>,
         /// When it is expected to end.
-        ends_ms: Option<u64>,
+        ends_at: Option<UnixTime>,
     },
     /// Add to a notice, or change its times.
     Update {
@@ -29,9 +30,9 @@ pub enum NoticeCommand {
         /// The text to add.
         text: String,
         /// A new start.
-        starts_ms: Option<u64>,
+        starts_at: Option<UnixTime>,
         /// A new expected end.
-        ends_ms: Option<u64>,
+        ends_at: Option<UnixTime>,
     },
     /// Resolve a notice.
     Resolve {
@@ -60,30 +61,30 @@ impl NoticeCommand {
     }
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
-        self.change(&mut state.notices, state.clock_ms)
+        self.change(&mut state.notices, state.clock)
     }
 
-    pub(super) fn change(&self, notices: &mut Notices, now_ms: u64) -> Outcome {
+    pub(super) fn change(&self, notices: &mut Notices, now: UnixTime) -> Outcome {
         match self.clone() {
-            Self::Open { title, text, component, starts_ms, ends_ms } => {
-                let mut notice = notices.draft(title, text, component, now_ms);
-                notice.starts_ms = starts_ms.unwrap_or(now_ms);
-                notice.ends_ms = ends_ms;
-                notices.open(notice, now_ms)
+            Self::Open { title, text, component, starts_at, ends_at } => {
+                let mut notice = notices.draft(title, text, component, now);
+                notice.starts_at = starts_at.unwrap_or(now);
+                notice.ends_at = ends_at;
+                notices.open(notice, now)
             }
-            Self::Update { id, text, starts_ms, ends_ms } => {
-                let mut notice = notices.require_open(id, now_ms)?.clone();
-                notice.starts_ms = starts_ms.unwrap_or(notice.starts_ms);
-                notice.ends_ms = ends_ms.or(notice.ends_ms);
-                notice.updates.push(NoticeUpdate { at_ms: now_ms, text });
-                check(&notice, now_ms)?;
+            Self::Update { id, text, starts_at, ends_at } => {
+                let mut notice = notices.require_open(id, now)?.clone();
+                notice.starts_at = starts_at.unwrap_or(notice.starts_at);
+                notice.ends_at = ends_at.or(notice.ends_at);
+                notice.updates.push(NoticeUpdate { at: now, text });
+                check(&notice, now)?;
                 notices.put(notice)
             }
             Self::Resolve { id, text } => {
-                let mut notice = notices.require_open(id, now_ms)?.clone();
-                notice.updates.extend(text.map(|text| NoticeUpdate { at_ms: now_ms, text }));
-                check(&notice, 0)?;
-                notice.resolved_ms = Some(now_ms);
+                let mut notice = notices.require_open(id, now)?.clone();
+                notice.updates.extend(text.map(|text| NoticeUpdate { at: now, text }));
+                check(&notice, UnixTime::EPOCH)?;
+                notice.resolved_at = Some(now);
                 notices.put(notice)
             }
         }

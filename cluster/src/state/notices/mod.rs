@@ -12,6 +12,7 @@ pub use commands::NoticeCommand;
 
 use super::text::clip;
 use super::{CommandError, Outcome};
+use crate::clocks::UnixTime;
 
 const TITLE_BYTES_MAX: usize = 200;
 pub(super) const TEXT_BYTES_MAX: usize = 10_000;
@@ -31,16 +32,16 @@ pub struct Notice {
     pub text: String,
     /// The affected part of the service, for example a host or an MX name.
     pub component: Option<String>,
-    /// When the outage or work starts: milliseconds since 1970, UTC.
-    pub starts_ms: u64,
+    /// When the outage or work starts.
+    pub starts_at: UnixTime,
     /// When it is expected to end.
-    pub ends_ms: Option<u64>,
+    pub ends_at: Option<UnixTime>,
     /// When it was opened.
-    pub opened_ms: u64,
+    pub opened_at: UnixTime,
     /// Whether it announces a migration, not a problem.
     pub is_decided: bool,
     /// When it was resolved.
-    pub resolved_ms: Option<u64>,
+    pub resolved_at: Option<UnixTime>,
     /// Later additions, the oldest first.
     pub updates: Vec<NoticeUpdate>,
 }
@@ -48,8 +49,7 @@ pub struct Notice {
 /// An addition to a notice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoticeUpdate {
-    /// When: milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    pub at: UnixTime,
     /// Plain text.
     pub text: String,
 }
@@ -69,14 +69,14 @@ pub enum NoticeStatus {
 impl Notice {
     /// Whether it is about planned work, not an unexpected problem.
     pub fn is_planned(&self) -> bool {
-        self.is_decided || self.starts_ms > self.opened_ms
+        self.is_decided || self.starts_at > self.opened_at
     }
 
-    /// Its state at `now_ms`. It ends at its expected time, or when an operator resolves it.
-    pub fn status(&self, now_ms: u64) -> NoticeStatus {
-        if self.resolved_ms.is_some() || self.ends_ms.is_some_and(|ends_ms| ends_ms <= now_ms) {
+    /// Its state at `now`. It ends at its expected time, or when an operator resolves it.
+    pub fn status(&self, now: UnixTime) -> NoticeStatus {
+        if self.resolved_at.is_some() || self.ends_at.is_some_and(|ends_at| ends_at <= now) {
             NoticeStatus::Resolved
-        } else if self.starts_ms > now_ms {
+        } else if self.starts_at > now {
             NoticeStatus::Planned
         } else {
             NoticeStatus::Open
@@ -115,33 +115,39 @@ impl Notices {
         title: &str,
         text: &str,
         about: &str,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Outcome {
         let (title, text) = (title.to_owned(), text.to_owned());
-        let mut notice = self.draft(title, text, Some(about.to_owned()), now_ms);
+        let mut notice = self.draft(title, text, Some(about.to_owned()), now);
         notice.is_decided = true;
-        self.open(notice, now_ms)
+        self.open(notice, now)
     }
 
-    fn draft(&self, title: String, text: String, component: Option<String>, now_ms: u64) -> Notice {
+    fn draft(
+        &self,
+        title: String,
+        text: String,
+        component: Option<String>,
+        now: UnixTime,
+    ) -> Notice {
         Notice {
             id: self.last_id + 1,
             title,
             text,
             component,
-            starts_ms: now_ms,
-            ends_ms: None,
-            opened_ms: now_ms,
+            starts_at: now,
+            ends_at: None,
+            opened_at: now,
             is_decided: false,
-            resolved_ms: None,
+            resolved_at: None,
             updates: Vec::new(),
         }
     }
 
-    fn open(&mut self, notice: Notice, now_ms: u64) -> Outcome {
-        check(&notice, now_ms)?;
+    fn open(&mut self, notice: Notice, now: UnixTime) -> Outcome {
+        check(&notice, now)?;
         if self.rows.len() >= NOTICES_MAX {
-            let resolved = self.rows.values().find(|n| n.status(now_ms) == NoticeStatus::Resolved);
+            let resolved = self.rows.values().find(|n| n.status(now) == NoticeStatus::Resolved);
             let Some(oldest) = resolved.map(|notice| notice.id) else {
                 return Err(CommandError::conflict("500 notices are open; resolve some first"));
             };
@@ -152,11 +158,11 @@ impl Notices {
         Ok(self.last_id)
     }
 
-    fn require_open(&self, id: u64, now_ms: u64) -> Result<&Notice, CommandError> {
+    fn require_open(&self, id: u64, now: UnixTime) -> Result<&Notice, CommandError> {
         let notice = self.get(id);
         let notice =
             notice.ok_or_else(|| CommandError::not_found(format!("there is no notice {id}")))?;
-        if notice.status(now_ms) == NoticeStatus::Resolved {
+        if notice.status(now) == NoticeStatus::Resolved {
             return Err(CommandError::conflict(format!("notice {id} is resolved; open a new one")));
         }
         Ok(notice)
@@ -182,8 +188,8 @@ impl Notices {
     }
 }
 
-/// Check the texts and times. An end before `now_ms` is refused.
-fn check(notice: &Notice, now_ms: u64) -> Result<(), CommandError> {
+/// Check the texts and times. An end before `now` is refused.
+fn check(notice: &Notice, now: UnixTime) -> Result<(), CommandError> {
     let is_line = |text: &str, max: usize| {
         (1..=max).contains(&text.trim().len()) && !text.chars().any(char::is_control)
     };
@@ -203,10 +209,10 @@ fn check(notice: &Notice, now_ms: u64) -> Result<(), CommandError> {
     if notice.updates.len() > UPDATES_MAX {
         return Err(CommandError::conflict("the notice has 200 updates; open a new one"));
     }
-    if notice.ends_ms.is_some_and(|ends_ms| ends_ms <= notice.starts_ms) {
+    if notice.ends_at.is_some_and(|ends_at| ends_at <= notice.starts_at) {
         return Err(CommandError::invalid("the end is before the start"));
     }
-    if notice.ends_ms.is_some_and(|ends_ms| ends_ms <= now_ms) {
+    if notice.ends_at.is_some_and(|ends_at| ends_at <= now) {
         return Err(CommandError::invalid("the end is in the past"));
     }
     Ok(())
@@ -215,21 +221,25 @@ fn check(notice: &Notice, now_ms: u64) -> Result<(), CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::testing::at_ms;
 
-    fn apply(notices: &mut Notices, command: &NoticeCommand, now_ms: u64) -> Outcome {
-        command.change(notices, now_ms)
+    fn apply(notices: &mut Notices, command: &NoticeCommand, now: UnixTime) -> Outcome {
+        command.change(notices, now)
     }
 
-    fn open(starts_ms: Option<u64>, ends_ms: Option<u64>) -> NoticeCommand {
+    fn open(starts_at: Option<UnixTime>, ends_at: Option<UnixTime>) -> NoticeCommand {
         let (title, text) = ("mx1 is moved".to_owned(), "Mail is late.\nSorry.".to_owned());
-        NoticeCommand::Open { title, text, component: Some("mx1".to_owned()), starts_ms, ends_ms }
+        NoticeCommand::Open { title, text, component: Some("mx1".to_owned()), starts_at, ends_at }
     }
 
     #[test]
     fn planned_work_starts_and_ends_at_its_times() {
         let mut notices = Notices::default();
-        assert_eq!(apply(&mut notices, &open(Some(100), Some(200)), 10), Ok(1));
-        let at = |now| notices.get(1).unwrap().status(now);
+        assert_eq!(
+            apply(&mut notices, &open(Some(at_ms(100)), Some(at_ms(200))), at_ms(10)),
+            Ok(1)
+        );
+        let at = |now| notices.get(1).unwrap().status(at_ms(now));
         assert_eq!(
             [99, 100, 199, 200].map(at),
             [NoticeStatus::Planned, NoticeStatus::Open, NoticeStatus::Open, NoticeStatus::Resolved]
@@ -239,13 +249,13 @@ mod tests {
     #[test]
     fn a_notice_is_open_until_it_is_resolved_and_keeps_its_updates() {
         let mut notices = Notices::default();
-        let id = apply(&mut notices, &open(None, None), 10).unwrap();
+        let id = apply(&mut notices, &open(None, None), at_ms(10)).unwrap();
         let text = "found it".to_owned();
-        let update = NoticeCommand::Update { id, text, starts_ms: None, ends_ms: None };
-        assert_eq!(apply(&mut notices, &update, 20), Ok(1));
+        let update = NoticeCommand::Update { id, text, starts_at: None, ends_at: None };
+        assert_eq!(apply(&mut notices, &update, at_ms(20)), Ok(1));
         let resolve = NoticeCommand::Resolve { id, text: Some("fixed".to_owned()) };
-        assert_eq!(apply(&mut notices, &resolve, 30), Ok(1));
-        assert!(apply(&mut notices, &update, 40).is_err());
+        assert_eq!(apply(&mut notices, &resolve, at_ms(30)), Ok(1));
+        assert!(apply(&mut notices, &update, at_ms(40)).is_err());
         let texts: Vec<_> = notices.get(id).unwrap().updates.iter().map(|u| &u.text).collect();
         assert_eq!(texts, ["found it", "fixed"]);
     }
@@ -253,13 +263,13 @@ mod tests {
     #[test]
     fn invalid_times_and_control_characters_are_refused() {
         let mut notices = Notices::default();
-        assert!(apply(&mut notices, &open(Some(100), Some(100)), 10).is_err());
-        assert!(apply(&mut notices, &open(Some(5), Some(9)), 10).is_err());
+        assert!(apply(&mut notices, &open(Some(at_ms(100)), Some(at_ms(100))), at_ms(10)).is_err());
+        assert!(apply(&mut notices, &open(Some(at_ms(5)), Some(at_ms(9))), at_ms(10)).is_err());
         let NoticeCommand::Open { text, component, .. } = open(None, None) else { panic!() };
         let title = "a\r\nb".to_owned();
-        let (starts_ms, ends_ms) = (None, None);
-        let bad = NoticeCommand::Open { title, text, component, starts_ms, ends_ms };
-        assert!(apply(&mut notices, &bad, 10).is_err());
+        let (starts_at, ends_at) = (None, None);
+        let bad = NoticeCommand::Open { title, text, component, starts_at, ends_at };
+        assert!(apply(&mut notices, &bad, at_ms(10)).is_err());
         assert_eq!(notices.iter().count(), 0);
     }
 
@@ -267,10 +277,10 @@ mod tests {
     fn the_oldest_resolved_notice_makes_room() {
         let mut notices = Notices::default();
         for n in 0..NOTICES_MAX as u64 {
-            apply(&mut notices, &open(None, Some(1000 + n)), 10).unwrap();
+            apply(&mut notices, &open(None, Some(at_ms(1000 + n))), at_ms(10)).unwrap();
         }
-        assert!(apply(&mut notices, &open(None, None), 11).is_err());
-        assert!(apply(&mut notices, &open(None, None), 1001).is_ok());
+        assert!(apply(&mut notices, &open(None, None), at_ms(11)).is_err());
+        assert!(apply(&mut notices, &open(None, None), at_ms(1001)).is_ok());
         assert!(notices.get(1).is_none() && notices.get(2).is_some());
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::logins::{Kind, Login};
 use super::{Operator, OperatorRole};
+use crate::clocks::UnixTime;
 use crate::state::settings::console;
 use crate::state::{CommandError, Outcome, State};
 
@@ -19,13 +20,13 @@ pub enum OperatorCommand {
         role: OperatorRole,
         /// SHA-256 of the token.
         token: [u8; 32],
-        /// When the token expires: milliseconds since 1970, UTC.
-        expires_ms: Option<u64>,
+        /// When the token expires.
+        expires_at: Option<UnixTime>,
     },
     /// Remove an operator, with its token, its sessions and the links that it made.
     Remove { name: String },
     /// Give an operator another token. The fields are those of `Add`.
-    ReplaceToken { name: String, token: [u8; 32], expires_ms: Option<u64> },
+    ReplaceToken { name: String, token: [u8; 32], expires_at: Option<UnixTime> },
     /// A host has seen the token with this SHA-256.
     TokenUsed { token: [u8; 32] },
     /// Create a login link. `link` is SHA-256 of its secret.
@@ -53,12 +54,12 @@ impl OperatorCommand {
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         match self.clone() {
-            Self::Add { name, role, token, expires_ms } => {
+            Self::Add { name, role, token, expires_at } => {
                 if let OperatorRole::Customer(customer) = &role {
                     state.customers.require(customer)?;
                 }
-                let added_ms = state.clock_ms;
-                state.operators.add(Operator { name, role, token, added_ms, expires_ms })
+                let added_at = state.clock;
+                state.operators.add(Operator { name, role, token, added_at, expires_at })
             }
             Self::Remove { name } => {
                 state.operators.require(&name)?;
@@ -66,20 +67,20 @@ impl OperatorCommand {
                 state.links.forget_operator(&name);
                 Ok(1)
             }
-            Self::ReplaceToken { name, token, expires_ms } => {
+            Self::ReplaceToken { name, token, expires_at } => {
                 // The holder of the old token may have made links with it.
                 state.links.forget_operator(&name);
                 let operators = &mut state.operators;
-                let operator = Operator { token, expires_ms, ..operators.require(&name)?.clone() };
+                let operator = Operator { token, expires_at, ..operators.require(&name)?.clone() };
                 Arc::make_mut(&mut operators.uses).remove(&name);
                 Arc::make_mut(&mut operators.rows).insert(name, operator);
                 Ok(1)
             }
             Self::TokenUsed { token } => {
-                let (operators, at_ms) = (&mut state.operators, state.request_ms);
-                let Some(operator) = operators.find(&token, at_ms) else { return Ok(0) };
+                let (operators, at) = (&mut state.operators, state.request_time);
+                let Some(operator) = operators.find(&token, at) else { return Ok(0) };
                 let name = operator.name.clone();
-                Arc::make_mut(&mut operators.uses).insert(name, at_ms);
+                Arc::make_mut(&mut operators.uses).insert(name, at);
                 Ok(1)
             }
             Self::IssueLink { name, link } => {
@@ -92,7 +93,7 @@ impl OperatorCommand {
                 Ok(1)
             }
             Self::LogIn { link, session } => {
-                let operator = state.operators.of_link(&link, state.request_ms);
+                let operator = state.operators.of_link(&link, state.request_time);
                 let gone = || CommandError::not_found("the link was used already, or has expired");
                 let name = operator.ok_or_else(gone)?.name.clone();
                 state.operators.logins.remove(&link);
@@ -114,10 +115,10 @@ impl OperatorCommand {
 /// The time is that of the request: after a wrong clock, the state's may be far ahead, and a link
 /// would last until then.
 fn begin(state: &mut State, hash: [u8; 32], operator: String, kind: Kind) {
-    let life_ms = match kind {
-        Kind::Link => state.settings.ms(console::LINK_LIFETIME),
-        Kind::Session => state.settings.ms(console::SESSION_LIFETIME),
+    let lifetime = match kind {
+        Kind::Link => state.settings.get(console::LINK_LIFETIME),
+        Kind::Session => state.settings.get(console::SESSION_LIFETIME),
     };
-    let ends_ms = state.request_ms.saturating_add(life_ms);
-    state.operators.logins.insert(hash, Login { operator, kind, ends_ms });
+    let ends_at = state.request_time + lifetime;
+    state.operators.logins.insert(hash, Login { operator, kind, ends_at });
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
 use crate::state::hosts::Hash;
 
 /// Links, or sessions, of one operator. A new one replaces the one that ends first.
@@ -24,7 +25,7 @@ pub(crate) enum Kind {
 pub(crate) struct Login {
     pub(super) operator: String,
     pub(super) kind: Kind,
-    pub(super) ends_ms: u64,
+    pub(super) ends_at: UnixTime,
 }
 
 /// The links and sessions of all operators, by the SHA-256 of their secrets.
@@ -34,14 +35,14 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub(super) fn valid(&self, hash: &Hash, kind: Kind, now_ms: u64) -> Option<&Login> {
-        self.rows.get(hash).filter(|login| login.kind == kind && now_ms < login.ends_ms)
+    pub(super) fn valid(&self, hash: &Hash, kind: Kind, now: UnixTime) -> Option<&Login> {
+        self.rows.get(hash).filter(|login| login.kind == kind && now < login.ends_at)
     }
 
     pub(super) fn insert(&mut self, hash: Hash, login: Login) {
         let alike = |other: &Login| other.operator == login.operator && other.kind == login.kind;
         let theirs = || self.rows.iter().filter(|(_, other)| alike(other));
-        let first = theirs().min_by_key(|(_, other)| other.ends_ms).map(|(hash, _)| *hash);
+        let first = theirs().min_by_key(|(_, other)| other.ends_at).map(|(hash, _)| *hash);
         if let Some(first) = first.filter(|_| theirs().count() >= OF_OPERATOR_MAX) {
             self.remove(&first);
         }

@@ -21,6 +21,7 @@ use self::logins::{Kind, Login, Logins};
 use super::collections::in_pieces;
 use super::hosts::Hash;
 use super::{CommandError, Outcome, State};
+use crate::clocks::UnixTime;
 
 /// More are refused.
 const OPERATORS_MAX: usize = 1000;
@@ -64,10 +65,10 @@ pub struct Operator {
     pub role: OperatorRole,
     /// SHA-256 of its token.
     pub(crate) token: Hash,
-    /// When it was added: milliseconds since 1970, UTC.
-    pub added_ms: u64,
+    /// When it was added.
+    pub added_at: UnixTime,
     /// When its token expires.
-    pub expires_ms: Option<u64>,
+    pub expires_at: Option<UnixTime>,
 }
 
 /// All operators, by name.
@@ -76,29 +77,29 @@ pub struct Operators {
     rows: Arc<BTreeMap<String, Operator>>,
     logins: Logins,
     /// When the token of an operator was last reported as used.
-    uses: Arc<BTreeMap<String, u64>>,
+    uses: Arc<BTreeMap<String, UnixTime>>,
 }
 
 /// What a snapshot has about operators besides their rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AccessPart {
     Logins(Vec<(Hash, Login)>),
-    Uses(Vec<(String, u64)>),
+    Uses(Vec<(String, UnixTime)>),
 }
 
 impl State {
-    /// The time of the last applied request: milliseconds since 1970, UTC. A fleet with a quorum
-    /// applies one at least every minute.
-    pub fn last_request_ms(&self) -> u64 {
-        self.clock_ms
+    /// The time of the last applied request. A fleet with a quorum applies one at least every
+    /// minute.
+    pub fn last_request_at(&self) -> UnixTime {
+        self.clock
     }
 }
 
 impl Operators {
     /// The operator with this token, unless it has expired. `hash` is SHA-256 of the token.
-    pub fn find(&self, hash: &[u8; 32], now_ms: u64) -> Option<&Operator> {
+    pub fn find(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
         let found = self.rows.values().find(|operator| operator.token == *hash && *hash != REVOKED);
-        found.filter(|operator| operator.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms))
+        found.filter(|operator| operator.expires_at.is_none_or(|expires_at| now < expires_at))
     }
 
     /// The operator with this name.
@@ -107,23 +108,23 @@ impl Operators {
     }
 
     /// The operator of a login link that is neither used nor expired.
-    pub fn of_link(&self, hash: &[u8; 32], now_ms: u64) -> Option<&Operator> {
-        self.get(&self.logins.valid(hash, Kind::Link, now_ms)?.operator)
+    pub fn of_link(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
+        self.get(&self.logins.valid(hash, Kind::Link, now)?.operator)
     }
 
     /// The operator of a session that has not ended.
-    pub fn of_session(&self, hash: &[u8; 32], now_ms: u64) -> Option<&Operator> {
-        self.get(&self.logins.valid(hash, Kind::Session, now_ms)?.operator)
+    pub fn of_session(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
+        self.get(&self.logins.valid(hash, Kind::Session, now)?.operator)
     }
 
     /// The number of an operator's sessions that have not ended.
-    pub fn sessions(&self, name: &str, now_ms: u64) -> usize {
-        let open = self.logins.rows().map(|(_, login)| login).filter(|one| now_ms < one.ends_ms);
+    pub fn sessions(&self, name: &str, now: UnixTime) -> usize {
+        let open = self.logins.rows().map(|(_, login)| login).filter(|one| now < one.ends_at);
         open.filter(|login| login.kind == Kind::Session && login.operator == name).count()
     }
 
     /// When the present token of an operator was last reported as used.
-    pub fn token_used_ms(&self, name: &str) -> Option<u64> {
+    pub fn token_used_at(&self, name: &str) -> Option<UnixTime> {
         self.uses.get(name).copied()
     }
 
@@ -166,10 +167,10 @@ impl Operators {
     }
 
     /// End all tokens, login links and sessions. The operators remain.
-    pub(super) fn revoke_all(&mut self, now_ms: u64) {
+    pub(super) fn revoke_all(&mut self, now: UnixTime) {
         (self.logins, self.uses) = Default::default();
         for operator in Arc::make_mut(&mut self.rows).values_mut() {
-            (operator.token, operator.expires_ms) = (REVOKED, Some(now_ms));
+            (operator.token, operator.expires_at) = (REVOKED, Some(now));
         }
     }
 
@@ -183,13 +184,13 @@ impl Operators {
     }
 
     /// Delete the links and sessions that have expired.
-    pub(super) fn sweep(&mut self, now_ms: u64) {
-        self.logins.remove_all(|login| login.ends_ms <= now_ms);
+    pub(super) fn sweep(&mut self, now: UnixTime) {
+        self.logins.remove_all(|login| login.ends_at <= now);
     }
 
     pub(super) fn access_parts(&self) -> impl Iterator<Item = AccessPart> {
         let logins = self.logins.rows().map(|(hash, login)| (*hash, login.clone()));
-        let uses = self.uses.iter().map(|(name, at_ms)| (name.clone(), *at_ms));
+        let uses = self.uses.iter().map(|(name, at)| (name.clone(), *at));
         let logins = in_pieces(logins).map(AccessPart::Logins);
         logins.chain(in_pieces(uses).map(AccessPart::Uses))
     }

@@ -1,31 +1,34 @@
 //! Tests of operators, their tokens and their sessions.
 
+use std::time::Duration;
+
 use super::*;
+use crate::clocks::testing::{EPOCH, at_ms};
 use crate::state::{Command, Customer, CustomerCommand, CustomerStatus, Request, State};
 
 fn apply(state: &mut State, command: impl Into<Command>) -> Outcome {
     let index = state.applied_index() + 1;
-    state.apply(index, &Request::new(u128::from(index), "test", 100, command))
+    state.apply(index, &Request::new(u128::from(index), "test", at_ms(100), command))
 }
 
-fn add(name: &str, role: OperatorRole, token: u8, expires_ms: Option<u64>) -> OperatorCommand {
-    OperatorCommand::Add { name: name.to_owned(), role, token: [token; 32], expires_ms }
+fn add(name: &str, role: OperatorRole, token: u8, expires_at: Option<UnixTime>) -> OperatorCommand {
+    OperatorCommand::Add { name: name.to_owned(), role, token: [token; 32], expires_at }
 }
 
 #[test]
 fn a_token_is_valid_until_it_expires_or_its_operator_is_removed() {
     let mut state = State::default();
-    apply(&mut state, add("jane", OperatorRole::Support, 1, Some(200))).unwrap();
+    apply(&mut state, add("jane", OperatorRole::Support, 1, Some(at_ms(200)))).unwrap();
     assert!(apply(&mut state, add("jane", OperatorRole::Admin, 2, None)).is_err());
     assert!(apply(&mut state, add("a b", OperatorRole::Admin, 2, None)).is_err());
-    let role = |state: &State, token, now_ms| {
-        state.operators().find(&[token; 32], now_ms).map(|operator| operator.role.clone())
+    let role = |state: &State, token, now| {
+        state.operators().find(&[token; 32], now).map(|operator| operator.role.clone())
     };
-    assert_eq!(role(&state, 1, 199), Some(OperatorRole::Support));
-    assert_eq!((role(&state, 1, 200), role(&state, 2, 0)), (None, None));
+    assert_eq!(role(&state, 1, at_ms(199)), Some(OperatorRole::Support));
+    assert_eq!((role(&state, 1, at_ms(200)), role(&state, 2, EPOCH)), (None, None));
     let remove = || OperatorCommand::Remove { name: "jane".to_owned() };
     apply(&mut state, remove()).unwrap();
-    assert_eq!(role(&state, 1, 199), None);
+    assert_eq!(role(&state, 1, at_ms(199)), None);
     assert!(apply(&mut state, remove()).is_err());
 }
 
@@ -33,10 +36,10 @@ fn a_token_is_valid_until_it_expires_or_its_operator_is_removed() {
 fn no_token_is_valid_after_a_revocation_even_if_the_clock_is_behind() {
     let mut state = State::default();
     apply(&mut state, add("jane", OperatorRole::Admin, 1, None)).unwrap();
-    state.operators.revoke_all(500);
+    state.operators.revoke_all(at_ms(500));
     let stored = state.operators().get("jane").unwrap().token;
     for hash in [[1; 32], stored] {
-        assert_eq!(state.operators().find(&hash, 100), None);
+        assert_eq!(state.operators().find(&hash, at_ms(100)), None);
     }
 }
 
@@ -54,10 +57,10 @@ fn the_tokens_of_a_customer_end_with_it() {
     apply(&mut state, CustomerCommand::Add(customer)).unwrap();
     apply(&mut state, add("billing", role(), 1, None)).unwrap();
     apply(&mut state, CustomerCommand::Remove { id: "acme".to_owned() }).unwrap();
-    assert_eq!(state.operators().find(&[1; 32], 0), None);
+    assert_eq!(state.operators().find(&[1; 32], EPOCH), None);
 }
 
-const LINK_MS: u64 = 15 * 60_000;
+const LINK: Duration = Duration::from_mins(15);
 
 fn with_jane() -> State {
     let mut state = State::default();
@@ -74,9 +77,9 @@ fn log_in(state: &mut State, link: u8, session: u8) -> Outcome {
 }
 
 /// Whether a secret works as a token, as a link, and as a session.
-fn works(state: &State, secret: u8, now_ms: u64) -> [bool; 3] {
+fn works(state: &State, secret: u8, now: UnixTime) -> [bool; 3] {
     let (all, hash) = (state.operators(), &[secret; 32]);
-    [all.find(hash, now_ms), all.of_link(hash, now_ms), all.of_session(hash, now_ms)]
+    [all.find(hash, now), all.of_link(hash, now), all.of_session(hash, now)]
         .map(|found| found.is_some())
 }
 
@@ -84,16 +87,16 @@ fn works(state: &State, secret: u8, now_ms: u64) -> [bool; 3] {
 fn a_link_creates_one_session_and_no_secret_works_as_another() {
     let mut state = with_jane();
     issue(&mut state, 2).unwrap();
-    assert_eq!(works(&state, 1, 100), [true, false, false]);
-    assert_eq!(works(&state, 2, 99 + LINK_MS), [false, true, false]);
-    assert_eq!(works(&state, 2, 100 + LINK_MS), [false; 3]);
+    assert_eq!(works(&state, 1, at_ms(100)), [true, false, false]);
+    assert_eq!(works(&state, 2, at_ms(99) + LINK), [false, true, false]);
+    assert_eq!(works(&state, 2, at_ms(100) + LINK), [false; 3]);
     assert!(log_in(&mut state, 1, 3).is_err(), "a token is no link");
     log_in(&mut state, 2, 3).unwrap();
     assert!(log_in(&mut state, 2, 4).is_err() && log_in(&mut state, 3, 4).is_err());
-    assert_eq!(works(&state, 3, 100 + LINK_MS), [false, false, true]);
-    assert_eq!(works(&state, 3, 100 + 30 * 86_400_000), [false; 3]);
+    assert_eq!(works(&state, 3, at_ms(100) + LINK), [false, false, true]);
+    assert_eq!(works(&state, 3, at_ms(100 + 30 * 86_400_000)), [false; 3]);
     assert_eq!(apply(&mut state, OperatorCommand::LogOut { session: [3; 32] }), Ok(1));
-    assert_eq!(works(&state, 3, 100), [false; 3]);
+    assert_eq!(works(&state, 3, at_ms(100)), [false; 3]);
 }
 
 #[test]
@@ -104,19 +107,19 @@ fn a_new_operator_of_the_same_name_inherits_nothing() {
     apply(&mut state, OperatorCommand::TokenUsed { token: [1; 32] }).unwrap();
     let mut restored = State::default();
     state.parts().for_each(|part| restored.restore(part));
-    assert_eq!(restored.operators().token_used_ms("jane"), Some(100));
-    assert_eq!(works(&restored, 4, 100), [false, false, true]);
+    assert_eq!(restored.operators().token_used_at("jane"), Some(at_ms(100)));
+    assert_eq!(works(&restored, 4, at_ms(100)), [false, false, true]);
 
     apply(&mut state, OperatorCommand::Remove { name: "jane".to_owned() }).unwrap();
     apply(&mut state, add("jane", OperatorRole::Admin, 9, None)).unwrap();
-    assert_eq!([works(&state, 2, 100), works(&state, 4, 100)], [[false; 3]; 2]);
-    assert_eq!(state.operators().token_used_ms("jane"), None);
+    assert_eq!([works(&state, 2, at_ms(100)), works(&state, 4, at_ms(100))], [[false; 3]; 2]);
+    assert_eq!(state.operators().token_used_at("jane"), None);
 }
 
 #[test]
 fn an_operator_has_a_limited_number_of_links() {
     let mut state = with_jane();
     (10..60).for_each(|link| assert_eq!(issue(&mut state, link), Ok(1)));
-    assert_eq!((10..60).filter(|link| works(&state, *link, 100)[1]).count(), 20);
-    assert!(works(&state, 59, 100)[1]);
+    assert_eq!((10..60).filter(|link| works(&state, *link, at_ms(100))[1]).count(), 20);
+    assert!(works(&state, 59, at_ms(100))[1]);
 }

@@ -3,45 +3,46 @@
 use std::collections::BTreeSet;
 
 use super::{Fleet, FleetHost, FleetName};
+use crate::clocks::UnixTime;
 use crate::state::names::{FIRST_NAME_WEIGHT, weighted};
 use crate::state::{Host, MxName, NameStage, State};
 
 impl Fleet {
     /// The fleet once all moves under way are done. Loads are in messages per day, estimated from
     /// the customers of each name.
-    pub fn planned(state: &State, now_ms: u64) -> Self {
-        Self::of(state, now_ms, is_in_use, state.names().assignments())
+    pub fn planned(state: &State, now: UnixTime) -> Self {
+        Self::of(state, now, is_in_use, state.names().assignments())
     }
 
     /// The same, with names that are not in DNS yet but planned for `host`, which is to be drained.
-    pub fn to_drain(state: &State, host: &str, now_ms: u64) -> Self {
+    pub fn to_drain(state: &State, host: &str, now: UnixTime) -> Self {
         let id = state.hosts.named(host).map(|host| host.id);
         let is_planned = |row: &MxName| {
             row.stage == NameStage::Planned && id.is_some() && row.desired_host() == id
         };
         let is_used = |row: &MxName| is_planned(row) || is_in_use(row);
-        Self::of(state, now_ms, is_used, state.names().assignments())
+        Self::of(state, now, is_used, state.names().assignments())
     }
 
     /// The fleet without the moves that are scheduled for later. Only healthy hosts are usable.
     pub(in crate::state) fn to_fail_over(
         state: &State,
         is_healthy: impl Fn(&Host) -> bool,
-        now_ms: u64,
+        now: UnixTime,
     ) -> Self {
-        let mut fleet = Self::planned(state, now_ms);
-        fleet.hosts = hosts(state, is_healthy, now_ms);
+        let mut fleet = Self::planned(state, now);
+        fleet.hosts = hosts(state, is_healthy, now);
         for name in &mut fleet.names {
-            let id = state.names.get(&name.name).and_then(|row| row.desired_host_at(now_ms));
+            let id = state.names.get(&name.name).and_then(|row| row.desired_host_at(now));
             name.host = state.hosts.iter().position(|host| Some(host.id) == id);
         }
         fleet
     }
 
     /// The fleet after the newest migration.
-    pub fn after_migration(state: &State, now_ms: u64) -> Self {
+    pub fn after_migration(state: &State, now: UnixTime) -> Self {
         let newest = state.migrations().newest();
-        let Some(migration) = newest else { return Self::planned(state, now_ms) };
+        let Some(migration) = newest else { return Self::planned(state, now) };
         let is_used = |row: &MxName| {
             let is_new = migration.introduce.contains(&row.name);
             is_new || (is_in_use(row) && !migration.retire.contains(&row.name))
@@ -50,13 +51,13 @@ impl Fleet {
             let step = state.migrations().step(&customer.id).map(|step| step.after.as_slice());
             (customer.id.as_str(), step.unwrap_or_else(|| state.names().of_customer(&customer.id)))
         });
-        Self::of(state, now_ms, is_used, names)
+        Self::of(state, now, is_used, names)
     }
 
     /// The fleet as mail arrives now: by the names in customers' MX records, at the hosts that DNS
     /// answers.
-    pub fn observed(state: &State, now_ms: u64) -> Self {
-        let mut fleet = Self::of(state, now_ms, is_in_use, state.migrations().observed_names());
+    pub fn observed(state: &State, now: UnixTime) -> Self {
+        let mut fleet = Self::of(state, now, is_in_use, state.migrations().observed_names());
         for name in &mut fleet.names {
             let Some(target) = state.names.get(&name.name).and_then(|row| row.observed_host) else {
                 continue;
@@ -68,7 +69,7 @@ impl Fleet {
 
     fn of<'a>(
         state: &State,
-        now_ms: u64,
+        now: UnixTime,
         is_used: impl Fn(&MxName) -> bool,
         customers: impl Iterator<Item = (&'a str, &'a [String])>,
     ) -> Self {
@@ -81,7 +82,7 @@ impl Fleet {
             state.names.iter().filter(|row| is_used(row)).map(name).collect();
         let mut shared = BTreeSet::new();
         for (customer, used) in customers {
-            let load = 1 + state.names().load_of_customer(customer, now_ms);
+            let load = 1 + state.names().load_of_customer(customer, now);
             let index = |name: &String| names.binary_search_by(|row| row.name.cmp(name)).ok();
             let used: Vec<usize> = used.iter().filter_map(index).collect();
             for (position, index) in used.iter().enumerate() {
@@ -92,13 +93,13 @@ impl Fleet {
             }
         }
         let serves = |host: &Host| host.is_in_service() && !host.addresses.is_empty();
-        Self { hosts: hosts(state, serves, now_ms), names, shared: shared.into_iter().collect() }
+        Self { hosts: hosts(state, serves, now), names, shared: shared.into_iter().collect() }
     }
 }
 
 /// All hosts. Those that serve are usable once customers had time to allow their addresses.
-fn hosts(state: &State, serves: impl Fn(&Host) -> bool, now_ms: u64) -> Vec<FleetHost> {
-    let is_allowed = |host: &Host| serves(host) && state.allowed_from_ms(host) <= now_ms;
+fn hosts(state: &State, serves: impl Fn(&Host) -> bool, now: UnixTime) -> Vec<FleetHost> {
+    let is_allowed = |host: &Host| serves(host) && state.allowed_from(host) <= now;
     // A host that customers' servers may not know yet is better than none.
     let has_allowed = state.hosts.iter().any(is_allowed);
     let is_usable = |host: &Host| if has_allowed { is_allowed(host) } else { serves(host) };

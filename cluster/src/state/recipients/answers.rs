@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::clocks::UnixTime;
 use crate::state::collections::{Ring, Sharded};
 use crate::state::text::clip;
 
@@ -24,21 +26,20 @@ pub struct RecipientAnswer {
     pub is_known: Option<bool>,
     /// The version that the domain's row had.
     pub version: u64,
-    /// When: milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    pub at: UnixTime,
     /// The start of the reply; empty for a domain.
     pub reply: Arc<str>,
 }
 
 impl RecipientAnswer {
-    pub(crate) fn new(is_known: Option<bool>, version: u64, at_ms: u64, reply: &str) -> Self {
-        Self { is_known, version, at_ms, reply: clip(reply, REPLY_BYTES_MAX).into() }
+    pub(crate) fn new(is_known: Option<bool>, version: u64, at: UnixTime, reply: &str) -> Self {
+        Self { is_known, version, at, reply: clip(reply, REPLY_BYTES_MAX).into() }
     }
 
     /// Whether it is at most this old. If it is from a distant future, a clock was ahead, and it
     /// would otherwise be valid for years.
-    pub fn is_recent(&self, now_ms: u64, lasts_ms: u64) -> bool {
-        now_ms.abs_diff(self.at_ms) < lasts_ms
+    pub fn is_recent(&self, now: UnixTime, lifetime: Duration) -> bool {
+        now.abs_diff(self.at) < lifetime
     }
 
     /// Decides which of the two rings has it.
@@ -109,12 +110,12 @@ impl CalloutResults {
         self.domains.put(domain.into(), 0, answer);
     }
 
-    /// Delete answers that are older than `life_ms`.
-    pub(crate) fn sweep(&mut self, now_ms: u64, life_ms: u64) {
+    /// Delete answers that are older than `lifetime`.
+    pub(crate) fn sweep(&mut self, now: UnixTime, lifetime: Duration) {
         for ring in [&self.known, &self.unknown] {
             for address in ring.iter() {
-                let at_ms = self.rows.get(address.as_ref()).map(|row| row.value.at_ms);
-                if at_ms.is_some_and(|at_ms| at_ms.saturating_add(life_ms) <= now_ms) {
+                let at = self.rows.get(address.as_ref()).map(|row| row.value.at);
+                if at.is_some_and(|at| at + lifetime <= now) {
                     self.rows.remove(address);
                 }
             }
@@ -188,7 +189,7 @@ mod tests {
     use super::*;
 
     fn answer(is_known: bool) -> RecipientAnswer {
-        RecipientAnswer::new(Some(is_known), 1, 1, "250 ok")
+        RecipientAnswer::new(Some(is_known), 1, UnixTime::from_ms(1), "250 ok")
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 
+use crate::clocks::UnixTime;
 use crate::state::collections::{Sharded, in_pieces};
 use crate::state::domains::Domains;
 
@@ -19,10 +20,10 @@ const ALL_BYTES_MAX: usize = 128 << 20;
 /// Rows of a chunk, which each change copies.
 const CHUNK_ROWS_MAX: usize = 128;
 
-/// A recipient, and when it last received mail: milliseconds since 1970, UTC.
-type Row = (CompactString, u64);
+/// A recipient, and when it last received mail.
+type Row = (CompactString, UnixTime);
 /// A domain with some of its rows, in a snapshot.
-pub(crate) type KnownPiece = (String, Vec<(String, u64)>);
+pub(crate) type KnownPiece = (String, Vec<(String, UnixTime)>);
 
 fn bytes_of(recipient: &str) -> usize {
     size_of::<[u64; 4]>() + recipient.len()
@@ -42,7 +43,7 @@ struct Known {
 }
 
 impl Known {
-    fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+    fn iter(&self) -> impl Iterator<Item = (&str, UnixTime)> {
         self.chunks.iter().flat_map(|chunk| chunk.iter()).map(|row| (row.0.as_str(), row.1))
     }
 
@@ -53,23 +54,23 @@ impl Known {
         self.chunks.partition_point(is_before).saturating_sub(1)
     }
 
-    fn get(&self, recipient: &str) -> Option<u64> {
+    fn get(&self, recipient: &str) -> Option<UnixTime> {
         let chunk = self.chunks.get(self.chunk_of(recipient))?;
         let at = chunk.binary_search_by(|row| row.0.as_str().cmp(recipient)).ok()?;
         chunk.get(at).map(|row| row.1)
     }
 
-    fn put(&mut self, recipient: &str, at_ms: u64) {
+    fn put(&mut self, recipient: &str, at: UnixTime) {
         if self.chunks.is_empty() {
             self.chunks.push(Arc::default());
         }
         let number = self.chunk_of(recipient);
         let Some(chunk) = self.chunks.get_mut(number).map(Arc::make_mut) else { return };
-        let at = chunk.partition_point(|row| row.0.as_str() < recipient);
-        match chunk.get_mut(at).filter(|row| row.0 == recipient) {
-            Some(row) => row.1 = at_ms,
+        let place = chunk.partition_point(|row| row.0.as_str() < recipient);
+        match chunk.get_mut(place).filter(|row| row.0 == recipient) {
+            Some(row) => row.1 = at,
             None => {
-                chunk.insert(at, (recipient.into(), at_ms));
+                chunk.insert(place, (recipient.into(), at));
                 self.bytes += bytes_of(recipient);
             }
         }
@@ -81,9 +82,9 @@ impl Known {
     }
 
     /// A copy with the rows that pass.
-    fn filter(&self, passes: impl Fn(&str, u64) -> bool) -> Self {
-        let rows = self.iter().filter(|(recipient, at_ms)| passes(recipient, *at_ms));
-        let rows: Vec<_> = rows.map(|(recipient, at_ms)| (recipient.into(), at_ms)).collect();
+    fn filter(&self, passes: impl Fn(&str, UnixTime) -> bool) -> Self {
+        let rows = self.iter().filter(|(recipient, at)| passes(recipient, *at));
+        let rows: Vec<_> = rows.map(|(recipient, at)| (recipient.into(), at)).collect();
         let chunks = rows.chunks(CHUNK_ROWS_MAX).map(|chunk| Arc::new(chunk.to_vec())).collect();
         let kept = Self { chunks, bytes: 0 };
         let bytes = kept.iter().map(|(recipient, _)| bytes_of(recipient)).sum();
@@ -92,14 +93,14 @@ impl Known {
 
     /// A copy with the newest rows that fit.
     fn newest(&self, bytes_max: usize) -> Self {
-        let mut by_age: Vec<(u64, &str)> = self.iter().map(|(name, at)| (at, name)).collect();
+        let mut by_age: Vec<(UnixTime, &str)> = self.iter().map(|(name, at)| (at, name)).collect();
         by_age.sort_unstable();
         let mut bytes = 0;
         let newest_dropped = by_age.into_iter().rev().find(|(_, recipient)| {
             bytes += bytes_of(recipient);
             bytes > bytes_max
         });
-        self.filter(|recipient, at_ms| Some((at_ms, recipient)) > newest_dropped)
+        self.filter(|recipient, at| Some((at, recipient)) > newest_dropped)
     }
 }
 
@@ -124,18 +125,21 @@ pub(crate) struct KnownRecipients {
 }
 
 impl KnownRecipients {
-    pub(super) fn get(&self, domain: &str, recipient: &str) -> Option<u64> {
+    pub(super) fn get(&self, domain: &str, recipient: &str) -> Option<UnixTime> {
         self.domains.get(domain)?.value.get(recipient)
     }
 
     /// The recipients of a domain, in order.
-    pub(super) fn of_domain(&self, domain: &str) -> impl Iterator<Item = (&str, u64)> + use<'_> {
+    pub(super) fn of_domain(
+        &self,
+        domain: &str,
+    ) -> impl Iterator<Item = (&str, UnixTime)> + use<'_> {
         self.domains.get(domain).into_iter().flat_map(|row| row.value.iter())
     }
 
     /// Record a recipient, and drop others if there is no room.
-    pub(super) fn record(&mut self, owners: &Domains, domain: &str, recipient: &str, at_ms: u64) {
-        self.put(domain, recipient, at_ms);
+    pub(super) fn record(&mut self, owners: &Domains, domain: &str, recipient: &str, at: UnixTime) {
+        self.put(domain, recipient, at);
         if self.domains.get(domain).is_some_and(|row| row.value.bytes > DOMAIN_BYTES_MAX) {
             self.replace(domain, |known| known.newest(with_room(DOMAIN_BYTES_MAX)));
         }
@@ -145,13 +149,13 @@ impl KnownRecipients {
         }
     }
 
-    fn put(&mut self, domain: &str, recipient: &str, at_ms: u64) {
+    fn put(&mut self, domain: &str, recipient: &str, at: UnixTime) {
         if self.domains.get(domain).is_none() {
             self.domains.put(domain.into(), 0, Arc::default());
         }
         self.domains.change(domain, |known| {
             self.bytes -= known.bytes;
-            Arc::make_mut(known).put(recipient, at_ms);
+            Arc::make_mut(known).put(recipient, at);
             self.bytes += known.bytes;
         });
     }
@@ -195,11 +199,11 @@ impl KnownRecipients {
         self.replace(domain, |_| Known::default());
     }
 
-    /// Delete the recipients that received no mail since `since_ms`.
-    pub(super) fn sweep(&mut self, since_ms: u64) {
+    /// Delete the recipients that received no mail since `since`.
+    pub(super) fn sweep(&mut self, since: UnixTime) {
         for row in self.domains.clone().sorted() {
-            if row.value.iter().any(|(_, at_ms)| at_ms < since_ms) {
-                self.replace(&row.key, |known| known.filter(|_, at_ms| at_ms >= since_ms));
+            if row.value.iter().any(|(_, at)| at < since) {
+                self.replace(&row.key, |known| known.filter(|_, at| at >= since));
             }
         }
     }
@@ -207,14 +211,14 @@ impl KnownRecipients {
     /// All rows in order. Where the chunks end makes no difference.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = KnownPiece> {
         self.domains.sorted().into_iter().flat_map(|row| {
-            let rows = row.value.iter().map(|(recipient, at_ms)| (recipient.to_owned(), at_ms));
+            let rows = row.value.iter().map(|(recipient, at)| (recipient.to_owned(), at));
             in_pieces(rows).map(|rows| (row.key.to_string(), rows))
         })
     }
 
     pub(crate) fn restore(&mut self, pieces: Vec<KnownPiece>) {
         for (domain, rows) in pieces {
-            rows.iter().for_each(|(recipient, at_ms)| self.put(&domain, recipient, *at_ms));
+            rows.iter().for_each(|(recipient, at)| self.put(&domain, recipient, *at));
         }
     }
 }
@@ -224,8 +228,8 @@ mod tests {
     use super::*;
 
     fn fill(table: &mut KnownRecipients, domain: &str, times: std::ops::Range<u64>) {
-        for at_ms in times {
-            table.put(domain, &format!("u{:07}", at_ms * 7919 % 1_000_003), at_ms);
+        for at in times {
+            table.put(domain, &format!("u{:07}", at * 7919 % 1_000_003), UnixTime::from_ms(at));
         }
     }
 
@@ -233,8 +237,8 @@ mod tests {
     fn a_restored_table_has_the_same_recipients_and_size() {
         let mut table = KnownRecipients::default();
         fill(&mut table, "a.test", 0..3000);
-        table.put("a.test", "u0007919", 5000);
-        table.sweep(1000);
+        table.put("a.test", "u0007919", UnixTime::from_ms(5000));
+        table.sweep(UnixTime::from_ms(1000));
         let mut copy = KnownRecipients::default();
         copy.restore(table.pieces().collect());
         assert!(copy.pieces().eq(table.pieces()));
@@ -255,7 +259,7 @@ mod tests {
         table.cut_to(1000 * 40, |domain| domain.starts_with('a'));
         let count = |domain| table.of_domain(domain).count();
         assert_eq!((count("a.test"), count("b.test"), count("b7.test")), (300, 20, 34));
-        assert!(table.of_domain("b7.test").all(|(_, at_ms)| at_ms >= 1166));
+        assert!(table.of_domain("b7.test").all(|(_, at)| at >= UnixTime::from_ms(1166)));
         assert_eq!(table.bytes, 1000 * 40);
     }
 
@@ -263,9 +267,9 @@ mod tests {
     fn one_domain_has_a_limit() {
         let (mut table, owners) = (KnownRecipients::default(), Domains::default());
         let name = |n: u64| format!("{n:0224}");
-        (0..40_000).for_each(|n| table.record(&owners, "a.test", &name(n), n));
+        (0..40_000).for_each(|n| table.record(&owners, "a.test", &name(n), UnixTime::from_ms(n)));
         assert!((with_room(DOMAIN_BYTES_MAX)..=DOMAIN_BYTES_MAX).contains(&table.bytes));
         assert_eq!(table.get("a.test", &name(0)), None);
-        assert_eq!(table.get("a.test", &name(39_999)), Some(39_999));
+        assert_eq!(table.get("a.test", &name(39_999)), Some(UnixTime::from_ms(39_999)));
     }
 }

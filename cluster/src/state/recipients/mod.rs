@@ -20,6 +20,7 @@ pub(super) use outage::{record_known, sweep_known};
 
 use super::settings::callout;
 use super::{State, Verify, domain_of};
+use crate::clocks::UnixTime;
 
 /// Whether a callout is needed for a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,26 +47,25 @@ impl<'a> RecipientsView<'a> {
     }
 
     /// Whether a callout is needed for a recipient.
-    pub fn verification(self, address: &str, now_ms: u64) -> Verification {
+    pub fn verification(self, address: &str, now: UnixTime) -> Verification {
         let domain = domain_of(address);
         let verify = self.state.domains.get(domain).map(|row| row.options.verify);
-        if verify != Some(Verify::Callout) || self.is_catch_all(domain, now_ms) == Some(true) {
+        if verify != Some(Verify::Callout) || self.is_catch_all(domain, now) == Some(true) {
             return Verification::Passes;
         }
-        let positive_ms = self.state.settings.ms(callout::POSITIVE_LIFETIME);
-        let negative_ms = self.state.settings.ms(callout::NEGATIVE_LIFETIME);
+        let positive = self.state.settings.get(callout::POSITIVE_LIFETIME);
+        let negative = self.state.settings.get(callout::NEGATIVE_LIFETIME);
         let answered = self.last_answer(address).and_then(|answer| {
-            let (verification, lasts_ms) = match answer.is_known? {
-                true => (Verification::Passes, positive_ms),
-                false => (Verification::Unknown, negative_ms),
+            let (verification, lifetime) = match answer.is_known? {
+                true => (Verification::Passes, positive),
+                false => (Verification::Unknown, negative),
             };
-            answer.is_recent(now_ms, lasts_ms).then_some(verification)
+            answer.is_recent(now, lifetime).then_some(verification)
         });
         let blacklist = &self.state.blacklist;
         // Mail that the server accepted is an answer too.
         let is_accepted = || {
-            blacklist.is_allowed(address, now_ms)
-                || blacklist.accepted_within(address, positive_ms, now_ms)
+            blacklist.is_allowed(address, now) || blacklist.accepted_within(address, positive, now)
         };
         answered.unwrap_or_else(|| match is_accepted() {
             true => Verification::Passes,
@@ -80,11 +80,10 @@ impl<'a> RecipientsView<'a> {
     }
 
     /// Whether a domain's server accepts any recipient; `None` if that is not known.
-    pub fn is_catch_all(self, domain: &str, now_ms: u64) -> Option<bool> {
+    pub fn is_catch_all(self, domain: &str, now: UnixTime) -> Option<bool> {
         let answer = self.state.answers.of_domain(domain)?;
-        let lasts_ms = self.state.settings.ms(callout::POSITIVE_LIFETIME);
-        let is_valid =
-            self.is_current(domain, answer.version) && answer.is_recent(now_ms, lasts_ms);
+        let lifetime = self.state.settings.get(callout::POSITIVE_LIFETIME);
+        let is_valid = self.is_current(domain, answer.version) && answer.is_recent(now, lifetime);
         answer.is_known.filter(|_| is_valid)
     }
 

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{RecipientAnswer, record_known};
+use crate::clocks::UnixTime;
 use crate::state::text::ADDRESS_BYTES_MAX;
 use crate::state::{CommandError, Outcome, State, domain_of};
 
@@ -17,11 +18,7 @@ const OBSERVATIONS_MAX: usize = 5_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecipientObservation {
     /// The server accepted mail for an address without rejections.
-    Accepted {
-        address: String,
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
-    },
+    Accepted { address: String, at: UnixTime },
     /// The server answered a callout.
     Answered {
         address: String,
@@ -29,8 +26,7 @@ pub enum RecipientObservation {
         is_known: Option<bool>,
         /// The version that the domain's row had then.
         version: u64,
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
+        at: UnixTime,
         /// The start of its reply, for people.
         reply: String,
     },
@@ -42,8 +38,7 @@ pub enum RecipientObservation {
         is_catch_all: bool,
         /// The version that the domain's row had then.
         version: u64,
-        /// When: milliseconds since 1970, UTC.
-        at_ms: u64,
+        at: UnixTime,
     },
 }
 
@@ -65,29 +60,29 @@ pub(in crate::state) fn record(
     if observations.len() > OBSERVATIONS_MAX {
         return Err(CommandError::invalid("a command has at most 5000 observations"));
     }
-    let now_ms = state.request_ms;
+    let now = state.request_time;
     for observation in observations.iter().filter(|one| one.subject().len() <= ADDRESS_BYTES_MAX) {
         match observation {
-            RecipientObservation::Accepted { address, at_ms } => {
+            RecipientObservation::Accepted { address, at } => {
                 let (policies, blacklist) = state.blacklist_mut();
-                blacklist.record_accepted(policies, address, *at_ms, now_ms);
-                record_known(state, address, *at_ms);
+                blacklist.record_accepted(policies, address, *at, now);
+                record_known(state, address, *at);
             }
-            RecipientObservation::Answered { address, is_known, version, at_ms, reply } => {
-                let at_ms = (*at_ms).min(now_ms);
+            RecipientObservation::Answered { address, is_known, version, at, reply } => {
+                let at = (*at).min(now);
                 let is_current = state.recipients().is_current(domain_of(address), *version);
                 if is_current {
-                    let answer = RecipientAnswer::new(*is_known, *version, at_ms, reply);
+                    let answer = RecipientAnswer::new(*is_known, *version, at, reply);
                     state.answers.put(address, answer);
                 }
                 if *is_known == Some(true) {
-                    confirm(state, address, at_ms, is_current);
+                    confirm(state, address, at, is_current);
                 }
             }
-            RecipientObservation::CatchAll { domain, is_catch_all, version, at_ms } => {
+            RecipientObservation::CatchAll { domain, is_catch_all, version, at } => {
                 if state.recipients().is_current(domain, *version) {
-                    let at_ms = (*at_ms).min(now_ms);
-                    let answer = RecipientAnswer::new(Some(*is_catch_all), *version, at_ms, "");
+                    let at = (*at).min(now);
+                    let answer = RecipientAnswer::new(Some(*is_catch_all), *version, at, "");
                     state.answers.put_domain(domain, answer);
                 }
             }
@@ -99,16 +94,16 @@ pub(in crate::state) fn record(
 /// A recipient is known and leaves the blacklist, because its server accepts it. Domains with VERP
 /// return paths are excluded: their servers accept any recipient at RCPT, and report failures
 /// later. `is_current`: the domain has not changed since the callout.
-fn confirm(state: &mut State, address: &str, at_ms: u64, is_current: bool) {
+fn confirm(state: &mut State, address: &str, at: UnixTime, is_current: bool) {
     if state.domains.uses_verp(domain_of(address)) {
         return;
     }
     if is_current {
-        let now_ms = state.request_ms;
+        let now = state.request_time;
         let (policies, blacklist) = state.blacklist_mut();
-        blacklist.correct(policies, address, at_ms, now_ms);
+        blacklist.correct(policies, address, at, now);
     }
     // The delivery that follows at once is not reported while this answer is on its way. So the
     // answer counts in its place, whatever has changed meanwhile.
-    record_known(state, address, at_ms);
+    record_known(state, address, at);
 }

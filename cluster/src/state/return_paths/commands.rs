@@ -21,7 +21,7 @@ impl ReturnPathCommand {
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
         match self {
             Self::AddKey { number, sealed } => {
-                state.return_paths.add_key(*number, sealed, state.clock_ms)
+                state.return_paths.add_key(*number, sealed, state.clock)
             }
         }
     }

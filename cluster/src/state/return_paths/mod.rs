@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use commands::ReturnPathCommand;
 
 use super::{CommandError, Outcome};
+use crate::clocks::UnixTime;
 
 /// The newest key, and two older ones whose signatures are still valid.
 const KEYS_MAX: usize = 3;
@@ -20,8 +21,8 @@ const SEALED_BYTES_MAX: usize = 256;
 pub struct ReturnKey {
     /// Counted from 1.
     pub number: u32,
-    /// Since when it is used: milliseconds since 1970, UTC.
-    pub since_ms: u64,
+    /// Since when it is used.
+    pub since: UnixTime,
     /// The key, sealed by [`crate::Cluster::seal`] for [`ReturnKey::about`].
     pub sealed: Vec<u8>,
 }
@@ -51,7 +52,7 @@ impl ReturnPaths {
     }
 
     /// Two nodes may propose the next key at the same time: one of them is refused.
-    fn add_key(&mut self, number: u32, sealed: &[u8], now_ms: u64) -> Outcome {
+    fn add_key(&mut self, number: u32, sealed: &[u8], now: UnixTime) -> Outcome {
         if sealed.len() > SEALED_BYTES_MAX {
             return Err(CommandError::invalid("a sealed key has at most 256 bytes"));
         }
@@ -62,7 +63,7 @@ impl ReturnPaths {
             )));
         }
         let keys = Arc::make_mut(&mut self.keys);
-        keys.insert(0, ReturnKey { number, since_ms: now_ms, sealed: sealed.to_vec() });
+        keys.insert(0, ReturnKey { number, since: now, sealed: sealed.to_vec() });
         keys.truncate(KEYS_MAX);
         Ok(1)
     }
@@ -80,12 +81,14 @@ mod tests {
     fn a_new_key_replaces_the_oldest() {
         let mut paths = ReturnPaths::default();
         for number in 1..=5 {
-            paths.add_key(u32::from(number), &sealed(number), u64::from(number)).unwrap();
-            paths.add_key(u32::from(number), &sealed(9), 0).unwrap_err();
+            paths
+                .add_key(u32::from(number), &sealed(number), UnixTime::from_ms(u64::from(number)))
+                .unwrap();
+            paths.add_key(u32::from(number), &sealed(9), UnixTime::EPOCH).unwrap_err();
         }
-        let kept: Vec<(u32, u64)> = paths.keys().iter().map(|k| (k.number, k.since_ms)).collect();
+        let kept: Vec<(u32, u64)> = paths.keys().iter().map(|k| (k.number, k.since.ms())).collect();
         assert_eq!(kept, [(5, 5), (4, 4), (3, 3)]);
         assert_eq!(paths.keys()[0].sealed, sealed(5));
-        assert!(paths.add_key(6, &[0; SEALED_BYTES_MAX + 1], 0).is_err());
+        assert!(paths.add_key(6, &[0; SEALED_BYTES_MAX + 1], UnixTime::EPOCH).is_err());
     }
 }

@@ -1,13 +1,22 @@
 //! Patterns, their matching, and changes of the fleet's rules.
 
 use super::*;
+use crate::clocks::UnixTime;
 use crate::state::SenderRule::{Allow, Block};
 use crate::state::{Outcome, Part, Request, State};
 
 fn change(state: &mut State, rules: &[(&str, Option<SenderRule>)]) -> Outcome {
     let rules = rules.iter().map(|(pattern, rule)| ((*pattern).to_owned(), *rule)).collect();
     let index = state.applied_index() + 1;
-    state.apply(index, &Request::new(index.into(), "ops", index, SenderCommand::Change { rules }))
+    state.apply(
+        index,
+        &Request::new(
+            index.into(),
+            "ops",
+            UnixTime::from_ms(index),
+            SenderCommand::Change { rules },
+        ),
+    )
 }
 
 #[test]

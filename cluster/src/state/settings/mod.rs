@@ -31,7 +31,7 @@ pub use value::{Rate, SettingKind, Value};
 pub use words::{AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Tlsa};
 
 use super::{CommandError, Outcome};
-use crate::duration::parse_duration_ms;
+use crate::duration::parse_duration;
 
 const VALUE_BYTES_MAX: usize = 1024;
 /// The smaller and the larger setting of each pair.
@@ -116,11 +116,6 @@ impl Settings {
         value.expect("the default is valid")
     }
 
-    /// A duration in whole milliseconds.
-    pub fn ms(&self, key: Key<Duration>) -> u64 {
-        u64::try_from(self.get(key).as_millis()).unwrap_or(u64::MAX)
-    }
-
     /// The value of a setting as text.
     pub fn text(&self, setting: &Setting) -> &str {
         self.changed.get(setting.name).map_or(setting.default, |(value, _)| value)
@@ -172,7 +167,7 @@ fn check_order(settings: &Settings, changed: &str) -> Result<(), CommandError> {
         // A lifetime below the default of the warning just means that there is no warning.
         let is_default_warning =
             smaller.name == queue::WARN_AFTER.setting.name && !settings.is_changed(smaller);
-        let ms = |setting| parse_duration_ms(settings.text(setting));
+        let ms = |setting| parse_duration(settings.text(setting));
         if !is_affected || is_default_warning || ms(smaller) <= ms(larger) {
             continue;
         }

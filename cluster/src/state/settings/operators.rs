@@ -70,6 +70,7 @@ fn addresses(text: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clocks::UnixTime;
     use crate::state::{
         Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
         SettingCommand,
@@ -83,7 +84,10 @@ mod tests {
     impl Bench {
         fn apply(&mut self, command: Command) -> Result<u64, CommandError> {
             self.index += 1;
-            self.state.apply(self.index, &Request::new(self.index.into(), "test", 1, command))
+            self.state.apply(
+                self.index,
+                &Request::new(self.index.into(), "test", UnixTime::from_ms(1), command),
+            )
         }
 
         fn set(&mut self, name: &str, value: &str) -> Result<u64, CommandError> {

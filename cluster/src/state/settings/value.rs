@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::dns_lists::{DnsList, parse_dns_lists};
-use crate::duration::{parse_duration_ms, render_duration};
+use crate::duration::{parse_duration, render_duration};
 use crate::state::Route;
 use crate::state::text::is_host_name;
 
@@ -20,16 +20,16 @@ pub enum SettingKind {
     /// A duration such as `90s`, `4h` or `5d`.
     Duration {
         /// Minimum in milliseconds.
-        min_ms: u64,
+        min: Duration,
         /// Maximum in milliseconds.
-        max_ms: u64,
+        max: Duration,
     },
     /// A duration, or `off`.
     DurationOrOff {
         /// Minimum in milliseconds.
-        min_ms: u64,
+        min: Duration,
         /// Maximum in milliseconds.
-        max_ms: u64,
+        max: Duration,
     },
     /// A whole number.
     Count {
@@ -45,7 +45,7 @@ pub enum SettingKind {
         /// Maximum number.
         count_max: u64,
         /// Longest period in milliseconds.
-        period_max_ms: u64,
+        period_max: Duration,
     },
     /// A domain name, or empty.
     DomainName,
@@ -90,16 +90,17 @@ impl SettingKind {
     /// Whether `text` is a valid value.
     pub(super) fn accepts(self, text: &str) -> bool {
         match self {
-            Self::Duration { min_ms, max_ms } => {
-                parse_duration_ms(text).is_some_and(|ms| (min_ms..=max_ms).contains(&ms))
+            Self::Duration { min, max } => {
+                parse_duration(text).is_some_and(|value| (min..=max).contains(&value))
             }
-            Self::DurationOrOff { min_ms, max_ms } => {
-                text == OFF || Self::Duration { min_ms, max_ms }.accepts(text)
+            Self::DurationOrOff { min, max } => {
+                text == OFF || Self::Duration { min, max }.accepts(text)
             }
             Self::Count { min, max } => text.parse().is_ok_and(|n: u64| (min..=max).contains(&n)),
             Self::Choice(words) => words.contains(&text),
-            Self::Rate { count_max, period_max_ms } => parse_rate(text)
-                .is_some_and(|(n, ms)| n <= count_max && (1..=period_max_ms).contains(&ms)),
+            Self::Rate { count_max, period_max } => parse_rate(text).is_some_and(|(n, period)| {
+                n <= count_max && !period.is_zero() && period <= period_max
+            }),
             Self::Line { bytes_max } => {
                 let is_plain = !text.chars().any(char::is_control) && !text.trim().is_empty();
                 is_plain && text.len() <= bytes_max
@@ -131,17 +132,17 @@ impl SettingKind {
 impl fmt::Display for SettingKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Duration { min_ms, max_ms } => {
-                let (min, max) = (render_duration(*min_ms), render_duration(*max_ms));
+            Self::Duration { min, max } => {
+                let (min, max) = (render_duration(*min), render_duration(*max));
                 write!(f, "a duration from {min} to {max}, such as 90s, 4h or 5d")
             }
-            &Self::DurationOrOff { min_ms, max_ms } => {
-                write!(f, "{OFF}, or {}", Self::Duration { min_ms, max_ms })
+            &Self::DurationOrOff { min, max } => {
+                write!(f, "{OFF}, or {}", Self::Duration { min, max })
             }
             Self::Count { min, max } => write!(f, "a whole number from {min} to {max}"),
             Self::Choice(words) => write!(f, "one of {}", words.join(", ")),
-            Self::Rate { count_max, period_max_ms } => {
-                let period = render_duration(*period_max_ms);
+            Self::Rate { count_max, period_max } => {
+                let period = render_duration(*period_max);
                 write!(f, "a rate such as 100/1h: at most {count_max} within at most {period}")
             }
             Self::DomainName => write!(f, "a domain name in lowercase A-label form"),
@@ -192,7 +193,7 @@ pub trait Value {
 impl Value for Duration {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
-        parse_duration_ms(text).map(Self::from_millis)
+        parse_duration(text)
     }
 }
 
@@ -258,7 +259,7 @@ pub struct Rate {
 impl Value for Rate {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
-        parse_rate(text).map(|(count, ms)| Self { count, period: Duration::from_millis(ms) })
+        parse_rate(text).map(|(count, period)| Self { count, period })
     }
 }
 
@@ -303,11 +304,11 @@ fn parse_servers(text: &str) -> Option<Vec<SocketAddr>> {
     text.split(',').map(server).collect()
 }
 
-/// Reads `100/1h`; returns the number and the period in milliseconds.
-fn parse_rate(text: &str) -> Option<(u64, u64)> {
+/// Reads `100/1h`.
+fn parse_rate(text: &str) -> Option<(u64, Duration)> {
     let (count, period) = text.split_once('/')?;
     if !count.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
-    Some((count.parse().ok()?, parse_duration_ms(period)?))
+    Some((count.parse().ok()?, parse_duration(period)?))
 }

@@ -1,14 +1,16 @@
 //! Results of callouts, and what follows from them.
 
 use super::*;
+use crate::clocks::testing::{EPOCH, at_ms};
+use crate::duration::{DAY, HOUR, MILLISECOND, SECOND};
 
 /// A state with a domain that uses callouts, and a query about one of its recipients.
-fn verifying() -> (State, impl Fn(&State, u64) -> Verification) {
+fn verifying() -> (State, impl Fn(&State, UnixTime) -> Verification) {
     let mut state = State::default();
     state.apply(1, &request(1, customer("acme"))).unwrap();
     state.apply(2, &request(2, domain("acme.test", "mx"))).unwrap();
     verify(&mut state, 3, Verify::Callout);
-    (state, |state: &State, now_ms| state.recipients().verification("jane@acme.test", now_ms))
+    (state, |state: &State, now| state.recipients().verification("jane@acme.test", now))
 }
 
 fn verify(state: &mut State, id: u64, verify: Verify) {
@@ -19,55 +21,53 @@ fn verify(state: &mut State, id: u64, verify: Verify) {
         .unwrap();
 }
 
-fn observe(state: &mut State, id: u64, at_ms: u64, observation: RecipientObservation) {
+fn observe(state: &mut State, id: u64, at: UnixTime, observation: RecipientObservation) {
     let command = Command::Observations { observations: vec![observation] };
-    state.apply(id, &Request::new(id.into(), "node", at_ms, command)).unwrap();
+    state.apply(id, &Request::new(id.into(), "node", at, command)).unwrap();
 }
 
 #[test]
 fn an_answer_is_valid_until_it_expires_or_its_domain_changes() {
-    const HOUR: u64 = 3_600_000;
     let (mut state, ask) = verifying();
-    let answered = |is_known, version, at_ms| RecipientObservation::Answered {
+    let answered = |is_known, version, at| RecipientObservation::Answered {
         address: "jane@acme.test".to_owned(),
         is_known: Some(is_known),
         version,
-        at_ms,
+        at,
         reply: String::new(),
     };
-    assert_eq!(ask(&state, HOUR), Verification::Ask);
-    observe(&mut state, 10, HOUR, answered(false, 3, HOUR));
-    assert_eq!(ask(&state, 3 * HOUR - 1), Verification::Unknown);
-    assert_eq!(ask(&state, 3 * HOUR), Verification::Ask);
-    observe(&mut state, 11, HOUR, answered(true, 3, HOUR));
-    assert_eq!(ask(&state, 25 * HOUR - 1), Verification::Passes);
-    assert_eq!(ask(&state, 25 * HOUR), Verification::Ask);
+    assert_eq!(ask(&state, EPOCH + HOUR), Verification::Ask);
+    observe(&mut state, 10, EPOCH + HOUR, answered(false, 3, EPOCH + HOUR));
+    assert_eq!(ask(&state, EPOCH + 3 * HOUR - MILLISECOND), Verification::Unknown);
+    assert_eq!(ask(&state, EPOCH + 3 * HOUR), Verification::Ask);
+    observe(&mut state, 11, EPOCH + HOUR, answered(true, 3, EPOCH + HOUR));
+    assert_eq!(ask(&state, EPOCH + 25 * HOUR - MILLISECOND), Verification::Passes);
+    assert_eq!(ask(&state, EPOCH + 25 * HOUR), Verification::Ask);
     let address = "jane@acme.test".to_owned();
     assert_eq!(
         state.apply(12, &request(12, Command::Blacklist(BlacklistCommand::Remove { address }))),
         Ok(1)
     );
-    assert_eq!(ask(&state, 2 * HOUR), Verification::Ask);
+    assert_eq!(ask(&state, EPOCH + 2 * HOUR), Verification::Ask);
 
-    observe(&mut state, 13, HOUR, answered(false, 3, HOUR));
+    observe(&mut state, 13, EPOCH + HOUR, answered(false, 3, EPOCH + HOUR));
     let route = Some("other.test".parse().unwrap());
     let change = DomainChange { route, ..DomainChange::default() };
     let name = "acme.test".to_owned();
     state.apply(14, &request(14, Command::Domain(DomainCommand::Set { name, change }))).unwrap();
-    assert_eq!(ask(&state, HOUR), Verification::Ask, "it may be another server");
-    observe(&mut state, 15, HOUR, answered(false, 3, HOUR));
-    assert_eq!(ask(&state, HOUR), Verification::Ask, "the callout was before the change");
+    assert_eq!(ask(&state, EPOCH + HOUR), Verification::Ask, "it may be another server");
+    observe(&mut state, 15, EPOCH + HOUR, answered(false, 3, EPOCH + HOUR));
+    assert_eq!(ask(&state, EPOCH + HOUR), Verification::Ask, "the callout was before the change");
 }
 
 #[test]
 fn a_listing_ends_when_its_server_accepts_the_recipient_again() {
-    const HOUR: u64 = 3_600_000;
-    const AT: u64 = 2 * HOUR;
+    const AT: UnixTime = UnixTime::from_secs(2 * 3600);
     let (mut listed, _) = verifying();
     let address = || "jane@acme.test".to_owned();
     let rejected = RecipientEvent::Rejected {
         address: address(),
-        at_ms: AT,
+        at: AT,
         reply: String::new(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };
@@ -75,27 +75,27 @@ fn a_listing_ends_when_its_server_accepts_the_recipient_again() {
     let report =
         Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events });
     listed.apply(10, &Request::new(10, "node", AT, report)).unwrap();
-    let answered = |is_known, at_ms| RecipientObservation::Answered {
+    let answered = |is_known, at| RecipientObservation::Answered {
         address: address(),
         is_known,
         version: 3,
-        at_ms,
+        at,
         reply: "250 2.1.5 Ok".to_owned(),
     };
-    for (is_known, at_ms, is_listed) in [
+    for (is_known, at, is_listed) in [
         (None, AT + HOUR, true),
         (Some(false), AT + HOUR, true),
         (Some(true), AT - HOUR, true), // asked before the last rejection
-        (Some(true), AT - 1000, false), // as seen by a host whose clock is a second behind
+        (Some(true), AT - SECOND, false), // as seen by a host whose clock is a second behind
         (Some(true), AT + HOUR, false),
     ] {
         let mut state = listed.clone();
         assert!(state.blacklist().is_listed(&address(), AT + HOUR));
-        observe(&mut state, 11, AT + HOUR, answered(is_known, at_ms));
+        observe(&mut state, 11, AT + HOUR, answered(is_known, at));
         assert_eq!(
             state.blacklist().is_listed(&address(), AT + HOUR),
             is_listed,
-            "{is_known:?} {at_ms}"
+            "{is_known:?} {at:?}"
         );
         assert_eq!(state.blacklist().counts().corrected, u64::from(!is_listed));
         assert_eq!(
@@ -118,27 +118,26 @@ fn a_listing_ends_when_its_server_accepts_the_recipient_again() {
 
 #[test]
 fn times_of_a_clock_that_was_years_ahead_do_not_count() {
-    const NOW: u64 = 1_800_000_000_000;
-    const DAY: u64 = 86_400_000;
+    const NOW: UnixTime = UnixTime::from_secs(1_800_000_000);
     let (mut state, ask) = verifying();
     let mut id = 10;
-    let mut apply = |state: &mut State, at_ms, command| {
+    let mut apply = |state: &mut State, at, command| {
         id += 1;
-        state.apply(id, &Request::new(id.into(), "node", at_ms, command)).unwrap();
+        state.apply(id, &Request::new(id.into(), "node", at, command)).unwrap();
     };
     let address = || "jane@acme.test".to_owned();
-    let report = |sequence, at_ms| {
-        let (message, reply) = (MessageKey { node: 1, accepted_us: at_ms }, String::new());
-        let event = RecipientEvent::Rejected { address: address(), at_ms, reply, message };
+    let report = |sequence, at: UnixTime| {
+        let (message, reply) = (MessageKey { node: 1, accepted_us: at.ms() }, String::new());
+        let event = RecipientEvent::Rejected { address: address(), at, reply, message };
         let (node, incarnation, events) = (1, 1, vec![event; 10]);
         Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events })
     };
-    let answered = |is_known, at_ms| {
+    let answered = |is_known, at| {
         let (address, is_known, reply) = (address(), Some(is_known), String::new());
-        let answer = RecipientObservation::Answered { address, is_known, version: 3, at_ms, reply };
+        let answer = RecipientObservation::Answered { address, is_known, version: 3, at, reply };
         Command::Observations { observations: vec![answer] }
     };
-    let is_listed = |state: &State, at_ms| state.blacklist().is_listed(&address(), at_ms);
+    let is_listed = |state: &State, at| state.blacklist().is_listed(&address(), at);
     let ahead = NOW + 3650 * DAY;
     apply(&mut state, ahead, report(1, ahead));
     apply(&mut state, ahead, answered(false, ahead));
@@ -161,33 +160,33 @@ fn no_callout_is_needed_for_catch_all_domains_or_after_accepted_mail() {
     observe(
         &mut state,
         10,
-        5000,
-        RecipientObservation::Accepted { address: address.clone(), at_ms: 5000 },
+        at_ms(5000),
+        RecipientObservation::Accepted { address: address.clone(), at: at_ms(5000) },
     );
-    assert_eq!(ask(&state, 5000), Verification::Passes);
+    assert_eq!(ask(&state, at_ms(5000)), Verification::Passes);
     let rejected = RecipientEvent::Rejected {
         address,
-        at_ms: 6000,
+        at: at_ms(6000),
         reply: String::new(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };
     let (node, incarnation, sequence, events) = (1, 1, 1, vec![rejected]);
     let report =
         Command::Blacklist(BlacklistCommand::Report { node, incarnation, sequence, events });
-    state.apply(11, &Request::new(11, "node", 6000, report)).unwrap();
-    assert_eq!(ask(&state, 6000), Verification::Ask, "the mailbox may be gone");
+    state.apply(11, &Request::new(11, "node", at_ms(6000), report)).unwrap();
+    assert_eq!(ask(&state, at_ms(6000)), Verification::Ask, "the mailbox may be gone");
     let catch_all = |is_catch_all| RecipientObservation::CatchAll {
         domain: "acme.test".to_owned(),
         is_catch_all,
         version: 3,
-        at_ms: 6000,
+        at: at_ms(6000),
     };
-    observe(&mut state, 12, 6000, catch_all(false));
-    assert_eq!(state.recipients().is_catch_all("acme.test", 6000), Some(false));
-    assert_eq!(ask(&state, 6000), Verification::Ask);
-    observe(&mut state, 13, 6000, catch_all(true));
-    assert_eq!(ask(&state, 6000), Verification::Passes);
-    assert_eq!(ask(&state, 6000 + 86_400_000), Verification::Ask);
+    observe(&mut state, 12, at_ms(6000), catch_all(false));
+    assert_eq!(state.recipients().is_catch_all("acme.test", at_ms(6000)), Some(false));
+    assert_eq!(ask(&state, at_ms(6000)), Verification::Ask);
+    observe(&mut state, 13, at_ms(6000), catch_all(true));
+    assert_eq!(ask(&state, at_ms(6000)), Verification::Passes);
+    assert_eq!(ask(&state, at_ms(6000 + 86_400_000)), Verification::Ask);
     verify(&mut state, 14, Verify::Off);
-    assert_eq!(ask(&state, 6000 + 86_400_000), Verification::Passes);
+    assert_eq!(ask(&state, at_ms(6000 + 86_400_000)), Verification::Passes);
 }

@@ -1,22 +1,23 @@
 //! Recipients that received mail.
 
 use super::*;
+use crate::clocks::testing::EPOCH;
+use crate::duration::{DAY, MILLISECOND};
 
-const DAY: u64 = 86_400_000;
 const JANE: &str = "jane@acme.test";
 
-fn apply(state: &mut State, at_ms: u64, command: impl Into<Command>) {
+fn apply(state: &mut State, at: UnixTime, command: impl Into<Command>) {
     let index = state.applied_index() + 1;
-    state.apply(index, &Request::new(index.into(), "test", at_ms, command)).unwrap();
+    state.apply(index, &Request::new(index.into(), "test", at, command)).unwrap();
 }
 
 /// A fleet of this cluster version in which Jane received mail at the time 0.
 fn after_mail() -> State {
     let mut state = State::default();
-    apply(&mut state, 0, customer("acme"));
-    apply(&mut state, 0, domain("acme.test", "mx"));
-    let accepted = RecipientObservation::Accepted { address: "jane+x@acme.test".into(), at_ms: 0 };
-    apply(&mut state, 0, Command::Observations { observations: vec![accepted] });
+    apply(&mut state, EPOCH, customer("acme"));
+    apply(&mut state, EPOCH, domain("acme.test", "mx"));
+    let accepted = RecipientObservation::Accepted { address: "jane+x@acme.test".into(), at: EPOCH };
+    apply(&mut state, EPOCH, Command::Observations { observations: vec![accepted] });
     state
 }
 
@@ -27,13 +28,13 @@ fn has_rows(state: &State) -> bool {
 #[test]
 fn a_recipient_is_known_for_90_days_and_then_deleted() {
     let mut state = after_mail();
-    assert!(rebuilt(&state).recipients().known("acme.test", 0).eq(["jane"]));
-    assert!(state.recipients().is_known("jane+y@acme.test", 90 * DAY));
-    assert!(!state.recipients().is_known(JANE, 92 * DAY));
-    let is_wanted = |at_ms| state.recipients().wants_accepted("jane+x@acme.test", at_ms);
-    assert!(!is_wanted(DAY - 1) && is_wanted(DAY));
+    assert!(rebuilt(&state).recipients().known("acme.test", EPOCH).eq(["jane"]));
+    assert!(state.recipients().is_known("jane+y@acme.test", EPOCH + 90 * DAY));
+    assert!(!state.recipients().is_known(JANE, EPOCH + 92 * DAY));
+    let is_wanted = |at| state.recipients().wants_accepted("jane+x@acme.test", at);
+    assert!(!is_wanted(EPOCH + DAY - MILLISECOND) && is_wanted(EPOCH + DAY));
     for (day, is_kept) in [(90, true), (92, false)] {
-        (0..=240).for_each(|_| apply(&mut state, day * DAY, Command::Tick));
+        (0..=240).for_each(|_| apply(&mut state, EPOCH + day * DAY, Command::Tick));
         assert_eq!(has_rows(&state), is_kept);
     }
 }
@@ -41,8 +42,8 @@ fn a_recipient_is_known_for_90_days_and_then_deleted() {
 #[test]
 fn the_next_customer_of_a_domain_does_not_learn_its_recipients() {
     let mut state = after_mail();
-    apply(&mut state, 0, customer("bolt"));
+    apply(&mut state, EPOCH, customer("bolt"));
     let change = DomainChange { customer: Some("bolt".to_owned()), ..DomainChange::default() };
-    apply(&mut state, 0, DomainCommand::Set { name: "acme.test".to_owned(), change });
+    apply(&mut state, EPOCH, DomainCommand::Set { name: "acme.test".to_owned(), change });
     assert!(!has_rows(&state));
 }

@@ -7,10 +7,12 @@ mod privacy;
 
 use super::collections::hash;
 use super::*;
+use crate::clocks::testing::at_ms;
 use crate::codec::{self, Kind};
+use crate::duration::{DAY, HOUR};
 
 fn request(id: u128, command: Command) -> Request {
-    Request::new(id, "ops", 1000 + u64::try_from(id).unwrap(), command)
+    Request::new(id, "ops", at_ms(1000 + u64::try_from(id).unwrap()), command)
 }
 
 fn customer(id: &str) -> Command {
@@ -45,7 +47,7 @@ fn populated() -> State {
     }
     let rejected = |n| RecipientEvent::Rejected {
         address: format!("u{n}@d{n}.test"),
-        at_ms: n,
+        at: at_ms(n),
         reply: String::new(),
         message: MessageKey { node: 1, accepted_us: 0 },
     };
@@ -58,19 +60,19 @@ fn populated() -> State {
     });
     assert_eq!(state.apply(900, &request(900, report)), Ok(500));
     let accepted =
-        |n| RecipientObservation::Accepted { address: format!("t{n}@d7.test"), at_ms: n };
+        |n| RecipientObservation::Accepted { address: format!("t{n}@d7.test"), at: at_ms(n) };
     let observed = Command::Observations { observations: (0..500).map(accepted).collect() };
     assert_eq!(state.apply(901, &request(901, observed)), Ok(500));
-    let (version, at_ms) = (state.domains().version("d8.test"), 900);
+    let (version, at) = (state.domains().version("d8.test"), at_ms(900));
     let answered = |n: u64| RecipientObservation::Answered {
         address: format!("a{n}@d8.test"),
         is_known: Some(n.is_multiple_of(2)),
         version,
-        at_ms,
+        at,
         reply: "250 ok".to_owned(),
     };
     let domain = "d8.test".to_owned();
-    let all = RecipientObservation::CatchAll { domain, is_catch_all: true, version, at_ms };
+    let all = RecipientObservation::CatchAll { domain, is_catch_all: true, version, at };
     let observed =
         Command::Observations { observations: (0..500).map(answered).chain([all]).collect() };
     assert_eq!(state.apply(902, &request(904, observed)), Ok(501));
@@ -142,14 +144,14 @@ fn a_request_id_cannot_be_used_for_another_change() {
 #[test]
 fn a_retry_may_have_other_derived_values() {
     let mut state = populated();
-    let exempt = |until_ms| {
+    let exempt = |until| {
         let (address, reason) = ("u1@d1.test".to_owned(), "vip".to_owned());
-        Command::Blacklist(BlacklistCommand::Allow { address, reason, until_ms: Some(until_ms) })
+        Command::Blacklist(BlacklistCommand::Allow { address, reason, until: Some(until) })
     };
-    let first = state.apply(1000, &request(1000, exempt(90_000)));
+    let first = state.apply(1000, &request(1000, exempt(at_ms(90_000))));
     assert_eq!(first, Ok(1));
     assert_eq!(
-        state.apply(1001, &request(1000, exempt(90_500))),
+        state.apply(1001, &request(1000, exempt(at_ms(90_500)))),
         first,
         "5 minutes from now, twice"
     );
@@ -181,9 +183,9 @@ fn requests_of_a_removed_host_are_refused_and_audited() {
         key: [0; 32],
         protocol_version: CLUSTER_VERSION,
     };
-    let (token, expires_ms) = ([7; 32], 1_000_000);
+    let (token, expires_at) = ([7; 32], 1_000_000);
     let mut change = |index: u64, from: HostId, command: Command| {
-        let request = Request::new(index.into(), "alice at mx1", 1, command);
+        let request = Request::new(index.into(), "alice at mx1", at_ms(1), command);
         state.apply(index, &Request { host: Some(from), ..request })
     };
     change(1, 1, Command::Cluster(ClusterCommand::Bootstrap { host: host("mx1"), seed: 1 }))
@@ -194,7 +196,7 @@ fn requests_of_a_removed_host_are_refused_and_audited() {
         Command::Cluster(ClusterCommand::IssueToken {
             hash: token,
             name: "mx2".into(),
-            expires_ms,
+            expires_at: at_ms(expires_at),
         }),
     )
     .unwrap();
@@ -210,10 +212,10 @@ fn requests_of_a_removed_host_are_refused_and_audited() {
         .unwrap();
     let refused = change(6, 2, set("4d"));
     assert!(matches!(refused, Err(CommandError::HostRemoved)), "{refused:?}");
-    assert_eq!(state.settings().ms(settings::queue::LIFETIME), 3 * 86_400_000);
+    assert_eq!(state.settings().get(settings::queue::LIFETIME), 3 * DAY);
     let hosts: Vec<_> = state.audit().take(3).map(|record| record.host.as_deref()).collect();
     assert_eq!(hosts, [None, Some("mx1"), Some("mx2")]);
-    let again = Request { host: Some(1), ..Request::new(6, "alice at mx1", 1, set("4d")) };
+    let again = Request { host: Some(1), ..Request::new(6, "alice at mx1", at_ms(1), set("4d")) };
     assert!(state.apply(7, &again).is_ok(), "the same request by another host is decided");
 }
 
@@ -266,7 +268,7 @@ fn an_attacker_cannot_choose_addresses_that_share_a_leaf() {
         address,
         is_known: Some(false),
         version,
-        at_ms: 5,
+        at: at_ms(5),
         reply: String::new(),
     };
     let observations: Vec<RecipientObservation> = chosen.take(200).map(answered).collect();
@@ -344,7 +346,7 @@ fn a_callout_that_is_applied_late_makes_its_recipient_known_only_to_the_same_own
             address: address.clone(),
             is_known: Some(true),
             version: state.domains().version(&name),
-            at_ms: 2000,
+            at: at_ms(2000),
             reply: String::new(),
         }];
         let set = Command::Domain(DomainCommand::Set { name, change });
@@ -352,32 +354,32 @@ fn a_callout_that_is_applied_late_makes_its_recipient_known_only_to_the_same_own
         {
             state.apply(index, &request(index.into(), command)).unwrap();
         }
-        assert_eq!(state.recipients().is_known(&address, 3000), is_known, "{address}");
+        assert_eq!(state.recipients().is_known(&address, at_ms(3000)), is_known, "{address}");
     }
 }
 
 #[test]
 fn the_fleets_clock_never_goes_back() {
     let mut state = State::default();
-    state.apply(1, &Request::new(1, "ops", 5000, Command::Tick)).unwrap();
-    state.apply(2, &Request::new(2, "ops", 4000, Command::Tick)).unwrap();
-    assert_eq!(state.clock_ms, 5000);
+    state.apply(1, &Request::new(1, "ops", at_ms(5000), Command::Tick)).unwrap();
+    state.apply(2, &Request::new(2, "ops", at_ms(4000), Command::Tick)).unwrap();
+    assert_eq!(state.clock, at_ms(5000));
 }
 
 #[test]
 fn an_upload_continues_after_the_clock_was_set_forward() {
     let mut state = populated();
     const UPLOAD: u128 = 1 << 64;
-    let stage = |id, upload, part, at_ms| {
+    let stage = |id, upload, part, at| {
         let entries = vec![format!("r{part}")];
         let stage = RecipientsCommand::Stage { customer: "acme".to_owned(), upload, part, entries };
-        Request::new(id, "ops", at_ms, Command::Recipients(stage))
+        Request::new(id, "ops", at, Command::Recipients(stage))
     };
-    let (now_ms, later_ms) = (state.clock_ms, state.clock_ms + 20 * 3_600_000);
-    state.apply(1000, &stage(1000, UPLOAD, 0, now_ms)).unwrap();
-    state.apply(1001, &Request::new(1001, "ops", later_ms, Command::Tick)).unwrap();
-    state.apply(1002, &stage(1002, UPLOAD + 1, 0, later_ms)).unwrap();
-    assert_eq!(state.apply(1003, &stage(1003, UPLOAD, 1, later_ms)), Ok(1));
+    let (now, later) = (state.clock, state.clock + 20 * HOUR);
+    state.apply(1000, &stage(1000, UPLOAD, 0, now)).unwrap();
+    state.apply(1001, &Request::new(1001, "ops", later, Command::Tick)).unwrap();
+    state.apply(1002, &stage(1002, UPLOAD + 1, 0, later)).unwrap();
+    assert_eq!(state.apply(1003, &stage(1003, UPLOAD, 1, later)), Ok(1));
 }
 
 #[test]
@@ -392,8 +394,7 @@ fn every_part_of_a_full_state_is_far_below_the_size_limit() {
     for n in 0..20_000 {
         let address = format!("{n}{}@example.test", &long[..280]);
         let reason = long[..200].to_owned();
-        let exempt =
-            Command::Blacklist(BlacklistCommand::Allow { address, reason, until_ms: None });
+        let exempt = Command::Blacklist(BlacklistCommand::Allow { address, reason, until: None });
         assert_eq!(ask(&mut state, exempt), Ok(1));
         let domain = format!("{n}{}.test", &long[..300]);
         assert_eq!(ask(&mut state, Command::Blacklist(BlacklistCommand::Freeze { domain })), Ok(1));
@@ -422,8 +423,8 @@ fn every_part_of_a_full_state_is_far_below_the_size_limit() {
     assert!(parts > 150, "{parts}");
     let copy = rebuilt(&state);
     assert!(state.parts().eq(copy.parts()));
-    assert_eq!(copy.blacklist().allowed(copy.clock_ms).count(), 20_000);
-    assert_eq!(copy.blacklist().frozen(copy.clock_ms).count(), 20_000);
+    assert_eq!(copy.blacklist().allowed(copy.clock).count(), 20_000);
+    assert_eq!(copy.blacklist().frozen(copy.clock).count(), 20_000);
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! Data about people is deleted: after its time, and on request.
 
 use super::*;
+use crate::duration::DAY;
 
 /// Enough ticks to sweep all tables.
-fn sweep(state: &mut State, index: &mut u64, at_ms: u64) {
+fn sweep(state: &mut State, index: &mut u64, at: UnixTime) {
     for _ in 0..=240 {
         *index += 1;
-        let tick = Request::new((*index).into(), "fleet", at_ms, Command::Tick);
+        let tick = Request::new((*index).into(), "fleet", at, Command::Tick);
         state.apply(*index, &tick).unwrap();
     }
 }
@@ -22,17 +23,16 @@ fn mentions(state: &State, text: &str) -> bool {
 #[test]
 fn data_about_people_expires() {
     let (mut state, mut index) = (populated(), 1000);
-    let day_ms = 86_400_000;
-    sweep(&mut state, &mut index, 4 * day_ms);
+    sweep(&mut state, &mut index, UnixTime::EPOCH + 4 * DAY);
     assert!(mentions(&state, "u400@d400.test"), "it may still count");
     assert_eq!(state.audit().filter(|record| record.what.contains("d400.test")).count(), 1);
-    sweep(&mut state, &mut index, 6 * day_ms);
+    sweep(&mut state, &mut index, UnixTime::EPOCH + 6 * DAY);
     for gone in ["u400@d400.test", "a40@d8.test", "a41@d8.test"] {
         assert!(!mentions(&state, gone), "{gone}");
     }
-    sweep(&mut state, &mut index, 364 * day_ms);
+    sweep(&mut state, &mut index, UnixTime::EPOCH + 364 * DAY);
     assert!(state.audit().next().is_some());
-    sweep(&mut state, &mut index, 366 * day_ms);
+    sweep(&mut state, &mut index, UnixTime::EPOCH + 366 * DAY);
     assert!(state.audit().next().is_none());
     assert!(rebuilt(&state).parts().eq(state.parts()), "a restored copy is the same");
 }

@@ -46,7 +46,7 @@ impl TraceLogCommand {
             Self::Erase { hash } => {
                 trace_log.last_erasure += 1;
                 let erasures = Arc::make_mut(&mut trace_log.erasures);
-                let erasure = Erasure { hash: *hash, at_ms: state.request_ms };
+                let erasure = Erasure { hash: *hash, at: state.request_time };
                 erasures.insert(trace_log.last_erasure, erasure);
                 if erasures.len() > ERASURES_MAX {
                     erasures.pop_first();

@@ -14,9 +14,8 @@ pub use commands::TraceLogCommand;
 
 use super::collections::in_pieces;
 use super::{Host, HostId, HostState, State, settings};
-
-/// Records are deleted by days, so they may be this much older than `trace.retention`.
-const DAY_MS: u64 = 86_400_000;
+use crate::clocks::UnixTime;
+use crate::duration::DAY;
 
 /// The time during which a host served, and so wrote records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,22 +24,22 @@ pub struct Tenure {
     pub id: HostId,
     /// Its name. A later host may have the same.
     pub name: String,
-    /// When it joined: milliseconds since 1970, UTC.
-    pub joined_ms: u64,
+    /// When it joined.
+    pub joined_at: UnixTime,
     /// When it was retired or removed, in the same unit; `None` while it serves.
-    pub left_ms: Option<u64>,
+    pub left_at: Option<UnixTime>,
     /// Whether it left with an empty queue.
     pub is_drained: bool,
 }
 
 impl Tenure {
     fn of(host: &Host) -> Self {
-        let (left_ms, is_drained) = match host.state {
-            HostState::Retired { at_ms, empty, .. } => (Some(at_ms), empty),
+        let (left_at, is_drained) = match host.state {
+            HostState::Retired { at, empty, .. } => (Some(at), empty),
             HostState::InService | HostState::Draining(_) => (None, false),
         };
-        let (id, name, joined_ms) = (host.id, host.name.clone(), host.joined_ms);
-        Self { id, name, joined_ms, left_ms, is_drained }
+        let (id, name, joined_at) = (host.id, host.name.clone(), host.joined_at);
+        Self { id, name, joined_at, left_at, is_drained }
     }
 }
 
@@ -48,14 +47,14 @@ impl Tenure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Erasure {
     hash: [u8; 32],
-    at_ms: u64,
+    at: UnixTime,
 }
 
 /// The tables.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TraceLog {
     /// Removed hosts whose records have not expired, with the time of the removal.
-    removed: Arc<BTreeMap<HostId, (Tenure, u64)>>,
+    removed: Arc<BTreeMap<HostId, (Tenure, UnixTime)>>,
     /// What drained hosts wait for before their records are on others.
     handovers: Arc<BTreeMap<HostId, String>>,
     /// By their numbers, which begin with 1.
@@ -66,7 +65,7 @@ pub(super) struct TraceLog {
 /// A part of a snapshot. There is none while the tables are unused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TraceLogPart {
-    Removed(Vec<(Tenure, u64)>),
+    Removed(Vec<(Tenure, UnixTime)>),
     Handovers(Vec<(HostId, String)>),
     Erasures(Vec<(u64, Erasure)>),
     LastErasure(u64),
@@ -154,21 +153,22 @@ impl State {
     pub(super) fn remember_hosts(&mut self, is_removed: impl Fn(HostId) -> bool) {
         for host in self.hosts.iter().filter(|host| is_removed(host.id)) {
             let mut tenure = Tenure::of(host);
-            tenure.left_ms.get_or_insert(self.clock_ms);
-            Arc::make_mut(&mut self.trace_log.removed).insert(host.id, (tenure, self.clock_ms));
+            tenure.left_at.get_or_insert(self.clock);
+            Arc::make_mut(&mut self.trace_log.removed).insert(host.id, (tenure, self.clock));
             Arc::make_mut(&mut self.trace_log.handovers).remove(&host.id);
         }
     }
 
     /// Delete what concerns only records that have expired.
     pub(super) fn sweep_trace_log(&mut self) {
-        let kept_ms = self.settings.ms(settings::trace::RETENTION) + DAY_MS;
-        let first_ms = self.request_ms.saturating_sub(kept_ms);
+        // Records are deleted by days, so they may be a day older than `trace.retention`.
+        let retention = self.settings.get(settings::trace::RETENTION) + DAY;
+        let first_at = self.request_time - retention;
         let TraceLog { removed, erasures, .. } = &mut self.trace_log;
-        if removed.values().any(|(_, at_ms)| *at_ms < first_ms) {
-            Arc::make_mut(removed).retain(|_, (_, at_ms)| *at_ms >= first_ms);
+        if removed.values().any(|(_, at)| *at < first_at) {
+            Arc::make_mut(removed).retain(|_, (_, at)| *at >= first_at);
         }
-        while erasures.first_key_value().is_some_and(|(_, first)| first.at_ms < first_ms) {
+        while erasures.first_key_value().is_some_and(|(_, first)| first.at < first_at) {
             Arc::make_mut(erasures).pop_first();
         }
     }

@@ -5,13 +5,13 @@ use crate::state::{ClusterCommand, Command, HostCommand, NewHost, Outcome, Reque
 
 struct Fleet {
     state: State,
-    now_ms: u64,
+    now: UnixTime,
 }
 
 impl Fleet {
     /// The hosts mx1 to mx4, whose IDs are their numbers.
     fn new() -> Self {
-        let mut fleet = Self { state: State::default(), now_ms: 1000 };
+        let mut fleet = Self { state: State::default(), now: UnixTime::from_ms(1000) };
         let host = |n: u8| NewHost {
             name: format!("mx{n}"),
             address: format!("192.0.2.{n}:4190"),
@@ -22,7 +22,13 @@ impl Fleet {
         fleet.apply(ClusterCommand::Bootstrap { host: host(1), seed: 1 }).unwrap();
         for n in 2..=4 {
             let (hash, name) = ([n; 32], format!("mx{n}"));
-            fleet.apply(ClusterCommand::IssueToken { hash, name, expires_ms: 9000 }).unwrap();
+            fleet
+                .apply(ClusterCommand::IssueToken {
+                    hash,
+                    name,
+                    expires_at: UnixTime::from_ms(9000),
+                })
+                .unwrap();
             fleet.apply(ClusterCommand::Join { token: hash, host: host(n) }).unwrap();
         }
         fleet
@@ -30,12 +36,12 @@ impl Fleet {
 
     fn apply(&mut self, command: impl Into<Command>) -> Outcome {
         let index = self.state.applied_index() + 1;
-        self.state.apply(index, &Request::new(index.into(), "ops", self.now_ms, command))
+        self.state.apply(index, &Request::new(index.into(), "ops", self.now, command))
     }
 
     fn drain(&mut self, name: &str) {
         let (name, moves) = (name.to_owned(), Vec::new());
-        self.apply(HostCommand::Drain { name, deadline_ms: None, moves }).unwrap();
+        self.apply(HostCommand::Drain { name, deadline: None, moves }).unwrap();
     }
 
     fn remove(&mut self, name: &str) {
@@ -69,9 +75,9 @@ fn a_drained_host_is_not_retired_before_its_handover() {
     let retire = HostCommand::Retire { name: "mx2".to_owned(), force: false, moves: Vec::new() };
     let refusal = fleet.apply(retire.clone()).unwrap_err().to_string();
     assert!(refusal.contains("mx3 to store its trace"), "{refusal}");
-    assert_eq!(fleet.state.due(fleet.now_ms), []);
+    assert_eq!(fleet.state.due(fleet.now), []);
     fleet.apply(TraceLogCommand::Handover { id: 2, waits_for: None }).unwrap();
-    assert_eq!(fleet.state.due(fleet.now_ms), [retire.into()]);
+    assert_eq!(fleet.state.due(fleet.now), [retire.into()]);
 }
 
 #[test]
@@ -83,10 +89,16 @@ fn removed_hosts_and_erasures_are_known_as_long_as_their_records() {
     fleet.state.parts().for_each(|part| restored.restore(part));
     fleet.state = restored;
     for (days, count) in [(31, 1), (32, 0)] {
-        fleet.now_ms = days * DAY_MS;
+        fleet.now = UnixTime::EPOCH + days * DAY;
         fleet.apply(Command::Tick).unwrap();
         let trace_log = fleet.state.trace_log();
-        assert_eq!(trace_log.tenures().filter(|host| host.left_ms == Some(1000)).count(), count);
+        assert_eq!(
+            trace_log
+                .tenures()
+                .filter(|host| host.left_at == Some(UnixTime::from_ms(1000)))
+                .count(),
+            count
+        );
         assert_eq!(
             (trace_log.erased_after(0).count(), trace_log.erased_after(1).count()),
             (count, 0)

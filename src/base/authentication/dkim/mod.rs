@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::header::fields;
 use crate::resolver::Dns;
 use crate::smtp::authentication::{Finding, Signature, covers};
-use crate::system::clock::wall_ms;
+use crate::system::clock::wall_time;
 use body::BodyHash;
 use signature::{Claim, Index, Key, NAME};
 
@@ -37,7 +37,7 @@ impl Signed {
     /// first, and then those of the sender's domain.
     pub(super) fn new(header: Vec<u8>, [author, sender]: [&str; 2], signatures_max: usize) -> Self {
         let found = fields(&header).filter(|field| field.is(NAME)).take(CANDIDATES_MAX);
-        let parse = |(place, value)| Claim::parse(value, place, wall_ms() / 1000);
+        let parse = |(place, value)| Claim::parse(value, place, wall_time().secs());
         let mut claims: Vec<_> = found.map(|field| field.value).enumerate().map(parse).collect();
         claims.sort_by_cached_key(|claim| {
             let domain = claim.as_ref().map_or("", |claim| claim.domain.as_str());

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use mxfleet_cluster::{RecipientList, State, settings};
+use mxfleet_cluster::{RecipientList, State, UnixTime, settings};
 
 use super::{accepts, fold};
 
@@ -33,7 +33,7 @@ pub struct Loss {
 }
 
 /// Check that `entries`, as [`super::parse`] returns them, may replace the list of a domain without
-/// force. `now_ms`: milliseconds since 1970, UTC.
+/// force.
 ///
 /// # Errors
 /// If more than 10% of the old entries, and at least 5, are dropped. Or if a pattern is dropped
@@ -42,7 +42,7 @@ pub fn check_loss(
     state: &State,
     domain: &str,
     entries: &[String],
-    now_ms: u64,
+    now: UnixTime,
 ) -> Result<(), Loss> {
     let recipients = state.recipients();
     let Some(old) = recipients.list(domain) else { return Ok(()) };
@@ -59,7 +59,7 @@ pub fn check_loss(
     }
     // The mail of an alias domain is received by its target.
     let row = state.target_of(domain).map_or(domain, |row| &row.name);
-    let known = recipients.known(row, now_ms).map(fold);
+    let known = recipients.known(row, now).map(fold);
     let mut active: BTreeSet<String> =
         known.filter(|one| accepts(old, one, delimiters) && !stays(one)).collect();
     let is_used = |pattern: &String| {
@@ -70,7 +70,7 @@ pub fn check_loss(
     if !is_large && patterns.is_empty() {
         return Ok(());
     }
-    let is_known = |local: &&str| recipients.is_known(&format!("{local}@{row}"), now_ms);
+    let is_known = |local: &&str| recipients.is_known(&format!("{local}@{row}"), now);
     active.extend(exact.into_iter().filter(is_known).map(str::to_owned));
     let (domain, active) = (domain.to_owned(), active.into_iter().collect());
     Err(Loss { domain, before, dropped, patterns, active })

@@ -21,13 +21,13 @@ use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::envelope::Origin;
 use mxfleet_base::smtp::{Address, BodyType, Envelope};
 use mxfleet_base::store::Store;
-use mxfleet_base::system::clock::{wall_ms, wall_us};
+use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::delivery_log::{Format, Target};
 use mxfleet_base::testing::{self, Lines, wait_until};
 use mxfleet_cluster::{
     Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
-    SettingCommand, TlsPolicy, settings,
+    SettingCommand, TlsPolicy, UnixTime, settings,
 };
 use mxfleet_delivery::client::Roots;
 use mxfleet_delivery::queue::{DestinationState, RecipientStatus};
@@ -118,7 +118,7 @@ impl World {
         cluster: Cluster,
         limits: Limits,
     ) -> Self {
-        let store = Store::temporary(Arc::new(wall_ms), &limits);
+        let store = Store::temporary(Arc::new(wall_time), &limits);
         Self::start(fs, dir, cluster, limits, store)
     }
 
@@ -149,7 +149,7 @@ impl World {
             Client::new("mx1.relay.test".into(), Arc::clone(&limits), &Roots::unrelated()).unwrap();
         let blacklist = blacklist(&dir, &spool, &limits);
         let returns = dir.path().join("returns");
-        let verp_records = VerpRecords::open(&returns, Arc::new(wall_ms));
+        let verp_records = VerpRecords::open(&returns, Arc::new(wall_time));
         let delivery = Delivery::new(Parts {
             spool: spool.clone(),
             router: Router::new(cluster.clone(), dns, own, 25, &limits).with_verification(false),
@@ -197,7 +197,7 @@ impl World {
     async fn propose(&mut self, command: Command) {
         self.requests += 1;
         let id = self.requests + u128::from(random_u64());
-        let request = Request::new(id, "test", 1, command);
+        let request = Request::new(id, "test", UnixTime::from_ms(1), command);
         self.cluster.propose(request).await.unwrap().unwrap();
     }
 

@@ -4,6 +4,7 @@ use mxfleet_base::smtp::authentication::{Checked, Finding, Signature};
 use mxfleet_base::smtp::{
     Authentication, Cause, DsnKind, FailureKind, Generated, GeneratedKind, Notify, Ret, Stage,
 };
+use mxfleet_cluster::UnixTime;
 use mxfleet_delivery::verdict::{Class, classify_dsn};
 use mxfleet_reports::trace::{Filter, Notification};
 use mxfleet_spool::Outcome;
@@ -299,7 +300,13 @@ async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
         world.store(report, REPORT).await;
     }
     let reply = "550 5.1.1 no such user";
-    let event = mxfleet_reports::blacklist::Event::rejected(id, 1, to[1].to_owned(), 1, reply);
+    let event = mxfleet_reports::blacklist::Event::rejected(
+        id,
+        1,
+        to[1].to_owned(),
+        UnixTime::from_ms(1),
+        reply,
+    );
     world.blacklist.record(vec![event]).await;
     world.running = Some(tokio::spawn(async {}));
     // The host may be killed again before it is drained.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use mxfleet_base::smtp::Authentication;
 use mxfleet_base::smtp::authentication::{Checked, Finding};
-use mxfleet_cluster::{DomainChange, RecipientObservation};
+use mxfleet_cluster::{DomainChange, RecipientObservation, UnixTime};
 
 use super::*;
 
@@ -118,7 +118,7 @@ async fn mail_that_brings_no_report_in_time_was_accepted() {
     tagged.deliver(&["jane@bravo.test"]).await;
     tagged.report(&path, "john@bravo.test", SERVER).await;
     tagged.world.empty().await;
-    let unreported = tagged.world.verp_records.unreported(u64::MAX);
+    let unreported = tagged.world.verp_records.unreported(UnixTime::MAX);
     let names: Vec<&str> = unreported.iter().map(|(address, _)| address.as_str()).collect();
     assert_eq!(names, ["jane@bravo.test"]);
 

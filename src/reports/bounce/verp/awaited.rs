@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use mxfleet_cluster::UnixTime;
 use mxfleet_spool::EntryId;
 
 /// Maximum number of recipients, about 20 MiB; others are ignored.
@@ -18,15 +19,15 @@ pub struct Awaited {
     pub id: EntryId,
     /// The index of the recipient.
     pub recipient: u32,
-    /// When it was delivered: milliseconds since 1970, UTC.
-    pub at_ms: u64,
+    /// When it was delivered.
+    pub at: UnixTime,
 }
 
 /// The oldest delivery to each recipient since its last bounce.
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
-    by_address: HashMap<Arc<str>, u64>,
-    by_time: BTreeMap<(u64, Arc<str>), Awaited>,
+    by_address: HashMap<Arc<str>, UnixTime>,
+    by_time: BTreeMap<(UnixTime, Arc<str>), Awaited>,
 }
 
 impl Deliveries {
@@ -35,22 +36,22 @@ impl Deliveries {
             return;
         }
         let address: Arc<str> = address.into();
-        self.by_address.insert(Arc::clone(&address), delivery.at_ms);
-        self.by_time.insert((delivery.at_ms, address), delivery);
+        self.by_address.insert(Arc::clone(&address), delivery.at);
+        self.by_time.insert((delivery.at, address), delivery);
     }
 
     /// A bounce has arrived for the recipient.
     pub(super) fn remove(&mut self, address: &str) {
-        if let Some((address, at_ms)) = self.by_address.remove_entry(address) {
-            self.by_time.remove(&(at_ms, address));
+        if let Some((address, at)) = self.by_address.remove_entry(address) {
+            self.by_time.remove(&(at, address));
         }
     }
 
-    /// Remove and return deliveries not later than `before_ms`.
-    pub(super) fn take_until(&mut self, before_ms: u64) -> Vec<(String, Awaited)> {
+    /// Remove and return deliveries not later than `before`.
+    pub(super) fn take_until(&mut self, before: UnixTime) -> Vec<(String, Awaited)> {
         let mut found = Vec::new();
         while let Some(first) = self.by_time.first_entry()
-            && first.key().0 <= before_ms
+            && first.key().0 <= before
         {
             let ((_, address), delivery) = first.remove_entry();
             self.by_address.remove(&address);
@@ -64,32 +65,39 @@ impl Deliveries {
 mod tests {
     use super::*;
 
-    fn at(at_ms: u64) -> Awaited {
-        Awaited { id: EntryId::new(at_ms, 1).unwrap(), recipient: 0, at_ms }
+    fn at(at: UnixTime) -> Awaited {
+        Awaited { id: EntryId::new(at.ms(), 1).unwrap(), recipient: 0, at }
     }
 
     #[test]
     fn a_recipient_is_accepted_if_no_report_came_since_its_oldest_delivery() {
         let mut deliveries = Deliveries::default();
-        deliveries.add("a@x.test", at(10));
-        deliveries.add("b@x.test", at(11));
-        deliveries.add("a@x.test", at(20));
+        deliveries.add("a@x.test", at(UnixTime::from_ms(10)));
+        deliveries.add("b@x.test", at(UnixTime::from_ms(11)));
+        deliveries.add("a@x.test", at(UnixTime::from_ms(20)));
         deliveries.remove("b@x.test");
         deliveries.remove("nobody@x.test");
-        deliveries.add("b@x.test", at(21));
-        assert_eq!(deliveries.take_until(9), []);
-        assert_eq!(deliveries.take_until(20), [("a@x.test".to_owned(), at(10))]);
-        assert_eq!(deliveries.take_until(21), [("b@x.test".to_owned(), at(21))]);
+        deliveries.add("b@x.test", at(UnixTime::from_ms(21)));
+        assert_eq!(deliveries.take_until(UnixTime::from_ms(9)), []);
+        assert_eq!(
+            deliveries.take_until(UnixTime::from_ms(20)),
+            [("a@x.test".to_owned(), at(UnixTime::from_ms(10)))]
+        );
+        assert_eq!(
+            deliveries.take_until(UnixTime::from_ms(21)),
+            [("b@x.test".to_owned(), at(UnixTime::from_ms(21)))]
+        );
         assert!(deliveries.by_address.is_empty() && deliveries.by_time.is_empty());
     }
 
     #[test]
     fn memory_is_bounded_and_free_again_after_a_report() {
         let mut deliveries = Deliveries::default();
-        (0..=RECIPIENTS_MAX).for_each(|n| deliveries.add(&format!("u{n}@x.test"), at(5)));
+        (0..=RECIPIENTS_MAX)
+            .for_each(|n| deliveries.add(&format!("u{n}@x.test"), at(UnixTime::from_ms(5))));
         assert_eq!(deliveries.by_time.len(), RECIPIENTS_MAX);
         deliveries.remove("u7@x.test");
-        deliveries.add("late@x.test", at(6));
-        assert_eq!(deliveries.take_until(6).len(), RECIPIENTS_MAX);
+        deliveries.add("late@x.test", at(UnixTime::from_ms(6)));
+        assert_eq!(deliveries.take_until(UnixTime::from_ms(6)).len(), RECIPIENTS_MAX);
     }
 }

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::random;
+use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{Cluster, Command, ProposeError, ReturnKey, ReturnPathCommand, VaultError};
 use ring::hmac;
 use tokio_util::sync::CancellationToken;
 
 /// How long a key is used for new signatures.
-const KEY_LIFE_MS: u64 = 30 * 24 * 3_600_000;
+const KEY_LIFE: Duration = days(30);
 /// How often a node checks whether a new key is due. The first one proposes it.
 const EVERY: Duration = Duration::from_hours(1);
 /// For the audit log.
@@ -74,12 +75,9 @@ pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
     let mut every = tokio::time::interval(EVERY);
     while stop.run_until_cancelled(every.tick()).await.is_some() {
         let view = cluster.view();
-        let now_ms = wall_ms();
-        let is_old = view
-            .return_paths()
-            .keys()
-            .first()
-            .is_some_and(|key| now_ms.saturating_sub(key.since_ms) >= KEY_LIFE_MS);
+        let now = wall_time();
+        let is_old =
+            view.return_paths().keys().first().is_some_and(|key| now - key.since >= KEY_LIFE);
         if is_old
             && view.domains().any_uses_verp()
             && let Err(error) = next(&cluster).await
@@ -96,7 +94,7 @@ async fn next(cluster: &Cluster) -> Result<(), KeyError> {
     let secret = random::secret().ok_or(KeyError::Entropy)?;
     let sealed = cluster.seal(&ReturnKey::about(number), &secret)?;
     let command = Command::ReturnPath(ReturnPathCommand::AddKey { number, sealed });
-    match cluster.change(ACTOR, wall_ms(), command).await? {
+    match cluster.change(ACTOR, wall_time(), command).await? {
         Ok(_) => tracing::info!(number, "replaced the key that signs return paths"),
         Err(refusal) => tracing::debug!(%refusal, "another node has created the key"),
     }

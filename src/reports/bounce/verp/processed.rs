@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use mxfleet_base::store::{Presence, Store, StoreError, Table};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use parking_lot::Mutex;
 
 use super::VerpToken;
@@ -57,7 +57,8 @@ impl ProcessedBounces {
 
 impl Claim<'_> {
     pub(super) async fn complete(self) -> Result<(), StoreError> {
-        let left = Duration::from_secs(u64::from(self.expires_s).saturating_sub(wall_ms() / 1000));
+        let left =
+            Duration::from_secs(u64::from(self.expires_s).saturating_sub(wall_time().secs()));
         self.bounces.store.put(Table::Bounces, &self.key, &(), left + GRACE).await
     }
 }
@@ -83,7 +84,7 @@ mod tests {
         let (key, id) = (SigningKey::new(1, &[1; 32]), EntryId::new(1, 1).unwrap());
         let [token, other] = [0, 1].map(|n| VerpToken::new(&key, id, n, "a@acme.test", None, 0));
         let limits = Limits { verp_reports_max: 1, ..Limits::default() };
-        let bounces = ProcessedBounces::new(Store::temporary(Arc::new(wall_ms), &limits));
+        let bounces = ProcessedBounces::new(Store::temporary(Arc::new(wall_time), &limits));
         let abandoned = bounces.claim(&token).await.unwrap();
         assert!(matches!(bounces.claim(&token).await, Err(Denied::Seen)));
         drop(abandoned);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
-use mxfleet_base::system::clock::{self, millis, wall_ms, wall_us};
+use mxfleet_base::system::clock::{self, wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::recipient_key;
 use mxfleet_delivery::attempt::LoadedMessage;
@@ -152,7 +152,7 @@ impl VerpReceiver {
             let is_customer = row.is_some();
             if report.class == Class::UnknownUser && is_customer {
                 // Under the ID of the bounce, because the original message has left the queue.
-                let event = Event::rejected(*id, recipient, key, wall_ms(), &reply_of(report));
+                let event = Event::rejected(*id, recipient, key, wall_time(), &reply_of(report));
                 self.blacklist.record(vec![event]).await;
             }
         }
@@ -241,19 +241,19 @@ impl VerpReceiver {
     }
 
     async fn accept_unreported(&self) {
-        let before_ms = wall_ms().saturating_sub(millis(self.limits.verp_report_timeout));
-        for (address, sent) in self.records.unreported(before_ms) {
+        let before = wall_time() - self.limits.verp_report_timeout;
+        for (address, sent) in self.records.unreported(before) {
             let view = self.notifier.cluster.view();
-            let entry = view.blacklist().entry(&address, wall_ms());
-            let newest = entry.and_then(|entry| entry.rejections_ms.last().copied());
-            if newest.is_some_and(|rejected_ms| sent.at_ms <= rejected_ms) {
+            let entry = view.blacklist().entry(&address, wall_time());
+            let newest = entry.and_then(|entry| entry.rejections.last().copied());
+            if newest.is_some_and(|rejected_at| sent.at <= rejected_at) {
                 continue; // another host received a bounce
             }
             if self.blacklist.is_suspect(&view, &address) {
                 let event = Event::accepted(sent.id, sent.recipient, address);
                 self.blacklist.record(vec![event]).await;
             } else {
-                self.blacklist.observe_accepted(&view, address, sent.at_ms);
+                self.blacklist.observe_accepted(&view, address, sent.at);
             }
         }
     }

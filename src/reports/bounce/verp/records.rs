@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::private::{self, erase_lines};
-use mxfleet_cluster::{Clock, Person};
+use mxfleet_cluster::{Clock, Person, UnixTime};
 use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -117,14 +117,14 @@ impl VerpRecords {
         self.shared.awaited.lock().remove(address);
     }
 
-    /// Deliveries until `before_ms` without such a bounce. Each is returned once.
-    pub fn unreported(&self, before_ms: u64) -> Vec<(String, Awaited)> {
-        self.shared.awaited.lock().take_until(before_ms)
+    /// Deliveries until `before` without such a bounce. Each is returned once.
+    pub fn unreported(&self, before: UnixTime) -> Vec<(String, Awaited)> {
+        self.shared.awaited.lock().take_until(before)
     }
 
     /// Delete the records of expired tokens. Blocks.
     pub fn expire(&self) -> io::Result<()> {
-        let today = (self.shared.clock)() / 1000 / DAY_S;
+        let today = (self.shared.clock)().secs() / DAY_S;
         let files = self.shared.files.lock();
         let old = files.days()?.into_iter().filter(|(day, _)| *day < today);
         old.map(|(_, path)| path).try_for_each(std::fs::remove_file)
@@ -196,7 +196,7 @@ fn day(tag: &VerpToken) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_base::system::clock::wall_ms;
+    use mxfleet_base::system::clock::wall_time;
     use mxfleet_base::testing::envelope;
 
     use super::super::SigningKey;
@@ -204,7 +204,7 @@ mod tests {
 
     fn tag(micros: u64, recipient: u16, in_days: i64) -> VerpToken {
         let key = SigningKey::new(1, &[1; 32]);
-        let now_s = i64::try_from(wall_ms() / 1000).unwrap();
+        let now_s = i64::try_from(wall_time().secs()).unwrap();
         let expires_s = u32::try_from(now_s + in_days * 86_400).unwrap();
         let id = EntryId::new(micros, 1).unwrap();
         VerpToken::new(&key, id, recipient, "a@acme.test", None, expires_s)
@@ -216,7 +216,7 @@ mod tests {
     }
 
     fn open(dir: &tempfile::TempDir) -> VerpRecords {
-        VerpRecords::open(dir.path(), Arc::new(wall_ms))
+        VerpRecords::open(dir.path(), Arc::new(wall_time))
     }
 
     #[test]
@@ -234,7 +234,7 @@ mod tests {
         assert_eq!(records.sent(&other).unwrap(), Some(sent(&other)), "the other files are read");
         let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();
-        let records = VerpRecords::open(&file, Arc::new(wall_ms));
+        let records = VerpRecords::open(&file, Arc::new(wall_time));
         assert!(records.keep(&later, sent(&later)).is_err());
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Address, Envelope};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::settings;
 use mxfleet_delivery::attempt::{LoadedMessage, ReturnPaths};
 use mxfleet_spool::EntryId;
@@ -53,9 +53,9 @@ impl VerpSender {
         };
         let Some(key) = key else { return plain };
         // A local clock that is years behind would create an expired return path.
-        let now_ms = cluster.clock(wall_ms()).latest_ms();
+        let now = cluster.clock(wall_time()).latest();
         let lifetime = cluster.view().settings().get(settings::return_path::LIFETIME);
-        let expires_s = expiry(id.micros() / 1_000_000, now_ms / 1000, lifetime.as_secs());
+        let expires_s = expiry(id.micros() / 1_000_000, now.secs(), lifetime.as_secs());
         let address = recipient.address.canonical();
         let token = VerpToken::new(&key, id, number, &address, no_bounce, expires_s);
         if no_bounce.is_none() && !self.remember(token, message, plain.clone()).await {
@@ -149,12 +149,12 @@ impl ReturnPaths for VerpSender {
             return; // the sender's own return path
         }
         let Some(to) = sent.recipients.first() else { return };
-        let (address, at_ms) = (to.key(), wall_ms());
+        let (address, at) = (to.key(), wall_time());
         let view = self.notifier.cluster.view();
         if self.blacklist.is_suspect(&view, &address)
-            || view.recipients().wants_accepted(&address, at_ms)
+            || view.recipients().wants_accepted(&address, at)
         {
-            self.records.delivered(&address, Awaited { id, recipient, at_ms });
+            self.records.delivered(&address, Awaited { id, recipient, at });
         }
     }
 }

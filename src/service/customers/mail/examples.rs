@@ -1,6 +1,7 @@
 //! Made-up variables: templates are tried with them, and previews use them if there are no others.
 
-use mxfleet_cluster::ProblemKind;
+use mxfleet_cluster::duration::DAY;
+use mxfleet_cluster::{ProblemKind, UnixTime};
 
 use super::NotificationKind;
 use super::variables::{
@@ -8,7 +9,7 @@ use super::variables::{
     Variables,
 };
 
-const WHEN: Time = Time(1_906_416_000_000);
+const WHEN: Time = Time(UnixTime::from_ms(1_906_416_000_000));
 /// No customer page opens with it.
 const LINK: &str = "https://status.relay.example/customer/EXAMPLE";
 const PROBLEMS: [ProblemKind; 6] = [
@@ -117,6 +118,6 @@ fn incidents(domain: &str, extent: Extent) -> Incidents {
         addresses: from(Extent::Usual, extent, [address]),
         lifetime: "5 days".to_owned(),
         lifetime_hours: 120,
-        expires: Time(WHEN.0 + 120 * 3_600_000),
+        expires: Time(WHEN.0 + 5 * DAY),
     }
 }

@@ -18,7 +18,7 @@ pub use self::sandbox::check as check_template;
 pub use self::template::TemplateError;
 use self::variables::{KindVariables, Variables};
 use mxfleet_base::smtp::{Address, Envelope};
-use mxfleet_base::system::clock::{wall_ms, wall_us};
+use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{Spool, SpoolError};
 
@@ -155,7 +155,7 @@ impl Mailer {
         let domain = state.settings().get(settings::mx::ZONE).unwrap_or(from.domain());
         notification.id = format!("{}@{domain}", notification.id);
         let service = state.settings().get(settings::site::TITLE);
-        let text = notification.render(service, &from, to, wall_ms());
+        let text = notification.render(service, &from, to, wall_time());
         let smtputf8 = notification::needs_smtputf8(&from, to);
         let mut message = self.spool.begin(text.len() as u64)?;
         message.push(&text).await?;

@@ -2,6 +2,7 @@
 
 use data_encoding::BASE64_MIME;
 use mxfleet_base::smtp::{Address, field, is_unprintable};
+use mxfleet_cluster::UnixTime;
 
 /// Paragraphs are wrapped at this many characters.
 const COLUMNS: usize = 72;
@@ -21,8 +22,8 @@ pub struct Notification {
 impl Notification {
     /// The whole message with CRLF and stuffed dots, as the spool stores it. A body that is not
     /// ASCII is encoded in base64, so that any server accepts it.
-    pub fn render(&self, service: &str, from: &Address, to: &[Address], now_ms: u64) -> Vec<u8> {
-        let mut text = self.header(service, from, to, now_ms);
+    pub fn render(&self, service: &str, from: &Address, to: &[Address], now: UnixTime) -> Vec<u8> {
+        let mut text = self.header(service, from, to, now);
         if self.body.is_ascii() {
             text.push_str("Content-Transfer-Encoding: 7bit\r\n\r\n");
             field::write_lines(&mut text, &self.body);
@@ -34,7 +35,7 @@ impl Notification {
         text.into_bytes()
     }
 
-    fn header(&self, service: &str, from: &Address, to: &[Address], now_ms: u64) -> String {
+    fn header(&self, service: &str, from: &Address, to: &[Address], now: UnixTime) -> String {
         let utf8 = needs_smtputf8(from, to);
         let to: Vec<&str> =
             to.iter().map(Address::as_str).filter(|to| utf8 || to.is_ascii()).collect();
@@ -43,7 +44,7 @@ impl Notification {
             subject if subject.is_ascii() => subject,
             subject => field::encoded_words(&subject),
         };
-        let (id, at_us) = (&self.id, now_ms.saturating_mul(1000));
+        let (id, at_us) = (&self.id, now.us());
         let mut out = String::new();
         field::Header { from, to: &to, subject, at_us, id, is_reply: false, utf8 }.write(&mut out);
         // For autoresponders that do not know `Auto-Submitted`.
@@ -105,8 +106,13 @@ mod tests {
         let to: Vec<Address> = to.iter().map(address).collect();
         let notification =
             Notification { subject: "S".to_owned(), id: "i".to_owned(), body: body.to_owned() };
-        String::from_utf8(notification.render("Relay \"A\"", &address(&"us@relay.test"), &to, 0))
-            .unwrap()
+        String::from_utf8(notification.render(
+            "Relay \"A\"",
+            &address(&"us@relay.test"),
+            &to,
+            UnixTime::EPOCH,
+        ))
+        .unwrap()
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! The variables of templates. Operators rely on their names, so none is ever renamed or removed.
 
 use mxfleet_base::system::clock::timestamp;
+use mxfleet_cluster::UnixTime;
 use serde::{Serialize, Serializer};
 
-/// Milliseconds since 1970. A template sees `2010-05-31T00:00:00Z`, and formats it with `date`.
+/// A template sees `2010-05-31T00:00:00Z`, and formats it with `date`.
 #[derive(Debug, Clone, Copy)]
-pub struct Time(pub u64);
+pub struct Time(pub UnixTime);
 
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::State;
+use mxfleet_cluster::duration::SECOND;
+use mxfleet_cluster::{State, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -30,15 +31,15 @@ pub struct DeliveryHost {
 }
 
 impl DeliveryHosts {
-    /// The hosts at `now_ms`.
-    pub fn of(state: &State, now_ms: u64) -> Self {
+    /// The hosts at `now`.
+    pub fn of(state: &State, now: UnixTime) -> Self {
         let row = |(host, addresses): (&mxfleet_cluster::Host, Vec<IpAddr>)| {
             let name = match host.outbound.hostname.as_str() {
                 "" => &host.name,
                 hostname => hostname,
             };
-            let from_ms = state.allowed_from_ms(host);
-            let planned_for = (from_ms > now_ms).then(|| iso(from_ms));
+            let starts_at = state.allowed_from(host);
+            let planned_for = (starts_at > now).then(|| iso(starts_at));
             DeliveryHost { name: name.to_owned(), addresses, planned_for }
         };
         let hosts: Vec<DeliveryHost> = state.hosts().delivering().map(row).collect();
@@ -46,14 +47,14 @@ impl DeliveryHosts {
             hosts.iter().flat_map(|host| &host.addresses).copied().collect();
         addresses.sort_unstable();
         addresses.dedup();
-        let changed = iso(state.hosts().delivery_addresses_changed_ms());
+        let changed = iso(state.hosts().delivery_addresses_changed_at());
         Self { changed, addresses, hosts }
     }
 }
 
 /// A time in whole seconds.
-fn iso(at_ms: u64) -> String {
-    timestamp(at_ms - at_ms % 1000).to_string()
+fn iso(at: UnixTime) -> String {
+    timestamp(at.truncate(SECOND)).to_string()
 }
 
 #[cfg(test)]
@@ -72,10 +73,11 @@ mod tests {
             Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
             Command::Host(HostCommand::ReportOutbound { id: 1, hostname, addresses }),
         ]) {
-            let request = Request::new(index.into(), "test", 1_275_264_000_000, command);
+            let request =
+                Request::new(index.into(), "test", UnixTime::from_ms(1_275_264_000_000), command);
             state.apply(index, &request).unwrap();
         }
-        let found = DeliveryHosts::of(&state, 1_275_264_000_000);
+        let found = DeliveryHosts::of(&state, UnixTime::from_ms(1_275_264_000_000));
         let json = serde_json::to_string(&found).unwrap();
         assert_eq!(
             json,

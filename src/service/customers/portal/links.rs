@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mxfleet_base::smtp::Address;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
 use mxfleet_cluster::{
     Cluster, Command, Customer, DomainChange, LinkCommand, LinkRequest, MaintenanceWindow,
@@ -74,7 +74,7 @@ impl Links {
         });
         for (customer, to) in found {
             let id = &customer.id;
-            if !self.cluster.view().links().may_mail(id, &requested, wall_ms()) {
+            if !self.cluster.view().links().may_mail(id, &requested, wall_time()) {
                 tracing::info!(
                     customer = id,
                     "did not mail another link: earlier ones are still valid"
@@ -99,10 +99,10 @@ impl Links {
         self.mailer.check(&state)?;
         self.record(request).await?;
         let state = self.cluster.view();
-        let recorded = state.links().customer(&secret.hash(), wall_ms());
-        let life_ms = state.settings().ms(settings::customer::LINK_LIFETIME);
-        let ends_ms = recorded.map_or_else(|| wall_ms().saturating_add(life_ms), |(_, ends)| ends);
-        let facts = KindVariables::LoginLink { link: url, ends: Time(ends_ms) };
+        let recorded = state.links().customer(&secret.hash(), wall_time());
+        let lifetime = state.settings().get(settings::customer::LINK_LIFETIME);
+        let ends_at = recorded.map_or_else(|| wall_time() + lifetime, |(_, ends)| ends);
+        let facts = KindVariables::LoginLink { link: url, ends: Time(ends_at) };
         let id = format!("link-{:032x}", random_id());
         let notification = Draft::new(NotificationKind::LoginLink, id, &state, customer, facts);
         Ok(self.mailer.queue(&state, to, &notification).await?)
@@ -175,7 +175,7 @@ impl Links {
         command: LinkCommand,
     ) -> Result<u64, PortalError> {
         let actor = holder(&self.cluster.view(), secret, customer);
-        Ok(self.cluster.change(&actor, wall_ms(), Command::Link(command)).await??)
+        Ok(self.cluster.change(&actor, wall_time(), Command::Link(command)).await??)
     }
 }
 
@@ -211,7 +211,7 @@ fn request(
     let secret = Secret::new().ok_or(PortalError::NoRandomness)?;
     let (hash, customer) = (secret.hash(), customer.to_owned());
     let command = Command::Link(LinkCommand::Issue { hash, customer, request });
-    Ok((secret, Request::new(random_id(), actor, wall_ms(), command)))
+    Ok((secret, Request::new(random_id(), actor, wall_time(), command)))
 }
 
 /// The customers that get a link, with the addresses it is mailed to.
@@ -232,7 +232,7 @@ fn addresses(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec<Address
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_cluster::{CustomerStatus, Domain};
+    use mxfleet_cluster::{CustomerStatus, Domain, UnixTime};
 
     use super::*;
     use mxfleet_cluster::{CustomerCommand, DomainCommand};
@@ -257,7 +257,7 @@ mod tests {
             domain("acme.test", "acme"),
             domain("mute.test", "mute"),
         ] {
-            let request = Request::new(random_id(), "test", 0, command);
+            let request = Request::new(random_id(), "test", UnixTime::EPOCH, command);
             cluster.propose(request).await.unwrap().unwrap();
         }
         cluster.view()

@@ -116,7 +116,7 @@ impl SummaryHandler {
         }
         // Hosts that have left are not asked, so one of their replicas counts for them.
         let inherited = state.trace_log().tenures().filter(|host| {
-            host.left_ms.is_some()
+            host.left_at.is_some()
                 && state.losses().successor(host.id) == host.id
                 && state.trace_log().replicas(host.id).first().copied() == self.cluster.node_id()
         });
@@ -202,7 +202,7 @@ mod tests {
             connections: 0,
             server: None,
             failing_seconds: None,
-            rejected_since_ms: None,
+            rejected_since: None,
             next_probe_seconds: None,
             error: Some("e".repeat(1000)),
             last_reply: None,

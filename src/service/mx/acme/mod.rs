@@ -16,7 +16,7 @@ use std::time::Duration;
 use instant_acme::{
     AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Certificate, CertificateCommand, Cluster, Command, State, VaultError, settings,
 };
@@ -124,8 +124,8 @@ impl CertificateIssuer {
                 (paused, used) = (HashMap::new(), uses); // the new settings may work
             }
             paused.retain(|_, until| *until > Instant::now());
-            let now_ms = wall_ms();
-            let due = due(&state, now_ms).find(|name| !paused.contains_key(*name));
+            let now = wall_time();
+            let due = due(&state, now).find(|name| !paused.contains_key(*name));
             let Some(name) = due else { continue };
             let order = NewCertificate::of(&state, name);
             match self.issue(&state, directory, &order).await {
@@ -144,7 +144,7 @@ impl CertificateIssuer {
         let state = self.cluster.view();
         self.cluster.is_leader()
             && state.settings().get(settings::mx::ACME_DIRECTORY) == Some(directory)
-            && due(&state, wall_ms()).any(|name| new.names.iter().any(|own| own == name))
+            && due(&state, wall_time()).any(|name| new.names.iter().any(|own| own == name))
     }
 
     /// Log an error, and record it for all names, unless the certificate is no longer wanted.
@@ -161,7 +161,7 @@ impl CertificateIssuer {
     async fn record_error(&self, name: &str, error: &IssueError) {
         let (name, text) = (name.to_owned(), Some(error.to_string()));
         let command = Command::Certificate(CertificateCommand::Fault { name, text });
-        match self.cluster.change(ACTOR, wall_ms(), command).await {
+        match self.cluster.change(ACTOR, wall_time(), command).await {
             Ok(Ok(_)) => {}
             Ok(Err(refusal)) => {
                 tracing::debug!(%refusal, "a name without a certificate was removed");
@@ -206,7 +206,7 @@ impl CertificateIssuer {
         let primary = new.names.first().map(String::as_str);
         let row = seal(&self.cluster, &chain_pem, key_pem.as_bytes(), primary)?;
         let command = Command::Certificate(CertificateCommand::Put(row));
-        match self.cluster.change(ACTOR, wall_ms(), command).await {
+        match self.cluster.change(ACTOR, wall_time(), command).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(refusal)) => Err(IssueError::NotStored(refusal.to_string())),
             Err(error) => Err(IssueError::NotStored(error.to_string())),

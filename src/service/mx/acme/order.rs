@@ -1,6 +1,6 @@
 //! Which certificate to order next. Pure.
 
-use mxfleet_cluster::{Certificate, MxName, NameStage, State};
+use mxfleet_cluster::{Certificate, MxName, NameStage, State, UnixTime};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -16,12 +16,12 @@ pub(super) struct NewCertificate {
 }
 
 /// Names without a certificate, or with one that must be renewed.
-pub(super) fn due(state: &State, now_ms: u64) -> impl Iterator<Item = &str> {
+pub(super) fn due(state: &State, now: UnixTime) -> impl Iterator<Item = &str> {
     let names = state.names().iter().filter(|row| !matches!(row.stage, NameStage::Removed { .. }));
     names.map(|row| row.name.as_str()).filter(move |name| {
         let waiting = state.certificates().waiting().map(|next| &next.certificate);
         let mut known = state.certificates().iter().chain(waiting).filter(|row| row.covers(name));
-        !known.any(|row| renew_ms(row) > now_ms)
+        !known.any(|row| renew_at(row) > now)
     })
 }
 
@@ -33,10 +33,10 @@ impl NewCertificate {
         let has = |row: &&Certificate| row.names.iter().any(|known| known == name);
         let is_primary = |row: &Certificate| row.names.first().is_some_and(|first| first == name);
         let known = state.certificates().iter().filter(has);
-        let known = known.max_by_key(|row| (is_primary(row), row.ends_ms));
+        let known = known.max_by_key(|row| (is_primary(row), row.ends_at));
         let wildcard = || {
             let known = state.certificates().iter().filter(|row| row.covers(name));
-            known.max_by_key(|row| row.ends_ms)
+            known.max_by_key(|row| row.ends_at)
         };
         let key_of = known.or_else(wildcard).map(Certificate::id);
         let is_removed = |row: &MxName| matches!(row.stage, NameStage::Removed { .. });
@@ -55,14 +55,14 @@ impl NewCertificate {
 }
 
 /// When to renew a certificate: after two thirds of its lifetime.
-fn renew_ms(row: &Certificate) -> u64 {
+fn renew_at(row: &Certificate) -> UnixTime {
     let leaf = CertificateDer::from_pem_slice(row.chain_pem.as_bytes()).ok();
     let begins = leaf.and_then(|leaf| {
         let (_, certificate) = x509_parser::parse_x509_certificate(&leaf).ok()?;
         u64::try_from(certificate.validity().not_before.timestamp()).ok()
     });
-    let begins_ms = begins.map_or(row.ends_ms, |begins_s| begins_s * 1000);
-    row.ends_ms - row.ends_ms.saturating_sub(begins_ms) / 3
+    let begins_at = begins.map_or(row.ends_at, UnixTime::from_secs);
+    row.ends_at - (row.ends_at - begins_at) / 3
 }
 
 #[cfg(test)]
@@ -84,13 +84,13 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2026, 4, 1);
         let chain_pem = params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
         let (names, sealed_key, key_hash) = (vec!["mx.test".to_owned()], Vec::new(), [0; 32]);
-        let ends_ms = 1_775_001_600_000;
-        let row = Certificate { names, chain_pem, sealed_key, key_hash, ends_ms };
+        let ends_at = UnixTime::from_secs(1_775_001_600);
+        let row = Certificate { names, chain_pem, sealed_key, key_hash, ends_at };
         // The 2nd of March 2026.
-        let day = jiff::Timestamp::from_millisecond(i64::try_from(renew_ms(&row)).unwrap());
-        assert!(day.unwrap().to_string().starts_with("2026-03-02"), "{}", renew_ms(&row));
+        let day = mxfleet_base::system::clock::moment(renew_at(&row));
+        assert!(day.starts_with("2026-03-02"), "{day}");
         let broken = Certificate { chain_pem: "no".to_owned(), ..row };
-        assert_eq!(renew_ms(&broken), ends_ms);
+        assert_eq!(renew_at(&broken), ends_at);
     }
 
     /// A fleet with three names, the third of them removed, and certificates for these.
@@ -110,7 +110,7 @@ mod tests {
             Command::Name(NameCommand::Observed { name, host, ttl_s: 60, addresses })
         };
         for name in ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"] {
-            let add = NameCommand::Add { name: name.to_owned(), host: host(), from_ms: None };
+            let add = NameCommand::Add { name: name.to_owned(), host: host(), starts_at: None };
             commands.extend([Command::Name(add), seen(name, Some(1))]);
         }
         let name = "mx-c.relay.test".to_owned();
@@ -119,12 +119,19 @@ mod tests {
         for names in certificates {
             let names = names.iter().map(ToString::to_string).collect();
             let (chain_pem, sealed_key) = (String::new(), Vec::new());
-            let row =
-                Certificate { names, chain_pem, sealed_key, key_hash: [1; 32], ends_ms: 1000 };
+            let row = Certificate {
+                names,
+                chain_pem,
+                sealed_key,
+                key_hash: [1; 32],
+                ends_at: UnixTime::from_ms(1000),
+            };
             commands.push(Command::Certificate(CertificateCommand::Put(row)));
         }
         for (at, command) in (1u64..).zip(commands) {
-            state.apply(at, &Request::new(at.into(), "ops", 1, command)).unwrap();
+            state
+                .apply(at, &Request::new(at.into(), "ops", UnixTime::from_ms(1), command))
+                .unwrap();
         }
         state
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use mxfleet_cluster::{
     Domain, Host, HostId, Migration, MigrationStage, MxName, NameStage, Need, Route, State,
+    UnixTime,
 };
 
 use super::{Exchanger, Lookup, MxRecord, NoOwnServer, Owner, wanted};
@@ -198,8 +199,8 @@ impl<'a> Adviser<'a> {
     }
 
     /// Why the customer must not follow this advice yet: cached MTA-STS policies lack its names.
-    pub fn wait(&self, domain: &Domain, advice: &Advice, now_ms: u64) -> Option<String> {
-        let (wait, _) = self.state.mta_sts().wait_of_domain(domain, now_ms)?;
+    pub fn wait(&self, domain: &Domain, advice: &Advice, now: UnixTime) -> Option<String> {
+        let (wait, _) = self.state.mta_sts().wait_of_domain(domain, now)?;
         (!advice.is_correct()).then(|| ask_to_wait(wait))
     }
 

@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 
 use hickory_proto::rr::RecordType;
-use mxfleet_cluster::{CertificateCommand, State};
+use mxfleet_cluster::{CertificateCommand, State, UnixTime};
 
 use super::sets::{Data, Set, SetName, Sets};
 use crate::mx::records::tlsa_owner;
 
 /// The TLSA sets that decide about waiting certificates.
-pub(super) fn watched(state: &State, now_ms: u64) -> BTreeSet<SetName> {
+pub(super) fn watched(state: &State, now: UnixTime) -> BTreeSet<SetName> {
     let awaits =
         |name: &str| state.certificates().waiting().any(|next| next.certificate.covers(name));
-    let waiting = state.certificates().names_with_tlsa(now_ms).filter(|row| awaits(&row.name));
+    let waiting = state.certificates().names_with_tlsa(now).filter(|row| awaits(&row.name));
     waiting.chain(state.certificates().names_with_old_tlsa()).map(|row| set_of(&row.name)).collect()
 }
 
 /// The changes that follow from the sets observed at each server.
-pub(super) fn changes(state: &State, observed: &[Sets], now_ms: u64) -> Vec<CertificateCommand> {
+pub(super) fn changes(state: &State, observed: &[Sets], now: UnixTime) -> Vec<CertificateCommand> {
     let all_have = |name: &str, good: &dyn Fn(&Set) -> bool| {
         let set = set_of(name);
         observed.iter().all(|sets| sets.get(&set).is_some_and(good))
@@ -31,15 +31,13 @@ pub(super) fn changes(state: &State, observed: &[Sets], now_ms: u64) -> Vec<Cert
         let certificate = &next.certificate;
         let key = Data::key(certificate.key_hash);
         let has_key = |set: &Set| set.data.is_empty() || set.data.contains(&key);
-        let mut names = state
-            .certificates()
-            .names_with_tlsa(now_ms)
-            .filter(|row| certificate.covers(&row.name));
-        let is_in_dns = match next.from_ms {
+        let mut names =
+            state.certificates().names_with_tlsa(now).filter(|row| certificate.covers(&row.name));
+        let is_in_dns = match next.starts_at {
             None => names.all(|row| all_have(&row.name, &has_key)),
             Some(_) => !names.any(|row| one_has(&row.name, &|set| !has_key(set))),
         };
-        if is_in_dns != next.from_ms.is_some() {
+        if is_in_dns != next.starts_at.is_some() {
             let (name, key_hash) = (certificate.id(), certificate.key_hash);
             changes.push(CertificateCommand::KeyInDns { name, key_hash, is_in_dns });
         }

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use mxfleet_cluster::{Command, MxName, NameCommand, State};
+use mxfleet_cluster::{Command, MxName, NameCommand, State, UnixTime};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +33,7 @@ use self::key::KeyError;
 use self::observed::Observed;
 use self::ownership::Ownership;
 pub(super) use self::publisher::{DnsAccess, Publisher};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 
 use self::publisher::{Synced, Target, Way};
@@ -99,17 +99,17 @@ impl DnsController {
             METRICS.dns_out_of_sync.set(0);
             return;
         }
-        let (state, now_ms) = (self.access.cluster.view(), wall_ms());
+        let (state, now) = (self.access.cluster.view(), wall_time());
         let target = self.access.target(&state);
         let is_manual = target.servers.is_empty() && target.way == Way::ByHand;
-        let desired_ttl = |row: &MxName| Some(row.desired_record(now_ms, state.names().ttl())?.1);
+        let desired_ttl = |row: &MxName| Some(row.desired_record(now, state.names().ttl())?.1);
         if let Some(longer) =
             longer_ttls(&state, desired_ttl).filter(|_| !target.servers.is_empty())
         {
             self.propose(longer).await;
             return; // the next check uses a state that includes them
         }
-        let desired = desired(&state, now_ms);
+        let desired = desired(&state, now);
         if is_manual || desired.is_empty() {
             *memory = None;
             self.record_errors(&state, &SyncErrors::default()).await;
@@ -124,7 +124,7 @@ impl DnsController {
             return;
         }
         let since = same.map_or_else(Instant::now, |last| last.since);
-        let (watched, ownership) = (keys::watched(&state, now_ms), Ownership::of(&state));
+        let (watched, ownership) = (keys::watched(&state, now), Ownership::of(&state));
         let synced = publisher.sync(&state, &desired, &watched, &ownership).await;
         if !self.access.cluster.is_leader() {
             return; // the next leader may have changed what was observed
@@ -134,7 +134,7 @@ impl DnsController {
             METRICS.dns_drift_total.inc();
             tracing::warn!("DNS was changed by others; restoring it");
         }
-        let is_recorded = self.record(&state, &desired, &synced, now_ms).await;
+        let is_recorded = self.record(&state, &desired, &synced, now).await;
         self.record_errors(&state, &synced.errors).await;
         // Another TTL may be the old one still, or the provider's choice.
         let may_change = since.elapsed() < DRIFT_EVERY
@@ -144,7 +144,7 @@ impl DnsController {
     }
 
     /// Record what the servers have. Returns whether that succeeded.
-    async fn record(&self, state: &State, desired: &Sets, synced: &Synced, now_ms: u64) -> bool {
+    async fn record(&self, state: &State, desired: &Sets, synced: &Synced, now: UnixTime) -> bool {
         let observed = &synced.observed;
         let (before, after) = (longest_ttls(&synced.before), longest_ttls(observed));
         // First, because the waits that begin below depend on them.
@@ -159,13 +159,12 @@ impl DnsController {
             let mut sets = desired.iter().filter(|(set, _)| set.name == row.name).peekable();
             if sets.peek().is_some() && sets.all(|(name, set)| observed.confirms(name, set)) {
                 let ttl_s = after.get(&*row.name).copied().unwrap_or_default();
-                commands.extend(observation(state, row, ttl_s, now_ms).map(Command::Name));
+                commands.extend(observation(state, row, ttl_s, now).map(Command::Name));
             }
         }
         if observed.is_complete {
             let sets: Vec<Sets> = observed.answers.iter().map(|(_, sets)| sets.clone()).collect();
-            commands
-                .extend(keys::changes(state, &sets, now_ms).into_iter().map(Command::Certificate));
+            commands.extend(keys::changes(state, &sets, now).into_iter().map(Command::Certificate));
         }
         let mut is_recorded = true;
         for command in commands {
@@ -195,7 +194,7 @@ impl DnsController {
 
     /// Returns whether it was applied. Otherwise the next reconciliation proposes it again.
     async fn propose(&self, command: Command) -> bool {
-        match self.access.cluster.change(ACTOR, wall_ms(), command).await {
+        match self.access.cluster.change(ACTOR, wall_time(), command).await {
             Ok(Ok(_)) => return true,
             Ok(Err(refusal)) => tracing::debug!(%refusal, "the observed records are outdated"),
             Err(error) => tracing::debug!(%error, "cannot record the state of DNS"),
@@ -225,11 +224,11 @@ fn longest_ttls(observed: &Observed) -> BTreeMap<&str, u32> {
 }
 
 /// The command for a name that all servers have as desired, unless the state has that already.
-fn observation(state: &State, row: &MxName, seen_ttl_s: u32, now_ms: u64) -> Option<NameCommand> {
-    let (host, ttl_s) = row.desired_record(now_ms, state.names().ttl()).unzip();
+fn observation(state: &State, row: &MxName, seen_ttl_s: u32, now: UnixTime) -> Option<NameCommand> {
+    let (host, ttl_s) = row.desired_record(now, state.names().ttl()).unzip();
     // A longer one that was sent may not have arrived yet.
     let ttl_s = ttl_s.map(|ttl_s| ttl_s.max(seen_ttl_s));
-    let is_new = row.is_moving(now_ms)
+    let is_new = row.is_moving(now)
         || ttl_s.is_some_and(|ttl_s| !row.has_ttl(ttl_s))
         || state.hosts().readdressed(row).is_some();
     is_new.then(|| {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use hickory_proto::op::Message;
 use hickory_proto::rr::TSigner;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Cluster;
 
@@ -143,6 +143,6 @@ impl Primary<'_> {
         if !self.cluster.is_leader() {
             return Err(ExchangeError::NotLeader);
         }
-        send_update(self.server, update, self.key, wall_ms() / 1000).await
+        send_update(self.server, update, self.key, wall_time().secs()).await
     }
 }

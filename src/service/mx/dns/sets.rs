@@ -7,7 +7,7 @@ use data_encoding::HEXLOWER;
 use hickory_proto::rr::rdata::tlsa::{CertUsage, Matching, Selector};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, TLSA, TXT};
 use hickory_proto::rr::{Name, RData, RecordType};
-use mxfleet_cluster::{NameStage, State, settings};
+use mxfleet_cluster::{NameStage, State, UnixTime, settings};
 
 use crate::mx::records::{RecordData, mx_name_of, records, tlsa_owner};
 
@@ -119,15 +119,15 @@ impl std::fmt::Display for Data {
     }
 }
 
-/// The desired records at `now_ms`, with empty sets for names that must not be in DNS.
-pub(super) fn desired(state: &State, now_ms: u64) -> Sets {
+/// The desired records at `now`, with empty sets for names that must not be in DNS.
+pub(super) fn desired(state: &State, now: UnixTime) -> Sets {
     let mut sets = Sets::new();
     // Others may publish TLSA records then.
     let with_keys = state.settings().get(settings::mx::TLSA) != settings::Tlsa::Ignore;
     for row in state.names().iter() {
         let is_removed = matches!(row.stage, NameStage::Removed { .. });
-        let is_published = row.observed_host.is_some() || row.is_moving(now_ms);
-        if !is_removed && is_published && !state.names().is_unmanaged(row, now_ms) {
+        let is_published = row.observed_host.is_some() || row.is_moving(now);
+        if !is_removed && is_published && !state.names().is_unmanaged(row, now) {
             for kind in KINDS {
                 sets.insert(SetName { name: row.name.clone(), kind }, Set::default());
             }
@@ -137,7 +137,7 @@ pub(super) fn desired(state: &State, now_ms: u64) -> Sets {
             }
         }
     }
-    for record in records(state, now_ms) {
+    for record in records(state, now) {
         let (kind, data) = match record.data {
             RecordData::Address(ip @ IpAddr::V4(_)) => (RecordType::A, Data::Address(ip)),
             RecordData::Address(ip @ IpAddr::V6(_)) => (RecordType::AAAA, Data::Address(ip)),

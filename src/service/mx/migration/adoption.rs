@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use mxfleet_cluster::{Survey, USED_NAMES_MAX, UsedNames};
+use mxfleet_cluster::{Survey, USED_NAMES_MAX, UnixTime, UsedNames};
 
 use crate::mx::advice::{Adviser, Exchanger, Lookup};
 
@@ -48,12 +48,12 @@ pub(super) fn used_names(adviser: &Adviser<'_>, customer: &str, lookups: &Lookup
 
 /// The result for a migration: one domain with a retired name decides it; a domain without an
 /// answer makes it unknown.
-pub(super) fn summarize(adviser: &Adviser<'_>, lookups: &Lookups, at_ms: u64) -> Survey {
+pub(super) fn summarize(adviser: &Adviser<'_>, lookups: &Lookups, at: UnixTime) -> Survey {
     match () {
-        () if exchangers(lookups).any(|found| adviser.is_retired(found)) => Survey::Old { at_ms },
+        () if exchangers(lookups).any(|found| adviser.is_retired(found)) => Survey::Old { at },
         () if lookups.iter().any(|(_, lookup)| is_incomplete(adviser, lookup)) => Survey::Unknown,
-        () if exchangers(lookups).any(|found| adviser.is_ours(found)) => Survey::Moved { at_ms },
-        () => Survey::Elsewhere { at_ms },
+        () if exchangers(lookups).any(|found| adviser.is_ours(found)) => Survey::Moved { at },
+        () => Survey::Elsewhere { at },
     }
 }
 
@@ -75,6 +75,7 @@ mod tests {
     use mxfleet_base::resolver::Dns;
     use mxfleet_base::resolver::testing::{Zone, serve};
     use mxfleet_base::testing::new_host;
+    use mxfleet_cluster::duration::{DAY, SECOND};
     use mxfleet_cluster::{Cluster, Command, MigrationCommand, State};
     use mxfleet_cluster::{ClusterCommand, SettingCommand};
     use mxfleet_cluster::{HostCommand, NameCommand, Request};
@@ -83,38 +84,36 @@ mod tests {
     use super::*;
     use crate::mx::advice::look_up;
 
-    const DAY_MS: u64 = 86_400_000;
-
     /// A state with mx1.relay.test and mx2.relay.test on a host each; the first is retired.
     fn state() -> State {
         let mut state = State::default();
         let mut index = 0;
         let mut must = |command: Command| {
             index += 1;
-            let request = Request::new(index.into(), "test", DAY_MS, command);
+            let request = Request::new(index.into(), "test", UnixTime::EPOCH + DAY, command);
             state.apply(index, &request).unwrap()
         };
         let zone = Some("relay.test".to_owned());
         must(Command::Setting(SettingCommand::Set { name: "mx.zone".to_owned(), value: zone }));
         must(Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }));
-        let (hash, expires_ms) = ([2; 32], DAY_MS + 1000);
+        let (hash, expires_at) = ([2; 32], UnixTime::EPOCH + DAY + SECOND);
         must(Command::Cluster(ClusterCommand::IssueToken {
             hash,
             name: "mx2".to_owned(),
-            expires_ms,
+            expires_at,
         }));
         must(Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }));
         for n in 1..=2_u8 {
             let (host, name) = (format!("mx{n}"), format!("mx{n}.relay.test"));
             let addresses = vec![Ipv4Addr::new(192, 0, 2, n).into()];
             must(Command::Host(HostCommand::Set { name: host.clone(), addresses }));
-            must(Command::Name(NameCommand::Add { name: name.clone(), host, from_ms: None }));
+            must(Command::Name(NameCommand::Add { name: name.clone(), host, starts_at: None }));
             let (host, ttl_s, addresses) = (Some(n.into()), 60, Vec::new());
             must(Command::Name(NameCommand::Observed { name, host, ttl_s, addresses }));
         }
         let (retire, introduce) = (vec!["mx1.relay.test".to_owned()], Vec::new());
-        let (ends_ms, text) = (9 * DAY_MS, String::new());
-        must(Command::Migration(MigrationCommand::Plan { retire, introduce, ends_ms, text }));
+        let (ends_at, text) = (UnixTime::EPOCH + 9 * DAY, String::new());
+        must(Command::Migration(MigrationCommand::Plan { retire, introduce, ends_at, text }));
         state
     }
 
@@ -151,22 +150,22 @@ mod tests {
         let state = state();
         let own = HostIdentity::default();
         let router = Router::new(Cluster::detached(), dns.clone(), own, 25, &Limits::default());
-        let (adviser, at_ms) = (Adviser::planning(&state), 1);
+        let (adviser, at) = (Adviser::planning(&state), UnixTime::from_ms(1));
         for (domain, expected) in [
-            ("plain.test", Survey::Old { at_ms }),
-            ("alias.test", Survey::Old { at_ms }),
-            ("address.test", Survey::Old { at_ms }),
-            ("bare.test", Survey::Old { at_ms }),
-            ("half.test", Survey::Old { at_ms }),
-            ("moved.test", Survey::Moved { at_ms }),
-            ("other.test", Survey::Elsewhere { at_ms }),
-            ("null.test", Survey::Elsewhere { at_ms }),
-            ("nowhere.test", Survey::Elsewhere { at_ms }),
+            ("plain.test", Survey::Old { at }),
+            ("alias.test", Survey::Old { at }),
+            ("address.test", Survey::Old { at }),
+            ("bare.test", Survey::Old { at }),
+            ("half.test", Survey::Old { at }),
+            ("moved.test", Survey::Moved { at }),
+            ("other.test", Survey::Elsewhere { at }),
+            ("null.test", Survey::Elsewhere { at }),
+            ("nowhere.test", Survey::Elsewhere { at }),
             ("broken.test", Survey::Unknown),
             ("*.nowhere.test", Survey::Unknown),
         ] {
             let found = [(domain.to_owned(), look_up(&dns, &router, &state, domain).await)];
-            assert_eq!(summarize(&adviser, &found, at_ms), expected, "{domain}");
+            assert_eq!(summarize(&adviser, &found, at), expected, "{domain}");
         }
     }
 }

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use mxfleet_cluster::{Customer, CustomerStatus, Migration, MigrationStage, MigrationStep, State};
+use mxfleet_cluster::{
+    Customer, CustomerStatus, Migration, MigrationStage, MigrationStep, State, UnixTime,
+};
 use mxfleet_inbound::policy::contacts::contacts;
 
-/// Whether notifications can be sent at `now_ms`: the names that they announce are in DNS. After
+/// Whether notifications can be sent at `now`: the names that they announce are in DNS. After
 /// the end, customers that were suspended until then are notified.
-pub(super) fn is_ready(state: &State, migration: &Migration, now_ms: u64) -> bool {
+pub(super) fn is_ready(state: &State, migration: &Migration, now: UnixTime) -> bool {
     let in_dns =
         |name: &String| state.names().get(name).is_some_and(|row| row.observed_host.is_some());
     match migration.stage {
         MigrationStage::Announced { .. } => migration.introduce.iter().all(in_dns),
-        MigrationStage::Cancelled { .. } => migration.announces_cancellation(now_ms),
+        MigrationStage::Cancelled { .. } => migration.announces_cancellation(now),
         MigrationStage::Finished { .. } => true,
         MigrationStage::Planned => false,
     }

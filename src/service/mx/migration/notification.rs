@@ -22,7 +22,7 @@ pub fn draft(state: &State, migration: &Migration, customer: &Customer, found: &
     };
     let adviser = Adviser::planning(state);
     let mut facts = variables::Migration {
-        ends: Time(migration.ends_ms),
+        ends: Time(migration.ends_at),
         reason: migration.text.clone(),
         old_names: migration.retire.clone(),
         new_names: migration.introduce.clone(),

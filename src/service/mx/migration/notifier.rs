@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Cluster, Command, CommandError, Migration, MigrationCommand, Request, State, random_id,
 };
@@ -90,7 +90,7 @@ impl MigrationNotifier {
     async fn survey_next(&self) -> Option<Findings> {
         let state = self.cluster.view();
         // A notification advises names, which cached MTA-STS policies must allow.
-        let is_safe = |id: &str| state.mta_sts().wait_of_customer(id, wall_ms()).is_none();
+        let is_safe = |id: &str| state.mta_sts().wait_of_customer(id, wall_time()).is_none();
         let due = due::due(&state, ready(&state)?).filter(|row| is_safe(&row.id)).take(BATCH);
         let due: Vec<String> = due.map(|customer| customer.id.clone()).collect();
         if due.is_empty() {
@@ -111,7 +111,7 @@ impl MigrationNotifier {
     /// Repeats the command until it is decided: without a record the same notifications are due
     /// again.
     async fn record(&self, command: MigrationCommand) -> Result<(), CommandError> {
-        let request = Request::new(random_id(), ACTOR, wall_ms(), Command::Migration(command));
+        let request = Request::new(random_id(), ACTOR, wall_time(), Command::Migration(command));
         loop {
             match self.cluster.propose(request.clone()).await {
                 Ok(decided) => return decided.map(drop),
@@ -124,5 +124,5 @@ impl MigrationNotifier {
 
 /// The migration whose notifications can be sent.
 fn ready(state: &State) -> Option<&Migration> {
-    state.migrations().newest().filter(|last| is_ready(state, last, wall_ms()))
+    state.migrations().newest().filter(|last| is_ready(state, last, wall_time()))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::resolver::{Dns, LookupError};
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Cluster, Command, CommandError, Migration, MigrationCommand, MtaStsMode, ProposeError, State,
     SurveyRow, settings,
@@ -175,7 +175,7 @@ impl Surveyor {
         let mut reassigned = 0;
         for rows in rows.chunks(BATCH) {
             let command = Command::UsedNames { rows: rows.to_vec() };
-            reassigned += self.cluster.change(ACTOR, wall_ms(), command).await??;
+            reassigned += self.cluster.change(ACTOR, wall_time(), command).await??;
         }
         if reassigned > 0 {
             tracing::info!(reassigned, "assigned customers the MX names that their domains use");
@@ -185,13 +185,13 @@ impl Surveyor {
 
     /// Record what the findings mean for the newest migration.
     pub async fn record_steps(&self, findings: &Findings) -> Result<(), SurveyError> {
-        let (state, at_ms) = (self.cluster.view(), wall_ms());
+        let (state, at) = (self.cluster.view(), wall_time());
         let Some(migration) = state.migrations().newest() else { return Ok(()) };
         let adviser = Adviser::planning(&state);
         let mut disallowed = self.disallowed(policy_checks(&state, &adviser, findings)).await;
         let rows = findings.iter().map(|(customer, lookups)| SurveyRow {
             customer: customer.clone(),
-            survey: summarize(&adviser, lookups, at_ms),
+            survey: summarize(&adviser, lookups, at),
             adopted: adopted(&adviser, lookups, &migration.introduce),
             disallowed_by: disallowed.remove(customer).unwrap_or_default(),
         });
@@ -199,7 +199,7 @@ impl Surveyor {
         for rows in rows.chunks(BATCH) {
             let command =
                 MigrationCommand::Surveyed { migration: migration.id, rows: rows.to_vec() };
-            self.cluster.change(ACTOR, at_ms, command).await??;
+            self.cluster.change(ACTOR, at, command).await??;
         }
         Ok(())
     }

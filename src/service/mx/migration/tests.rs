@@ -4,12 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::testing::{new_host, wait_until};
+use mxfleet_cluster::duration::{DAY, MINUTE};
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, HostCommand, HostId, MigrationCommand, NameCommand, Request, SettingCommand,
-    Survey, SurveyRow, random_id,
+    Survey, SurveyRow, UnixTime, random_id,
 };
 use mxfleet_delivery::client::{self, Roots};
 use mxfleet_delivery::route::Router;
@@ -32,7 +33,7 @@ struct Bench {
 
 async fn must(cluster: &Cluster, command: Command) {
     let asked = format!("{command:?}");
-    let request = Request::new(random_id(), "test", wall_ms(), command);
+    let request = Request::new(random_id(), "test", wall_time(), command);
     let outcome = cluster.propose(request).await.unwrap();
     outcome.unwrap_or_else(|why| panic!("{asked}: {why}"));
 }
@@ -60,7 +61,7 @@ impl Bench {
         }
         for (name, host) in [(OLD, "mx1"), (STAYS, "mx2")] {
             let (name, host) = (name.to_owned(), host.to_owned());
-            bench.must(Command::Name(NameCommand::Add { name, host, from_ms: None })).await;
+            bench.must(Command::Name(NameCommand::Add { name, host, starts_at: None })).await;
         }
         bench.published(OLD, 1).await;
         bench.published(STAYS, 2).await;
@@ -69,8 +70,8 @@ impl Bench {
         }
         let (retire, text) = (vec![OLD.to_owned()], String::new());
         let introduce = vec![(NEW.to_owned(), "mx1".to_owned())];
-        let ends_ms = wall_ms() + 86_400_000;
-        bench.change(MigrationCommand::Plan { retire, introduce, ends_ms, text }).await;
+        let ends_at = wall_time() + DAY;
+        bench.change(MigrationCommand::Plan { retire, introduce, ends_at, text }).await;
         let (title, text) = ("Names change".to_owned(), "See your mail.".to_owned());
         bench.change(MigrationCommand::Announce { title, text }).await;
         bench
@@ -90,11 +91,11 @@ impl Bench {
         if n == 1 {
             self.must(Command::Cluster(ClusterCommand::Bootstrap { host, seed: 1 })).await;
         } else {
-            let (hash, expires_ms) = ([n; 32], wall_ms() + 60_000);
+            let (hash, expires_at) = ([n; 32], wall_time() + MINUTE);
             let token = Command::Cluster(ClusterCommand::IssueToken {
                 hash,
                 name: name.clone(),
-                expires_ms,
+                expires_at,
             });
             self.must(token).await;
             self.must(Command::Cluster(ClusterCommand::Join { token: hash, host })).await;
@@ -214,7 +215,7 @@ async fn a_reminder_goes_to_late_customers_and_a_first_notification_to_those_wit
     assert_eq!(bench.due(), ["acme", "bolt"]);
     bench.notified(2, &["acme", "bolt"], &[]).await;
     assert!(bench.due().is_empty());
-    let moved = surveyed("acme", Survey::Moved { at_ms: 1 });
+    let moved = surveyed("acme", Survey::Moved { at: UnixTime::from_ms(1) });
     bench.change(MigrationCommand::Surveyed { migration: 1, rows: vec![moved] }).await;
     bench.change(MigrationCommand::Remind).await;
     assert_eq!(bench.due(), ["bolt"]);
@@ -251,7 +252,10 @@ async fn a_customer_that_was_suspended_until_the_end_is_notified_when_it_is_resu
     for id in ["acme", "bolt"] {
         bench.must(status(id, CustomerStatus::Suspended)).await;
     }
-    let rows = [("acme", Survey::Old { at_ms: 1 }), ("bolt", Survey::Moved { at_ms: 1 })];
+    let rows = [
+        ("acme", Survey::Old { at: UnixTime::from_ms(1) }),
+        ("bolt", Survey::Moved { at: UnixTime::from_ms(1) }),
+    ];
     let rows = rows.map(|(id, survey)| surveyed(id, survey)).to_vec();
     bench.change(MigrationCommand::Surveyed { migration: 1, rows }).await;
     bench.change(MigrationCommand::Finish { force: true }).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Domain, MtaStsMode, State, settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ impl Policies {
             .chain(is_suspended.then(|| suspended.to_owned()))
             .chain(outdated)
             .chain(certificates);
-        let wait = state.mta_sts().wait_of_domain(row, wall_ms());
+        let wait = state.mta_sts().wait_of_domain(row, wall_time());
         let waits_for = wait.map(|wait| waits_for(state, wait));
         Some(MtaStsRow { records, problems: problems.collect(), waits_for })
     }
@@ -146,7 +146,7 @@ async fn certificate_problem(prober: &Prober, state: &State, host: &str) -> Opti
         return prober.tls_problem(host).await;
     }
     let has_one =
-        state.certificates().iter().any(|row| row.covers(host) && row.ends_ms > wall_ms());
+        state.certificates().iter().any(|row| row.covers(host) && row.ends_at > wall_time());
     (!has_one).then(|| "`mxfleet name cert list` has no valid certificate for it".to_owned())
 }
 

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 pub use self::check::{AliasRow, MtaStsRow};
 pub(super) use self::record::record;
 use mxfleet_base::resolver::Dns;
-use mxfleet_base::system::clock::{moment, wall_ms};
+use mxfleet_base::system::clock::{moment, wall_time};
 
 /// What the host name of a domain's policy begins with (RFC 8461 section 3.2).
 pub const HOST_PREFIX: &str = "mta-sts.";
@@ -58,7 +58,7 @@ impl Policies {
     /// Whether a domain (lowercase A-label) has a policy.
     pub async fn is_hosted(&self, domain: &str) -> bool {
         self.catch_up().await;
-        self.cluster.view().mta_sts().policy(domain, wall_ms()).is_some()
+        self.cluster.view().mta_sts().policy(domain, wall_time()).is_some()
     }
 
     /// The policy of a domain as senders read it.
@@ -68,7 +68,7 @@ impl Policies {
     pub async fn text(&self, domain: &str) -> Result<String, NoPolicy> {
         let is_current = self.catch_up().await;
         let state = self.cluster.view();
-        let mut policy = state.mta_sts().policy(domain, wall_ms()).ok_or(NoPolicy::NotHosted)?;
+        let mut policy = state.mta_sts().policy(domain, wall_time()).ok_or(NoPolicy::NotHosted)?;
         if !is_current && !record::Published::read(&self.dns, &state).await.is_known_to(&state) {
             return Err(NoPolicy::Outdated);
         }
@@ -137,8 +137,8 @@ fn render(policy: &MtaStsPolicy) -> String {
 /// For operators: completes the sentence "The MX name waits for ...".
 pub fn waits_for(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
     match wait {
-        MtaStsWait::Caches { until_ms } => {
-            format!("cached MTA-STS policies without {name} to expire on {}", moment(until_ms))
+        MtaStsWait::Caches { until } => {
+            format!("cached MTA-STS policies without {name} to expire on {}", moment(until))
         }
         MtaStsWait::Record => format!(
             "the name servers to publish {} (see `mxfleet name zone`), and then for cached \
@@ -154,7 +154,7 @@ pub fn waits_for(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
 /// For customers: why they must not change their MX records yet.
 pub fn ask_to_wait(wait: MtaStsWait) -> String {
     let when = match wait {
-        MtaStsWait::Caches { until_ms } => format!("on {}", moment(until_ms)),
+        MtaStsWait::Caches { until } => format!("on {}", moment(until)),
         MtaStsWait::Record | MtaStsWait::Certificate => "when it is ready".to_owned(),
     };
     format!(

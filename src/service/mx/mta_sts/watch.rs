@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{MtaStsCommand, State};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{MtaStsCommand, State, UnixTime};
 use tokio::time::{Instant, sleep};
 
 use super::Policies;
@@ -46,7 +46,7 @@ impl Policies {
                     self.propose(MtaStsCommand::Published { id, ttl_s: found.ttl_s }).await;
                 }
             }
-            if state.mta_sts().has_expired(self.now_ms()) {
+            if state.mta_sts().has_expired(self.now()) {
                 self.propose(MtaStsCommand::Expire).await;
             }
         }
@@ -80,7 +80,7 @@ impl Policies {
         let found = batch.iter().zip(found);
         let domains: Vec<(String, Vec<String>)> = found
             .filter_map(|(domain, hosts)| Some(((*domain).to_owned(), hosts?)))
-            .filter(|(domain, hosts)| state.mta_sts().differs(domain, hosts, self.now_ms()))
+            .filter(|(domain, hosts)| state.mta_sts().differs(domain, hosts, self.now()))
             .collect();
         let names: Vec<String> = domains.iter().map(|(domain, _)| domain.clone()).collect();
         if names.is_empty() || !self.propose(MtaStsCommand::Observed { domains }).await {
@@ -92,7 +92,7 @@ impl Policies {
 
     /// Whether the command was applied. If not, the next round proposes it again.
     async fn propose(&self, command: MtaStsCommand) -> bool {
-        let outcome = self.cluster.change(ACTOR, self.now_ms(), command).await;
+        let outcome = self.cluster.change(ACTOR, self.now(), command).await;
         let is_applied = matches!(outcome, Ok(Ok(_)));
         if !is_applied {
             tracing::debug!(?outcome, "cannot update the MTA-STS policies");
@@ -100,7 +100,7 @@ impl Policies {
         is_applied
     }
 
-    fn now_ms(&self) -> u64 {
-        self.cluster.clock(wall_ms()).earliest_ms()
+    fn now(&self) -> UnixTime {
+        self.cluster.clock(wall_time()).earliest()
     }
 }

@@ -4,7 +4,7 @@ use axum::extract::Path;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::{DomainCall, DomainRow};
-use mxfleet_cluster::{Domain, Route, State};
+use mxfleet_cluster::{Domain, Route, State, UnixTime};
 use mxfleet_service::mx::advice::{Advice, Adviser, MxRecord, from_scratch, look_up};
 use mxfleet_service::mx::mta_sts::{MtaStsRow, ask_to_wait};
 
@@ -23,8 +23,8 @@ fn lines(domain: &str, records: &[MxRecord]) -> Markup {
 }
 
 /// The MX records for a domain that has none of ours yet. It needs no lookup.
-pub(super) fn to_publish(state: &State, domain: &Domain, now_ms: u64) -> Markup {
-    if let Some((wait, _)) = state.mta_sts().wait_of_domain(domain, now_ms) {
+pub(super) fn to_publish(state: &State, domain: &Domain, now: UnixTime) -> Markup {
+    if let Some((wait, _)) = state.mta_sts().wait_of_domain(domain, now) {
         return alert(Level::Planned, &html! { (ask_to_wait(wait)) });
     }
     let names = Adviser::public(state).names_of(&domain.customer);
@@ -51,7 +51,7 @@ pub(super) async fn show(session: Session, Path(name): Path<String>) -> Shown {
     );
     let (observed, adviser) = (row?.observed, Adviser::public(&state));
     let advice = adviser.advise(domain, &lookup);
-    let mx = match adviser.wait(domain, &advice, session.admin.now().ms()) {
+    let mx = match adviser.wait(domain, &advice, session.admin.now().time()) {
         Some(why) => alert(Level::Planned, &html! { (why) }),
         None => mx(name, &advice),
     };

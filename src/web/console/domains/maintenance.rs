@@ -6,7 +6,7 @@ use maud::html;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::DomainCall;
 use mxfleet_admin::protocol::Changed;
-use mxfleet_cluster::{MaintenanceWindow, State};
+use mxfleet_cluster::{MaintenanceWindow, State, UnixTime};
 
 use super::super::forms::{Form, Frame, Typed, minute, require};
 use super::super::session::Session;
@@ -15,20 +15,20 @@ use super::super::{Shown, done};
 use super::named;
 
 /// Without an end, it ends the maintenance.
-pub(super) fn call(name: &str, starts_ms: Option<u64>, ends_ms: Option<u64>) -> Call {
-    let (name, over) = (name.to_owned(), ends_ms.is_none());
-    Call::Domain(DomainCall::Maintenance { name, starts_ms, ends_ms, over })
+pub(super) fn call(name: &str, starts_at: Option<UnixTime>, ends_at: Option<UnixTime>) -> Call {
+    let (name, over) = (name.to_owned(), ends_at.is_none());
+    Call::Domain(DomainCall::Maintenance { name, starts_at, ends_at, over })
 }
 
 /// The maintenance that is running or announced.
-pub(super) fn window(state: &State, name: &str, now_ms: u64) -> Option<MaintenanceWindow> {
-    state.incidents().maintenance(name).filter(|window| window.ends_ms > now_ms)
+pub(super) fn window(state: &State, name: &str, now: UnixTime) -> Option<MaintenanceWindow> {
+    state.incidents().maintenance(name).filter(|window| window.ends_at > now)
 }
 
 fn saved_form(window: Option<MaintenanceWindow>) -> Form {
     Form::new([
-        ("starts_ms", window.map(|window| minute(window.starts_ms)).unwrap_or_default()),
-        ("ends_ms", window.map(|window| minute(window.ends_ms)).unwrap_or_default()),
+        ("starts_ms", window.map(|window| minute(window.starts_at)).unwrap_or_default()),
+        ("ends_ms", window.map(|window| minute(window.ends_at)).unwrap_or_default()),
     ])
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
     require(&session, &call(&name, None, None))?;
     let state = session.admin.cluster.view();
     let name = &state.domains().target(named(&session, &state, &name)?).name;
-    let old = window(&state, name, session.admin.now().ms());
+    let old = window(&state, name, session.admin.now().time());
     Ok(page(&session, name, &saved_form(old), old.is_some()))
 }
 
@@ -70,16 +70,16 @@ pub(super) async fn save(session: Session, Path(name): Path<String>, request: Re
     let typed: Typed = session.fields(request).await?;
     let state = session.admin.cluster.view();
     let name = &state.domains().target(named(&session, &state, &name)?).name;
-    let old = window(&state, name, session.admin.now().ms());
+    let old = window(&state, name, session.admin.now().time());
     let mut form = saved_form(old).filled(&typed);
     let (change, what) = if typed.contains_key("over") {
         (call(name, None, None), "The maintenance has ended.")
     } else {
         form.demand(&["ends_ms"]);
         let kept = old.filter(|_| form.changed("starts_ms").is_none());
-        let starts_ms = form.time("starts_ms").or(kept.map(|old| old.starts_ms));
-        let ends_ms = form.time("ends_ms").or(old.map(|old| old.ends_ms));
-        (call(name, starts_ms, ends_ms), "The maintenance was saved.")
+        let starts_at = form.time("starts_ms").or(kept.map(|old| old.starts_at));
+        let ends_at = form.time("ends_ms").or(old.map(|old| old.ends_at));
+        (call(name, starts_at, ends_at), "The maintenance was saved.")
     };
     if form.is_valid() {
         match session.try_call::<Changed>(change).await {

@@ -39,9 +39,9 @@ pub(super) async fn show(
     let (standing, traffic) =
         tokio::join!(Standing::load(&session), chosen.traffic(&session, &path, of));
     let content = move |standing: &Standing, healths: &Healths<'_>| {
-        let (state, now_ms) = (&standing.state, standing.now.ms());
+        let (state, now) = (&standing.state, standing.now.time());
         let records = html! {
-            (dns::to_publish(state, &domain, now_ms))
+            (dns::to_publish(state, &domain, now))
             div .actions { a .button .quiet href={ (path) "/dns" } { "Check DNS" } }
         };
         let beside = html! { (healths.of(&domain).status()) (buttons(&standing.session, &domain)) };
@@ -56,7 +56,7 @@ pub(super) async fn show(
                 div { (card("Queue", &queue(standing, &domain))) (card("MX records", &records)) }
             }
             (traffic)
-            (card("Outages", &outages(state, &domain.name, now_ms)))
+            (card("Outages", &outages(state, &domain.name, now)))
         }
     };
     standing?.page(&name, "/domains", content).await
@@ -82,9 +82,9 @@ fn announcements(standing: &Standing, domain: &Domain) -> Markup {
                 "Its customer is suspended, so new mail is rejected temporarily."
             }))
         }
-        @if let Some(window) = maintenance::window(&standing.state, server, standing.now.ms()) {
+        @if let Some(window) = maintenance::window(&standing.state, server, standing.now.time()) {
             (alert(Level::Planned, &html! {
-                "Maintenance from " (time(window.starts_ms)) " to " (time(window.ends_ms))
+                "Maintenance from " (time(window.starts_at)) " to " (time(window.ends_at))
                 ". Mail stays queued meanwhile."
             }))
         }

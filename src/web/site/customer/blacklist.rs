@@ -7,8 +7,8 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{RejectedRecipient, address_of_key, domain_of};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{RejectedRecipient, UnixTime, address_of_key, domain_of};
 use serde::Deserialize;
 
 use super::Login;
@@ -23,14 +23,14 @@ const OF_DOMAIN_MAX: usize = 5;
 pub(super) async fn show(visit: Visit) -> Shown {
     let _turn = visit.page_turn().await?;
     let listing: Listing = visit.query();
-    let content = visit.read(move |login| all(login, &listing, wall_ms())).await?;
+    let content = visit.read(move |login| all(login, &listing, wall_time())).await?;
     Ok(visit.page("Blacklist", "/blacklist", &content))
 }
 
-pub(super) fn all(login: &Login, listing: &Listing, now_ms: u64) -> Markup {
+pub(super) fn all(login: &Login, listing: &Listing, now: UnixTime) -> Markup {
     let names: BTreeSet<&str> = login.domains().map(|domain| domain.name.as_str()).collect();
     let (needle, path) = (listing.needle(), format!("{}/blacklist", login.path()));
-    let mut rows = rejected(login, &names, now_ms);
+    let mut rows = rejected(login, &names, now);
     let has_any = !rows.is_empty();
     rows.retain(|row| address_of_key(row.address).contains(&needle));
     let none = if has_any { "No recipient matches." } else { "No recipient is blacklisted." };
@@ -45,9 +45,9 @@ pub(super) fn all(login: &Login, listing: &Listing, now_ms: u64) -> Markup {
 }
 
 /// The first ones of a domain, with a link to all.
-pub(super) fn of_domain(login: &Login, domain: &str, now_ms: u64) -> Markup {
+pub(super) fn of_domain(login: &Login, domain: &str, now: UnixTime) -> Markup {
     let names = BTreeSet::from([domain]);
-    let rows = rejected(login, &names, now_ms);
+    let rows = rejected(login, &names, now);
     let first = rows.get(..OF_DOMAIN_MAX).unwrap_or(&rows);
     let action = format!("/unblock?domain={}", query_value(domain));
     let find = domain.strip_prefix('*').map_or_else(|| format!("@{domain}"), str::to_owned);
@@ -67,10 +67,10 @@ pub(super) fn of_domain(login: &Login, domain: &str, now_ms: u64) -> Markup {
 fn rejected<'a>(
     login: &'a Login,
     domains: &'a BTreeSet<&str>,
-    now_ms: u64,
+    now: UnixTime,
 ) -> Vec<RejectedRecipient<'a>> {
-    let mut rows: Vec<_> = login.tables.blacklist().rejected_in(domains, now_ms).collect();
-    rows.sort_unstable_by_key(|row| (Reverse((row.listed_until_ms, row.last_ms)), row.address));
+    let mut rows: Vec<_> = login.tables.blacklist().rejected_in(domains, now).collect();
+    rows.sort_unstable_by_key(|row| (Reverse((row.listed_until, row.last_at)), row.address));
     rows
 }
 
@@ -79,14 +79,14 @@ fn table<'a>(login: &'a Login, none: &'a str, action: String) -> Table<'a, Rejec
     let table = Table::<RejectedRecipient<'a>>::new("Blacklist", none)
         .column("Recipient", |row| html! { (address_of_key(row.address)) })
         .sorted(|a, b| a.address.cmp(b.address))
-        .column("Status", |row| match row.listed_until_ms {
-            Some(until_ms) => html! {
-                (status(Level::Issue, "blacklisted")) small { "until " (time(until_ms)) }
+        .column("Status", |row| match row.listed_until {
+            Some(until) => html! {
+                (status(Level::Issue, "blacklisted")) small { "until " (time(until)) }
             },
             None => status(Level::Reduced, "not blacklisted yet"),
         })
-        .column("Last rejection", |row| time(row.last_ms))
-        .sorted(|a, b| a.last_ms.cmp(&b.last_ms))
+        .column("Last rejection", |row| time(row.last_at))
+        .sorted(|a, b| a.last_at.cmp(&b.last_at))
         .count("Rejections", |row| row.times as u64);
     if !login.may_change(Permission::Support) {
         return table;

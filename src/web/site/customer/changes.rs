@@ -4,14 +4,15 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::{self, wall_time};
+use mxfleet_cluster::duration::HOUR;
 use mxfleet_cluster::{
-    CustomerStatus, DomainChange, MaintenanceWindow, SenderRule, sender_pattern,
+    CustomerStatus, DomainChange, MaintenanceWindow, SenderRule, UnixTime, sender_pattern,
 };
 use mxfleet_service::customers::portal::PortalError;
 
 use super::frame::Done;
-use super::options::{self, HOUR_MS, Typed};
+use super::options::{self, Typed};
 use super::visit::{Shown, Stop, Visit};
 use super::{domain, not_done};
 
@@ -116,14 +117,14 @@ pub(super) async fn deliver(visit: Visit, request: Request) -> Shown {
 /// `POST /customer/SECRET/maintenance`
 pub(super) async fn maintenance(visit: Visit, request: Request) -> Shown {
     let form = Submitted::read(visit, request).await?;
-    let Some(starts_ms) = start(&form.typed.starts) else {
+    let Some(starts_at) = start(&form.typed.starts) else {
         return form.invalid("starts", "Please enter the start as date and time.").await;
     };
-    let Ok(hours) = form.typed.hours.parse::<u64>() else {
+    let Ok(hours) = form.typed.hours.parse::<u32>() else {
         return form.invalid("hours", "Please choose a duration.").await;
     };
-    let ends_ms = starts_ms.saturating_add(hours.saturating_mul(HOUR_MS));
-    let window = (hours > 0).then_some(MaintenanceWindow { starts_ms, ends_ms });
+    let ends_at = starts_at + HOUR.saturating_mul(hours);
+    let window = (hours > 0).then_some(MaintenanceWindow { starts_at, ends_at });
     let changed = form.set_maintenance(window).await?;
     if changed.is_ok() && window.is_none() {
         form.deliver_now().await?;
@@ -161,13 +162,13 @@ pub(super) async fn senders(visit: Visit, request: Request) -> Shown {
     form.finish(changed, "sender", Done::Sender).await
 }
 
-/// Milliseconds since 1970, UTC. An empty text means now.
-fn start(text: &str) -> Option<u64> {
+/// An empty text means now.
+fn start(text: &str) -> Option<UnixTime> {
     if text.is_empty() {
-        return Some(wall_ms());
+        return Some(wall_time());
     }
     let at = text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?;
-    u64::try_from(at.timestamp().as_millisecond()).ok()
+    clock::unix_time(at.timestamp())
 }
 
 #[cfg(test)]
@@ -176,8 +177,8 @@ mod tests {
 
     #[test]
     fn a_start_is_read_as_browsers_send_it() {
-        assert_eq!(start("1970-01-02T00:01"), Some(86_460_000));
-        assert!(start("").is_some_and(|at_ms| at_ms > 1_700_000_000_000));
+        assert_eq!(start("1970-01-02T00:01"), Some(UnixTime::from_secs(86_460)));
+        assert!(start("").is_some_and(|at| at > UnixTime::from_ms(1_700_000_000_000)));
         assert_eq!(start("soon"), None);
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
 use mxfleet_admin::domains::OwnershipRow;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Domain, OwnerId, Route, State as Tables};
 use mxfleet_service::mx::advice::{self, Advice, Adviser, Obstacle};
 use mxfleet_service::probe::Prober;
@@ -103,7 +103,8 @@ async fn compare(prober: &Prober, tables: &Tables, row: &Domain) -> Checked {
     let lookup =
         timeout(TIMEOUT, advice::look_up(prober.dns(), prober.router(), tables, name)).await;
     let advice = lookup.map(|lookup| adviser.advise(row, &lookup));
-    if let Some(why) = advice.as_ref().ok().and_then(|advice| adviser.wait(row, advice, wall_ms()))
+    if let Some(why) =
+        advice.as_ref().ok().and_then(|advice| adviser.wait(row, advice, wall_time()))
     {
         return Checked::Waiting(why);
     }

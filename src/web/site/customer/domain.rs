@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
 use mxfleet_admin::stats::Period;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{AgreedTime, Domain};
 use serde::Deserialize;
 
@@ -56,7 +56,7 @@ pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
             }
         }))
     };
-    let (title, now) = (domain.name.clone(), shared.cluster.clock(wall_ms()).agreed());
+    let (title, now) = (domain.name.clone(), shared.cluster.clock(wall_time()).agreed());
     let shown = DomainPage { domain, now, queues, mail, typed, listing: visit.query() };
     let (head, content) = visit.read(move |login| shown.render(login, &records)).await?;
     Ok(page(StatusCode::OK, visit.around(&title, "", &head, &content)))
@@ -98,7 +98,7 @@ impl DomainPage {
             (incidents::banner(login, &open, queues, name))
             @if open.is_empty() { (self.queue(login)) }
             (mail)
-            (card("Outages of your server", &outages(&login.tables, name, now.ms())))
+            (card("Outages of your server", &outages(&login.tables, name, now.time())))
             div #dns { (card("DNS records", &dns::all(login, domain, records))) }
             @if let Some(target) = domain.alias_of() {
                 (card("Blacklist and options", &html! {
@@ -106,7 +106,7 @@ impl DomainPage {
                 }))
             } @else {
                 @if login.may(Permission::Inspect) {
-                    (card("Blacklist", &blacklist::of_domain(login, name, now.ms())))
+                    (card("Blacklist", &blacklist::of_domain(login, name, now.time())))
                 }
                 (options::cards(login, Some(domain), typed, listing))
             }

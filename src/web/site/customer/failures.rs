@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use mxfleet_cluster::UnixTime;
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_reports::trace::Failure;
 use mxfleet_service::customers::portal::MailSummary;
@@ -38,7 +39,7 @@ pub(super) fn render(replies: &[NodeAnswer<MailSummary>]) -> Markup {
     let newest = Table::<&Failure>::new("Most recent failures", "")
         .column("Recipient", |failure| html! { (failure.to) })
         .column("Sender", |failure| html! { (sender(&failure.from)) })
-        .column("Failed", |failure| time(failure.at_us / 1000))
+        .column("Failed", |failure| time(UnixTime::from_us(failure.at_us)))
         .text("Reply", |failure| html! { (failure.reply) });
     html! {
         p .aside {

@@ -80,7 +80,7 @@ impl Frame<'_> {
             },
             head: html! {},
             footer: html! {
-                p { "Anyone with this link can see these pages until " (time(login.ends_ms)) "." }
+                p { "Anyone with this link can see these pages until " (time(login.ends_at)) "." }
                 p { "Served by " (board.snapshot.from) ". " a href="/" { "Service status" } }
             },
         };

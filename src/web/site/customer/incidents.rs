@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
-use mxfleet_base::system::clock::millis;
-use mxfleet_cluster::{Cause, Incident, spell_duration};
+use mxfleet_cluster::duration::spell_duration;
+use mxfleet_cluster::{Cause, Incident};
 use mxfleet_service::incidents::words;
 
 use super::Login;
@@ -30,7 +30,7 @@ pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, pag
                 @if more > 0 { li { "And " (counted(more, "more domain")) "." } }
             }
             p {
-                "We hold your mail for " (spell_duration(millis(lifetime)))
+                "We hold your mail for " (spell_duration(lifetime))
                 ", and deliver it as soon as your server accepts it. After that time it expires, \
                  and we notify the senders where possible. "
                 @if is_ours {
@@ -59,7 +59,7 @@ fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
         li {
             strong { a href=(login.domain_path(incident.domain)) { (incident.domain) } }
             span {
-                (words(incident.kind)) " since " (time(incident.since_ms)) ", "
+                (words(incident.kind)) " since " (time(incident.since)) ", "
                 (counted(queues.messages_of(incident.domain), "message")) " queued"
             }
             span .detail {

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use mxfleet_cluster::{
-    Migration, MigrationStage, MigrationStep, Need, Notified, State as Tables, Survey,
+    Migration, MigrationStage, MigrationStep, Need, Notified, State as Tables, Survey, UnixTime,
 };
 use mxfleet_service::mx::mta_sts::ask_to_wait;
 
@@ -20,9 +20,9 @@ fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a Mig
 }
 
 /// The changes that the current migration requires, or why the customer must not make any yet.
-pub(super) fn to_do(login: &Login, now_ms: u64) -> Markup {
+pub(super) fn to_do(login: &Login, now: UnixTime) -> Markup {
     let tables = &login.tables;
-    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(&login.customer.id, now_ms) {
+    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(&login.customer.id, now) {
         return alert(Level::Planned, &html! { (ask_to_wait(wait)) });
     }
     let Some((migration, step)) = open_step(tables, &login.customer.id) else { return html! {} };
@@ -44,7 +44,7 @@ pub(super) fn to_do(login: &Login, now_ms: u64) -> Markup {
                 @for name in &ending {
                     li {
                         (mark(Level::Reduced)) code { (name) }
-                        span { "works until " (time(migration.ends_ms)) }
+                        span { "works until " (time(migration.ends_at)) }
                     }
                 }
                 @for name in step.after.iter().filter(|name| !step.before.contains(name)) {
@@ -56,27 +56,27 @@ pub(super) fn to_do(login: &Login, now_ms: u64) -> Markup {
                 Survey::Moved { .. } if need == Need::Change && migration.retire.is_empty() => p {
                     "Open each domain for the changes."
                 },
-                Survey::Moved { at_ms } => {
+                Survey::Moved { at } => {
                     p {
                         (mark(Level::Good)) " Your MX records are up to date, checked "
-                        (ago(now_ms.saturating_sub(at_ms))) "."
+                        (ago(now - at)) "."
                     }
-                    @for (name, at_ms) in used {
+                    @for (name, at) in used {
                         p .aside {
                             "You last received mail through " code { (name) } " "
-                            (ago(now_ms.saturating_sub(at_ms)))
+                            (ago(now - at))
                             ". Senders follow your new records within a few days."
                         }
                     }
                 }
-                Survey::Old { at_ms } => p {
+                Survey::Old { at } => p {
                     (mark(Level::Reduced)) " Some of your MX records still contain a name that \
-                     will be removed, checked " (ago(now_ms.saturating_sub(at_ms)))
+                     will be removed, checked " (ago(now - at))
                     ". Open each domain for the changes."
                 },
-                Survey::Elsewhere { at_ms } => p {
+                Survey::Elsewhere { at } => p {
                     (mark(Level::Reduced)) " Your MX records contain none of our names, checked "
-                    (ago(now_ms.saturating_sub(at_ms)))
+                    (ago(now - at))
                     ". Open each domain for the changes."
                 },
                 Survey::Unknown => p {
@@ -104,7 +104,7 @@ fn policy(step: &MigrationStep) -> Markup {
 fn notified(step: &MigrationStep) -> Markup {
     html! {
         @match step.notified {
-            Notified::Yes { at_ms } => { "We sent you a message about it on " (time(at_ms)) "." }
+            Notified::Yes { at } => { "We sent you a message about it on " (time(at)) "." }
             Notified::NoContact => "We could not notify you: we have no contact address of yours.",
             Notified::No => "We will send you a message about it.",
         }

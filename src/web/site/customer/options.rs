@@ -1,11 +1,12 @@
 //! The forms that change the options of one domain, or of all domains of a customer.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
-use mxfleet_base::system::clock::millis;
-use mxfleet_cluster::{Domain, SenderRule, round_duration, settings, some_of, spell_duration};
+use mxfleet_cluster::duration::{DAY, HOUR, days, round_duration, spell_duration};
+use mxfleet_cluster::{Domain, SenderRule, UnixTime, settings, some_of};
 use serde::Deserialize;
 
 use super::Login;
@@ -14,12 +15,11 @@ use super::visit::{Shown, Visit};
 use crate::components::{Field, Level, Listing, Table, alert, card, status, time};
 
 /// The durations of maintenance, in hours.
-const HOURS: [u64; 8] = [1, 2, 4, 8, 12, 24, 48, 168];
+const HOURS: [u32; 8] = [1, 2, 4, 8, 12, 24, 48, 168];
 /// The queue lifetimes, in days.
 const LIFETIMES: [u64; 3] = [10, 14, 30];
 /// Domains with maintenance that are named. The list of domains has them all.
 const NAMED_MAX: usize = 5;
-pub(super) const HOUR_MS: u64 = 3_600_000;
 
 /// What was typed into one of the forms.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -127,13 +127,13 @@ impl Forms<'_> {
 
     fn maintenance(&self) -> Markup {
         let (typed, incidents) = (self.typed, self.login.tables.incidents());
-        let mut windows = BTreeMap::<(u64, u64), Vec<&str>>::new();
+        let mut windows = BTreeMap::<(UnixTime, UnixTime), Vec<&str>>::new();
         for domain in &self.domains {
             if let Some(window) = incidents.maintenance(&domain.name) {
-                windows.entry((window.starts_ms, window.ends_ms)).or_default().push(&domain.name);
+                windows.entry((window.starts_at, window.ends_at)).or_default().push(&domain.name);
             }
         }
-        let duration = |hours: u64| round_duration(hours * HOUR_MS).unwrap_or_default();
+        let duration = |hours: u32| round_duration(hours * HOUR).unwrap_or_default();
         let choices = HOURS.map(|hours| (hours.to_string(), duration(hours)));
         let fields = html! {
             (typed.field("starts", "Start (UTC; empty for now)", &typed.starts)
@@ -142,9 +142,9 @@ impl Forms<'_> {
         };
         html! {
             p .aside { "During maintenance of your server, we hold your mail and send no alerts." }
-            @for ((starts_ms, ends_ms), names) in windows.iter().take(NAMED_MAX) {
+            @for ((starts_at, ends_at), names) in windows.iter().take(NAMED_MAX) {
                 (alert(Level::Planned, &html! {
-                    "Maintenance from " (time(*starts_ms)) " to " (time(*ends_ms)) (self.of(names))
+                    "Maintenance from " (time(*starts_at)) " to " (time(*ends_at)) (self.of(names))
                 }))
             }
             (self.form("maintenance", &fields, "Announce"))
@@ -159,23 +159,24 @@ impl Forms<'_> {
 
     fn lifetime(&self) -> Markup {
         let (typed, incidents) = (self.typed, self.login.tables.incidents());
-        let mut lifetimes = BTreeMap::<u64, Vec<&str>>::new();
+        let mut lifetimes = BTreeMap::<Duration, Vec<&str>>::new();
         for domain in &self.domains {
-            let lifetime_ms = millis(incidents.lifetime(Some(domain)));
-            lifetimes.entry(lifetime_ms).or_default().push(&domain.name);
+            let lifetime = incidents.lifetime(Some(domain));
+            lifetimes.entry(lifetime).or_default().push(&domain.name);
         }
-        let usual_ms = millis(incidents.lifetime(None));
-        let longer = LIFETIMES.into_iter().filter(|days| days * 24 * HOUR_MS > usual_ms);
-        let mut choices = vec![("0".to_owned(), format!("{} (usual)", spell_duration(usual_ms)))];
+        let usual = incidents.lifetime(None);
+        let longer = LIFETIMES.into_iter().filter(|count| days(*count) > usual);
+        let mut choices = vec![("0".to_owned(), format!("{} (usual)", spell_duration(usual)))];
         choices.extend(longer.map(|days| (days.to_string(), format!("{days} days"))));
-        let present = lifetimes.keys().next().map_or(0, |ms| ms / (24 * HOUR_MS)).to_string();
+        let present =
+            (lifetimes.keys().next().map_or(0, Duration::as_secs) / DAY.as_secs()).to_string();
         let chosen = if typed.days.is_empty() { &present } else { &typed.days };
         let field = select(typed.field("days", "Keep undelivered mail for", chosen), &choices);
         html! {
-            @for (lifetime_ms, names) in &lifetimes {
+            @for (lifetime, names) in &lifetimes {
                 p .aside {
                     "Undelivered mail" (self.of(names)) " expires after "
-                    (spell_duration(*lifetime_ms)) "."
+                    (spell_duration(*lifetime)) "."
                 }
             }
             (self.form("lifetime", &field, "Save"))

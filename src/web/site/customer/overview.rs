@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::stats::Period;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{AgreedTime, Domain, Route};
 use tokio::time::timeout;
 
@@ -49,7 +49,7 @@ pub(super) async fn show(visit: Visit) -> Shown {
     if queues.problems.is_empty() {
         queues.problems = stats.problems;
     }
-    let now = shared.cluster.clock(wall_ms()).agreed();
+    let now = shared.cluster.clock(wall_time()).agreed();
     let overview = Overview { now, queues, checks: checks.clone(), totals, listing: visit.query() };
     let (content, unchecked) = visit.read(move |login| overview.render(login)).await?;
     checks.refresh(shared, &login.tables, unchecked); // for the next visit
@@ -92,7 +92,7 @@ impl Overview {
         let path = login.path();
         let content = html! {
             (incidents::banner(login, &open, queues, ""))
-            (migration::to_do(login, now.ms()))
+            (migration::to_do(login, now.time()))
             (incomplete(&queues.problems))
             (totals)
             @if few.is_none() { (listing.search(&path, "Domain", &html! {})) }
@@ -118,11 +118,11 @@ pub(super) fn route(domain: &Domain) -> Markup {
 
 fn maintenance(login: &Login, domain: &Domain, now: AgreedTime) -> Markup {
     let next = login.tables.incidents().maintenance(domain.alias_of().unwrap_or(&domain.name));
-    match next.filter(|window| now.ms() < window.ends_ms) {
-        Some(window) if now.ms() < window.starts_ms => {
-            html! { small { "maintenance from " (time(window.starts_ms)) } }
+    match next.filter(|window| now.time() < window.ends_at) {
+        Some(window) if now.time() < window.starts_at => {
+            html! { small { "maintenance from " (time(window.starts_at)) } }
         }
-        Some(window) => html! { small { "until " (time(window.ends_ms)) } },
+        Some(window) => html! { small { "until " (time(window.ends_at)) } },
         None => html! {},
     }
 }

@@ -1,8 +1,8 @@
 //! What all domains of a customer need: its MX names, and our addresses.
 
 use maud::{Markup, html};
-use mxfleet_base::system::clock::wall_ms;
-use mxfleet_cluster::{MxName, NameStage, NameStatus, Route};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{MxName, NameStage, NameStatus, Route, UnixTime};
 use mxfleet_service::customers::onboarding::DeliveryHosts;
 use mxfleet_service::mx::mta_sts::ask_to_wait;
 use mxfleet_service::mx::records::preferences;
@@ -15,28 +15,28 @@ use crate::components::{Level, Table, card, copyable, mark, status, time};
 
 /// `GET /customer/SECRET/setup`
 pub(super) async fn show(visit: Visit) -> Shown {
-    let content = visit.read(|login| render(login, wall_ms())).await?;
+    let content = visit.read(|login| render(login, wall_time())).await?;
     Ok(visit.page("Setup", "/setup", &content))
 }
 
-pub(super) fn render(login: &Login, now_ms: u64) -> Markup {
+pub(super) fn render(login: &Login, now: UnixTime) -> Markup {
     let addresses = html! {
         p {
             "Your mail server must accept mail from these addresses. "
             a href=(delivery::PAGE) { "See the steps for common servers" } "."
         }
-        (delivery::addresses(&DeliveryHosts::of(&login.tables, now_ms)))
+        (delivery::addresses(&DeliveryHosts::of(&login.tables, now)))
     };
     html! {
-        (card("Your MX names", &names(login, now_ms)))
+        (card("Your MX names", &names(login, now)))
         div #addresses { (card("Our addresses", &addresses)) }
     }
 }
 
 /// The assigned MX names, and earlier ones that still work.
-fn names(login: &Login, now_ms: u64) -> Markup {
+fn names(login: &Login, now: UnixTime) -> Markup {
     let (tables, id) = (&login.tables, &login.customer.id);
-    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(id, now_ms) {
+    if let Some((wait, _)) = tables.mta_sts().wait_of_customer(id, now) {
         return html! { p { (mark(Level::Planned)) " " (ask_to_wait(wait)) } };
     }
     let given = tables.names().of_customer(id);
@@ -60,15 +60,15 @@ fn names(login: &Login, now_ms: u64) -> Markup {
         .column("Preference", |(_, place)| html! { (place) })
         .column("Last used", |(name, _)| {
             let last = tables.names().last_use(id, name);
-            html! { @if let Some(at_ms) = last { (ago(now_ms.saturating_sub(at_ms))) } }
+            html! { @if let Some(at) = last { (ago(now - at)) } }
         })
         .all(&rows.chain(left).collect::<Vec<_>>())
 }
 
 fn name_status(row: Option<&MxName>) -> Markup {
     match row.map(|row| (row.stage, row.status())) {
-        Some((NameStage::Retiring { at_ms }, _)) => {
-            html! { (status(Level::Reduced, "retiring")) small { "works until " (time(at_ms)) } }
+        Some((NameStage::Retiring { at }, _)) => {
+            html! { (status(Level::Reduced, "retiring")) small { "works until " (time(at)) } }
         }
         Some((_, NameStatus::Active)) => status(Level::Good, "active"),
         Some((_, NameStatus::Redirected)) => {

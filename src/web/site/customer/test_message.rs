@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::http::Visitor;
 use mxfleet_base::smtp::Address;
-use mxfleet_base::system::clock::wall_ms;
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Route, State as Tables};
 use mxfleet_delivery::route::resolve;
 use mxfleet_service::customers::onboarding::{
@@ -55,7 +55,7 @@ pub(super) async fn send(
 
 /// The steps that solve the problem, for the customer's server if its name reveals the product.
 fn help(tables: &Tables, domain: &str, obstacle: Obstacle) -> Vec<Guide> {
-    let hosts = DeliveryHosts::of(tables, wall_ms());
+    let hosts = DeliveryHosts::of(tables, wall_time());
     let route = tables.domains().get(domain).map(|row| &row.route);
     let mut all = guides(&hosts.addresses, domain, route == Some(&Route::Mx));
     if let Some(Route::Servers(servers)) = route

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mxfleet_base::testing::new_host;
+use mxfleet_cluster::duration::{HOUR, MINUTE};
 use mxfleet_cluster::{
     AgreedTime, Cluster, ClusterCommand, Command, CustomerCommand, CustomerStatus, DomainCommand,
     Finding, HostCommand, IncidentCommand, LinkCommand, LinkRequest, MigrationCommand, NameCommand,
@@ -22,8 +23,7 @@ use super::records::{Changes, Checked, Records};
 use super::*;
 use crate::components::Listing;
 
-const NOW_MS: u64 = 1_272_463_200_000; // 28 April 2010, 14:00 UTC
-const HOUR_MS: u64 = 3_600_000;
+const NOW: UnixTime = UnixTime::from_ms(1_272_463_200_000); // 28 April 2010, 14:00 UTC
 const HOSTILE: &str = "<script>alert(1)</script> \"'&";
 
 /// A fleet of two hosts with a name each, a customer with both, and what was commanded since.
@@ -42,7 +42,7 @@ async fn login(commands: Vec<Command>) -> Login {
     };
     let named = |name: &str, n: u8| {
         let (name, host) = (format!("{name}.relay.test"), Some(n.into()));
-        let add = NameCommand::Add { name: name.clone(), host: format!("mx{n}"), from_ms: None };
+        let add = NameCommand::Add { name: name.clone(), host: format!("mx{n}"), starts_at: None };
         let addresses = vec![[192, 0, 2, n].into()];
         [add, NameCommand::Observed { name, host, ttl_s: 60, addresses }].map(Command::Name)
     };
@@ -53,12 +53,12 @@ async fn login(commands: Vec<Command>) -> Login {
         status: CustomerStatus::Active,
     };
     let (hash, name) = ([9; 32], "mx2".to_owned());
-    let expires_ms = NOW_MS + HOUR_MS / 2;
+    let expires_at = NOW + HOUR / 2;
     let (issued, of) = (secret.hash(), "acme".to_owned());
     let issue = LinkCommand::Issue { hash: issued, customer: of, request: LinkRequest::Operator };
     let all = [
         Command::Cluster(ClusterCommand::Bootstrap { host: new_host(1), seed: 1 }),
-        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_ms }),
+        Command::Cluster(ClusterCommand::IssueToken { hash, name, expires_at }),
         Command::Cluster(ClusterCommand::Join { token: hash, host: new_host(2) }),
         setting("mx.zone", "relay.test"),
         setting("service.address", "support@relay.test"),
@@ -71,13 +71,13 @@ async fn login(commands: Vec<Command>) -> Login {
     .chain([Command::Customer(CustomerCommand::Add(customer)), Command::Link(issue)])
     .chain(commands);
     for command in all {
-        let request = Request::new(random_id(), "test", NOW_MS, command.clone());
+        let request = Request::new(random_id(), "test", NOW, command.clone());
         cluster.propose(request).await.unwrap().unwrap_or_else(|why| panic!("{command:?}: {why}"));
     }
     let tables = cluster.view();
-    let (customer, ends_ms) = tables.links().customer(&secret.hash(), NOW_MS).unwrap();
+    let (customer, ends_at) = tables.links().customer(&secret.hash(), NOW).unwrap();
     let customer = customer.clone();
-    Login { secret, customer, ends_ms, tables }
+    Login { secret, customer, ends_at, tables }
 }
 
 fn add(name: &str) -> Command {
@@ -86,7 +86,7 @@ fn add(name: &str) -> Command {
 
 fn fails(domain: &str) -> Command {
     let (kind, reply) = (ProblemKind::RejectsRelay, format!("550 blocked {HOSTILE}"));
-    let finding = Finding::Fails(ServerProblem { kind, since_ms: NOW_MS - HOUR_MS, reply });
+    let finding = Finding::Fails(ServerProblem { kind, since: NOW - HOUR, reply });
     let reports = vec![ServerReport { domain: domain.to_owned(), finding }];
     Command::Incident(IncidentCommand::Report { host: 1, servers: 9, reports })
 }
@@ -94,7 +94,7 @@ fn fails(domain: &str) -> Command {
 /// Two hosts have mail and failures, and the third is silent.
 fn replies() -> Vec<NodeAnswer<MailSummary>> {
     let line = |minute: u64| Failure {
-        at_us: (NOW_MS - HOUR_MS + minute * 60_000) * 1000,
+        at_us: (NOW - HOUR + Duration::from_mins(minute)).us(),
         id: "1".to_owned(),
         from: HOSTILE.to_owned(),
         to: format!("u{minute}@acme.test"),
@@ -127,7 +127,7 @@ fn replies() -> Vec<NodeAnswer<MailSummary>> {
 /// The content of the first page, and the number of domains that it would look up.
 fn overview(login: &Login, find: &str) -> (String, usize) {
     let (content, unchecked) = Overview {
-        now: AgreedTime::from_ms(NOW_MS),
+        now: AgreedTime::new(NOW),
         queues: Queues::new(&replies()),
         checks: checks::Checks::default(),
         totals: html! {},
@@ -138,12 +138,12 @@ fn overview(login: &Login, find: &str) -> (String, usize) {
 }
 
 /// The whole page of acme.test, on a host that had a quorum this long ago.
-fn domain_page(login: &Login, typed: Typed, agreed_ms_ago: u64) -> String {
+fn domain_page(login: &Login, typed: Typed, agreed_ago: Duration) -> String {
     let changes = Changes { add: vec![HOSTILE.to_owned()], ..Changes::default() };
     let records = Records { mx: Checked::Compared(changes), ownership: None, mta_sts: Vec::new() };
     let (head, content) = DomainPage {
         domain: login.domain("acme.test").unwrap().clone(),
-        now: AgreedTime::from_ms(NOW_MS),
+        now: AgreedTime::new(NOW),
         queues: Queues::new(&replies()),
         mail: html! {},
         typed,
@@ -151,9 +151,8 @@ fn domain_page(login: &Login, typed: Typed, agreed_ms_ago: u64) -> String {
     }
     .render(login, &records);
     let (state, from) = (Arc::clone(&login.tables), "mx1".to_owned());
-    let ((members, copies), agreed_ms_ago) = (Default::default(), Some(agreed_ms_ago));
-    let board =
-        Board::new(Snapshot { state, members, copies, from, agreed_ms_ago, now_ms: NOW_MS });
+    let ((members, copies), agreed_ago) = (Default::default(), Some(agreed_ago));
+    let board = Board::new(Snapshot { state, members, copies, from, agreed_ago, now: NOW });
     let frame = Frame { board: &board, login, title: "acme.test", place: "", done: None };
     frame.around(&head, &content).into_string()
 }
@@ -170,7 +169,7 @@ async fn the_page_of_a_domain_keeps_what_was_typed_and_takes_nothing_for_markup(
     let login = login(vec![add("acme.test")]).await;
     let error = Some(("sender", "Not a sender.".to_owned()));
     let typed = Typed { sender: HOSTILE.to_owned(), error, ..Typed::default() };
-    let page = domain_page(&login, typed, 600_000);
+    let page = domain_page(&login, typed, 10 * MINUTE);
     let parts = [
         "mail deferred",
         "4 messages, the oldest for 2 hours",
@@ -205,8 +204,11 @@ async fn an_incident_comes_first_and_is_among_the_outages() {
     ];
     assert_has(&page, &parts);
     assert!(page.starts_with("<section class=\"banner incident issue\""), "{page}");
-    assert_has(&domain_page(&login, Typed::default(), 0), &["server rejects us", "ongoing"]);
-    let setup = setup::render(&login, NOW_MS).into_string();
+    assert_has(
+        &domain_page(&login, Typed::default(), Duration::ZERO),
+        &["server rejects us", "ongoing"],
+    );
+    let setup = setup::render(&login, NOW).into_string();
     assert_has(&setup, &["<code>192.0.2.2</code><span>mx2</span>", "<code>mx-a.relay.test</code>"]);
 }
 
@@ -227,7 +229,11 @@ async fn a_suspended_customer_can_look_but_only_revoke_its_link() {
         id: "acme".to_owned(),
         status: CustomerStatus::Suspended,
     });
-    let page = domain_page(&login(vec![add("acme.test"), suspend]).await, Typed::default(), 0);
+    let page = domain_page(
+        &login(vec![add("acme.test"), suspend]).await,
+        Typed::default(),
+        Duration::ZERO,
+    );
     assert_has(&page, &["Your service is suspended", "mailto:support@relay.test", "/end\""]);
     assert_eq!(page.matches("<form").count(), 1, "{page}");
 }
@@ -237,12 +243,12 @@ async fn a_migration_lists_the_required_changes_and_the_date() {
     let plan = MigrationCommand::Plan {
         retire: vec!["mx-a.relay.test".to_owned()],
         introduce: vec![("mx-c.relay.test".to_owned(), "mx1".to_owned())],
-        ends_ms: NOW_MS + 24 * HOUR_MS,
+        ends_at: NOW + 24 * HOUR,
         text: "why".to_owned(),
     };
     let words = || "Names change".to_owned();
     let announce = MigrationCommand::Announce { title: words(), text: words() };
-    let moved = mxfleet_cluster::Survey::Moved { at_ms: NOW_MS - HOUR_MS };
+    let moved = mxfleet_cluster::Survey::Moved { at: NOW - HOUR };
     let surveyed = MigrationCommand::Surveyed {
         migration: 1,
         rows: vec![SurveyRow {
@@ -254,7 +260,7 @@ async fn a_migration_lists_the_required_changes_and_the_date() {
     };
     let steps = [plan, announce].map(Command::Migration).to_vec();
     let before = login(steps.clone()).await;
-    let page = overview(&before, "").0 + &setup::render(&before, NOW_MS).0;
+    let page = overview(&before, "").0 + &setup::render(&before, NOW).0;
     for part in [
         "Some of your MX names are changing. We will send you a message about it.",
         "<code>mx-a.relay.test</code><span>works until <time datetime=\"2010-04-29T14:00:00Z\">",

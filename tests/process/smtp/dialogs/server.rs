@@ -9,6 +9,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_cluster::{
     Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
+    UnixTime,
 };
 use mxfleet_inbound::connection::{
     CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving, TlsIdentity, listen,
@@ -186,7 +187,7 @@ async fn tables() -> Cluster {
         suspend,
     ];
     for (id, command) in commands.into_iter().enumerate() {
-        let request = Request::new(id as u128, "test", 0, command);
+        let request = Request::new(id as u128, "test", UnixTime::EPOCH, command);
         cluster.propose(request).await.unwrap().unwrap();
     }
     cluster

@@ -14,11 +14,11 @@ fn attacked() -> (Bench, Vec<String>, Vec<String>) {
     let mut bench = Bench::default();
     bench.table.capacity = CAPACITY;
     let (small, guesses) = (names("small.test", 32), names("acme.test", 4 * CAPACITY.records));
-    for (at_ms, address) in (0..).zip(small.iter().chain(&small[..8])) {
-        bench.reject(address, at_ms);
+    for (at, address) in (0..).zip(small.iter().chain(&small[..8])) {
+        bench.reject(address, UnixTime::from_ms(at));
     }
-    for (at_ms, address) in (1000..).zip(&guesses) {
-        bench.reject(address, at_ms);
+    for (at, address) in (1000..).zip(&guesses) {
+        bench.reject(address, UnixTime::from_ms(at));
     }
     (bench, small, guesses)
 }
@@ -40,10 +40,10 @@ fn addresses_with_several_rejections_are_kept_longest() {
     let (mut bench, _, guesses) = attacked();
     let twice = &guesses[guesses.len() - 20..];
     for address in twice {
-        bench.reject(address, 5000);
+        bench.reject(address, UnixTime::from_ms(5000));
     }
     for address in names("other.test", 2 * CAPACITY.records) {
-        bench.reject(&address, 6000);
+        bench.reject(&address, UnixTime::from_ms(6000));
     }
     assert!(twice.iter().all(|address| bench.has_rejections(address)));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{Display, VariantArray};
 
-use crate::duration::{millis, parse_duration_ms, render_duration};
+use crate::duration::{parse_duration, render_duration};
 use crate::state::settings::{CopyRule, FilterFailure, FilterMode};
 use crate::state::{Extensions, TlsPolicy};
 
@@ -127,7 +127,7 @@ option_values! {
     Option<u64> => u64, count, Self::clone;
     Option<Duration> => String,
         duration,
-        |value: &Self| value.map(millis).map(render_duration);
+        |value: &Self| value.map(render_duration);
     Option<Score> => String,
         score,
         |value: &Self| value.map(|Score(tenths)| format!("{}.{}", tenths / 10, tenths % 10));
@@ -140,9 +140,9 @@ fn count<T: std::str::FromStr + Default + PartialEq>(text: &str) -> Result<Optio
 }
 
 fn duration(text: &str) -> Result<Option<Duration>, String> {
-    let ms =
-        parse_duration_ms(text).ok_or_else(|| is_not(text, "a duration such as 90s, 4h or 5d"))?;
-    Ok((ms != 0).then(|| Duration::from_millis(ms)))
+    let duration =
+        parse_duration(text).ok_or_else(|| is_not(text, "a duration such as 90s, 4h or 5d"))?;
+    Ok((!duration.is_zero()).then_some(duration))
 }
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked")]

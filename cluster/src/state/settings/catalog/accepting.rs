@@ -112,7 +112,7 @@ super::settings! {
         }
         TIMEOUT: Duration {
             name: "filter.timeout", default: "10s",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 120 * SECOND_MS },
+            kind: SettingKind::Duration { min: SECOND, max: Duration::from_secs(120) },
             about: "how long a message waits for a filter",
             caution: "too low: long messages are deferred; too high: clients may give up while \
                       a filter does not answer",
@@ -123,7 +123,7 @@ super::settings! {
     outage {
         KNOWN_LIFETIME: Duration {
             name: "outage.known_lifetime", default: "90d",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 400 * DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: days(400) },
             about: "how long the fleet remembers that a recipient received mail",
             caution: "too low: `--outage-recipients known` defers mail for rarely used mailboxes; \
                       too high: addresses of people are kept for longer",

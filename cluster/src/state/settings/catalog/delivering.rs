@@ -5,7 +5,7 @@ super::settings! {
     bounce {
         BUDGET: Rate {
             name: "bounce.budget", default: "100/1h",
-            kind: SettingKind::Rate { count_max: 1_000_000, period_max_ms: 7 * DAY_MS },
+            kind: SettingKind::Rate { count_max: 1_000_000, period_max: days(7) },
             about: "bounces that a node sends to one domain that is not a customer's",
             caution: "too low: senders are not notified of failures; too high: forged senders turn \
                       this relay into a source of unwanted mail",
@@ -26,7 +26,7 @@ super::settings! {
     delivery {
         ADDRESS_NOTICE: Duration {
             name: "delivery.address_notice", default: "7d",
-            kind: SettingKind::Duration { min_ms: 0, max_ms: 60 * DAY_MS },
+            kind: SettingKind::Duration { min: Duration::ZERO, max: days(60) },
             about: "how long the addresses of a new host are published on the page /help/delivery \
                     before MX names can point to it",
             caution: "too low: customers' servers that do not know the new addresses reject mail; \
@@ -59,13 +59,13 @@ super::settings! {
         }
         RETRY_MAX: Duration {
             name: "queue.retry_max", default: "1h",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: DAY },
             about: "maximum time between two attempts for a message",
             caution: "too low: useless attempts; too high: mail is late after a server recovers",
         }
         RETRY_MIN: Duration {
             name: "queue.retry_min", default: "5m",
-            kind: SettingKind::Duration { min_ms: 100, max_ms: DAY_MS },
+            kind: SettingKind::Duration { min: Duration::from_millis(100), max: DAY },
             about: "time between the first and the second attempt; doubles up to queue.retry_max",
             caution: "too low: greylisting servers reject every attempt; too high: greylisted mail \
                       is late",
@@ -103,7 +103,7 @@ super::settings! {
         }
         ISOLATION_WAIT: Duration {
             name: "spool.isolation_wait", default: "1h",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 5 * DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: days(5) },
             about: "how long a host that is cut off from the fleet waits before it delivers \
                     messages that have a copy on another host",
             caution: "too low: recipients receive messages twice if other hosts deliver them, too; \

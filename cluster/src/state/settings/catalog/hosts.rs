@@ -16,7 +16,7 @@ super::settings! {
         LOST_AFTER: Duration {
             name: "host.lost_after", default: "30s",
             // A host that is cut off needs some seconds to notice it.
-            kind: SettingKind::Duration { min_ms: 10 * SECOND_MS, max_ms: DAY_MS },
+            kind: SettingKind::Duration { min: Duration::from_secs(10), max: DAY },
             about: "how long a host must be unreachable from all other hosts before they deliver \
                     their copies of its queued mail",
             caution: "too low: mail moves whenever a host restarts; too high: mail waits longer \
@@ -28,7 +28,7 @@ super::settings! {
     mta_sts {
         MAX_AGE: Duration {
             name: "mta_sts.max_age", default: "7d",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 365 * DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: days(365) },
             about: "how long senders may cache a hosted MTA-STS policy",
             caution: "too low: an attacker who blocks the policy for this long turns it off; too \
                       high: customers with a policy wait this long for new MX names",
@@ -70,7 +70,7 @@ super::settings! {
         }
         FAILOVER_AFTER: Option<Duration> {
             name: "mx.failover_after", default: "15m",
-            kind: SettingKind::DurationOrOff { min_ms: SECOND_MS, max_ms: 7 * DAY_MS },
+            kind: SettingKind::DurationOrOff { min: SECOND, max: days(7) },
             about: "how long a host must be lost before its MX names move to other hosts; they \
                     return when it has been healthy for twice this time",
             caution: "too low: names move whenever a machine reboots; too high or `off`: senders \
@@ -85,7 +85,7 @@ super::settings! {
         }
         SURVEY_INTERVAL: Duration {
             name: "mx.survey_interval", default: "1h",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 7 * DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: days(7) },
             about: "how often customers' MX records are checked during a migration",
             caution: "too low: load on name servers; too high: customers who have changed their \
                       records still count as pending",
@@ -100,20 +100,20 @@ super::settings! {
         }
         TRAFFIC_INTERVAL: Duration {
             name: "mx.traffic_interval", default: "5m",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: DAY },
             about: "how often a node reports the traffic of each customer",
             caution: "too low: needless log entries; too high: rebalancing uses old figures",
         }
         TTL: Duration {
             name: "mx.ttl", default: "1h",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 7 * DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: days(7) },
             about: "TTL of the address records of MX names",
             caution: "too low: more load on name servers; too high: after the loss of a host, \
                       senders try its address for longer",
         }
         TTL_DURING_MOVE: Duration {
             name: "mx.ttl_during_move", default: "1m",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: DAY },
             about: "TTL of the address records shortly before and after an MX name moves to \
                     another host",
             caution: "too low: load on name servers during a move; too high: moves take longer",
@@ -136,7 +136,7 @@ super::settings! {
     trace {
         RETENTION: Duration {
             name: "trace.retention", default: "30d",
-            kind: SettingKind::Duration { min_ms: DAY_MS, max_ms: 400 * DAY_MS },
+            kind: SettingKind::Duration { min: DAY, max: days(400) },
             about: "how long each host keeps the records that `mxfleet trace` searches",
             caution: "too low: questions about older mail cannot be answered; too high: data about \
                       people is kept longer than necessary",

@@ -25,10 +25,10 @@ use super::{
     AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Rate, SettingKind, Tlsa,
 };
 use super::{Key, Setting};
-use crate::duration::{DAY_MS, SECOND_MS};
+use crate::duration::{DAY, SECOND, days};
 use crate::state::Route;
 
-const UP_TO_60_DAYS: SettingKind = SettingKind::Duration { min_ms: SECOND_MS, max_ms: 60 * DAY_MS };
+const UP_TO_60_DAYS: SettingKind = SettingKind::Duration { min: SECOND, max: days(60) };
 
 /// Every setting, in order of name.
 pub static SETTINGS: LazyLock<Vec<&Setting>> = LazyLock::new(|| {

@@ -5,14 +5,14 @@ super::settings! {
     console {
         LINK_LIFETIME: Duration {
             name: "console.link_lifetime", default: "15m",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: DAY },
             about: "how long a new login link to the web console is valid; it works once",
             caution: "too low: the link expires before it is opened; too high: a leaked link that \
                       was not used is valid for longer",
         }
         SESSION_LIFETIME: Duration {
             name: "console.session_lifetime", default: "30d",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 365 * DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: days(365) },
             about: "how long a new session of the web console lasts, unless the operator logs out",
             caution: "too low: operators often need new login links, which only the command line \
                       creates; too high: a stolen cookie is valid for longer",
@@ -37,7 +37,7 @@ super::settings! {
         }
         LINK_LIFETIME: Duration {
             name: "customer.link_lifetime", default: "1d",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: 30 * DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: days(30) },
             about: "how long a login link to the customer page is valid",
             caution: "too low: the link expires before the customer reads the mail; too high: a \
                       leaked link is valid for longer",
@@ -48,7 +48,7 @@ super::settings! {
     incident {
         AFTER: Duration {
             name: "incident.after", default: "1m",
-            kind: SettingKind::Duration { min_ms: SECOND_MS, max_ms: DAY_MS },
+            kind: SettingKind::Duration { min: SECOND, max: DAY },
             about: "how long a customer's server must fail before it counts as an incident; the \
                     customer's contacts are notified after twice this time",
             caution: "too low: every restart of a server is an incident; too high: customers learn \

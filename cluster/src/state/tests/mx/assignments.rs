@@ -1,6 +1,7 @@
 //! Which hosts names point to, and which customers have them.
 
 use super::*;
+use crate::duration::{DAY, SECOND};
 
 fn drained(bench: &mut Bench, n: usize) {
     bench.must(bench.drain(n));
@@ -43,7 +44,7 @@ fn a_name_with_a_new_home_does_not_return_to_its_old_host() {
 #[test]
 fn a_name_that_will_be_retired_cannot_be_assigned() {
     let mut bench = Bench::new(4, 2);
-    bench.must(plan(&[1], &[(5, 2)], bench.now_ms + 30 * DAY_MS));
+    bench.must(plan(&[1], &[(5, 2)], bench.now + 30 * DAY));
     bench.must(announce());
     bench.settle();
     let assign = |names: &[usize]| {
@@ -92,7 +93,7 @@ fn a_customer_without_names_of_the_fleet_does_not_keep_a_new_name() {
     let mut bench = Bench::announced();
     let has_new = |(_, names): &(&str, &[String])| names.contains(&name(5));
     let customer = bench.state.names().assignments().find(has_new).unwrap().0.to_owned();
-    bench.must(surveyed(&customer, Survey::Elsewhere { at_ms: 1 }));
+    bench.must(surveyed(&customer, Survey::Elsewhere { at: UnixTime::from_ms(1) }));
     assert!(bench.state.migrations().blockers().iter().all(|(id, _)| *id != customer));
     bench.must(CANCEL);
     assert_eq!(
@@ -130,18 +131,18 @@ fn dns_faults_are_recorded_by_name() {
     };
     let fault = |bench: &Bench, n: usize| {
         let fault = bench.state.names().get(&name(n)).unwrap().dns_fault.clone();
-        fault.map(|fault| (fault.text, fault.since_ms))
+        fault.map(|fault| (fault.text, fault.since))
     };
-    let began_ms = bench.now_ms;
+    let began_at = bench.now;
     assert_eq!(record(&mut bench, None, &[(1, "taken"), (2, "refused")]), 2);
-    bench.now_ms += 1000;
+    bench.now += SECOND;
     assert_eq!(
         record(&mut bench, None, &[(2, "refused by two")]),
         2,
         "one is solved, one has changed"
     );
     assert_eq!(fault(&bench, 1), None);
-    assert_eq!(fault(&bench, 2), Some(("refused by two".to_owned(), began_ms)), "it still fails");
+    assert_eq!(fault(&bench, 2), Some(("refused by two".to_owned(), began_at)), "it still fails");
     assert_eq!(fault(&bench, 3), None);
     assert!(bench.state.names().dns_fault().is_none());
     let known = |bench: &Bench, text: &str| {
@@ -157,6 +158,6 @@ fn dns_faults_are_recorded_by_name() {
 fn a_migration_is_planned_work_on_the_status_page() {
     let bench = Bench::announced();
     let notice = bench.state.notices().iter().next().unwrap();
-    assert_eq!(notice.status(bench.now_ms), NoticeStatus::Open);
+    assert_eq!(notice.status(bench.now), NoticeStatus::Open);
     assert!(notice.is_planned());
 }

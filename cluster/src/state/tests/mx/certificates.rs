@@ -1,8 +1,7 @@
 //! Certificates and the keys in TLSA records.
 
 use super::*;
-
-const HOUR_MS: u64 = 3_600_000;
+use crate::duration::{DAY, HOUR, MILLISECOND};
 
 fn row(names: &[&str], key: u8) -> Certificate {
     Certificate {
@@ -10,7 +9,7 @@ fn row(names: &[&str], key: u8) -> Certificate {
         chain_pem: "chain".to_owned(),
         sealed_key: vec![1],
         key_hash: [key; 32],
-        ends_ms: 1000 * DAY_MS,
+        ends_at: UnixTime::EPOCH + 1000 * DAY,
     }
 }
 
@@ -54,7 +53,7 @@ fn published_keys() -> Bench {
 impl Bench {
     /// The first bytes of the keys in the name's TLSA records.
     fn keys(&self, name: &str) -> Vec<u8> {
-        self.state.certificates().tlsa_keys(name, self.now_ms).iter().map(|key| key[0]).collect()
+        self.state.certificates().tlsa_keys(name, self.now).iter().map(|key| key[0]).collect()
     }
 
     /// The first bytes of the keys of the name's certificates in use.
@@ -69,7 +68,7 @@ impl Bench {
 
     /// Apply all changes that are due.
     pub(super) fn act(&mut self) {
-        for command in self.state.due(self.now_ms) {
+        for command in self.state.due(self.now) {
             self.must(command);
         }
     }
@@ -80,17 +79,17 @@ fn a_new_key_is_in_dns_for_two_ttls_before_it_is_used() {
     let mut bench = published_keys();
     bench.must(put(&[A], 3));
     assert_eq!((bench.shown(A), bench.keys(A), bench.keys(B)), (vec![1], vec![1, 3], vec![2]));
-    bench.now_ms += 10 * HOUR_MS;
+    bench.now += 10 * HOUR;
     bench.act();
     assert_eq!(bench.shown(A), [1], "it is not in DNS yet");
     bench.must(seen(A, 3, true));
-    bench.now_ms += 2 * HOUR_MS - 1;
+    bench.now += 2 * HOUR - MILLISECOND;
     bench.act();
     assert_eq!(bench.shown(A), [1], "caches may have the old records");
-    bench.now_ms += 1;
+    bench.now += MILLISECOND;
     bench.act();
     assert_eq!((bench.shown(A), bench.keys(A), bench.waits()), (vec![3], vec![1, 3], 0));
-    bench.now_ms += HOUR_MS;
+    bench.now += HOUR;
     assert_eq!(bench.keys(A), [3], "no host uses the old key any more");
     bench.check().unwrap();
 }
@@ -106,9 +105,9 @@ fn a_waiting_certificate_is_in_snapshots_and_can_be_removed() {
     let mut bench = copy;
     bench.must(seen(A, 3, true));
     assert_eq!(bench.must(seen(A, 3, true)), 0, "the time does not start again");
-    bench.now_ms += HOUR_MS;
+    bench.now += HOUR;
     bench.must(seen(A, 3, false));
-    bench.now_ms += 10 * HOUR_MS;
+    bench.now += 10 * HOUR;
     bench.act();
     assert_eq!(bench.waits(), 1, "its key was removed from DNS");
     assert!(bench.why(seen(A, 4, true)).contains("no such certificate"));
@@ -138,7 +137,7 @@ fn a_name_with_tlsa_records_keeps_a_certificate() {
     bench.must(put(&["*.relay.test"], 3));
     assert!(bench.why(remove(A)).contains(words), "a waiting certificate does not count");
     bench.must(seen("*.relay.test", 3, true));
-    bench.now_ms += 3 * HOUR_MS;
+    bench.now += 3 * HOUR;
     bench.act();
     bench.must(remove(A));
     assert_eq!((bench.shown(A), bench.keys(A)), (vec![3], vec![1, 3]));
@@ -173,21 +172,21 @@ fn after_tlsa_is_switched_off_old_records_count_until_they_expire() {
     for off in ["remove", "ignore"] {
         let mut bench = published_keys();
         bench.must(tlsa(off));
-        bench.now_ms += 10 * HOUR_MS;
+        bench.now += 10 * HOUR;
         bench.must(put(&[A], 3));
         bench.act();
         assert_eq!((bench.shown(A), bench.waits()), (vec![1], 1), "{off}: they may be in DNS");
         assert!(bench.why(remove(B)).contains("wait until they are out of DNS"));
         bench.must(gone(A));
-        bench.now_ms += HOUR_MS - 1;
+        bench.now += HOUR - MILLISECOND;
         bench.act();
         assert_eq!(bench.waits(), 1, "{off}: they may be in caches");
-        bench.now_ms += 1;
+        bench.now += MILLISECOND;
         bench.act();
         assert_eq!((bench.shown(A), bench.waits()), (vec![3], 0));
         assert!(bench.why(remove(B)).contains("wait until"), "{off}: of another name");
         bench.must(gone(B));
-        bench.now_ms += HOUR_MS;
+        bench.now += HOUR;
         bench.must(remove(B));
     }
 }
@@ -198,7 +197,7 @@ fn after_tlsa_is_switched_on_again_keys_are_observed_again() {
     bench.must(put(&[A], 3));
     bench.must(seen(A, 3, true));
     bench.must(tlsa("remove"));
-    bench.now_ms += 3 * HOUR_MS;
+    bench.now += 3 * HOUR;
     bench.act();
     assert_eq!(bench.waits(), 1);
     bench.must(tlsa("publish"));
@@ -221,12 +220,12 @@ fn without_tlsa_records_a_new_key_is_used_immediately() {
 #[test]
 fn a_waiting_certificate_is_stuck_unless_it_has_a_date() {
     let mut bench = published_keys();
-    let stuck = |bench: &Bench| bench.state.certificates().stuck(bench.now_ms).count();
+    let stuck = |bench: &Bench| bench.state.certificates().stuck(bench.now).count();
     bench.must(put(&[A], 3));
     assert_eq!(stuck(&bench), 1, "its key is not in DNS");
     bench.must(seen(A, 3, true));
     assert_eq!(stuck(&bench), 0, "it has a date");
-    bench.now_ms += 3 * HOUR_MS;
+    bench.now += 3 * HOUR;
     assert_eq!(stuck(&bench), 0, "it is due");
     bench.act();
     assert_eq!((bench.shown(A), bench.waits()), (vec![3], 0));
@@ -242,7 +241,7 @@ fn a_waiting_certificate_is_stuck_unless_it_has_a_date() {
 fn a_name_without_a_certificate_is_reported_if_acme_is_used() {
     let mut bench = Bench::new(2, 0);
     let names = |bench: &Bench| -> Vec<String> {
-        bench.state.certificates().missing(bench.now_ms).map(|row| row.name.clone()).collect()
+        bench.state.certificates().missing(bench.now).map(|row| row.name.clone()).collect()
     };
     assert!(names(&bench).is_empty(), "ACME is off");
     let (setting, url) = ("mx.acme_directory".to_owned(), "https://ca.test/dir".to_owned());
@@ -255,6 +254,6 @@ fn a_name_without_a_certificate_is_reported_if_acme_is_used() {
     assert_eq!(names(&bench), [A, B], "the renewal failed");
     bench.must(put(&[A, B], 1));
     assert!(names(&bench).is_empty());
-    bench.now_ms = 1000 * DAY_MS;
+    bench.now = UnixTime::EPOCH + 1000 * DAY;
     assert_eq!(names(&bench), [A, B], "they have expired");
 }

@@ -1,6 +1,7 @@
 //! Hosts that leave service and return.
 
 use super::*;
+use crate::duration::DAY;
 
 fn left(id: HostId, messages: u64) -> Command {
     counted(id, messages, u64::MAX)
@@ -19,9 +20,9 @@ fn a_late_count_of_the_queue_does_not_retire_a_resumed_host() {
     bench.must(Command::Host(HostCommand::Resume { name: host(1) }));
     bench.must(bench.drain(1));
     bench.must(counted(1, 0, before));
-    assert!(bench.state.due(bench.now_ms).is_empty(), "it may have mail again");
+    assert!(bench.state.due(bench.now).is_empty(), "it may have mail again");
     bench.must(counted(1, 0, bench.state.applied_index()));
-    assert_eq!(bench.state.due(bench.now_ms).len(), 1);
+    assert_eq!(bench.state.due(bench.now).len(), 1);
 }
 
 #[test]
@@ -30,7 +31,7 @@ fn a_retired_host_with_a_new_message_is_not_removed_as_empty() {
         let mut bench = Bench::new(0, 0);
         bench.must(bench.drain(1));
         bench.must(left(1, 0));
-        for command in bench.state.due(bench.now_ms) {
+        for command in bench.state.due(bench.now) {
             bench.must(command);
         }
         assert_eq!(bench.state.hosts().presence(1), Presence::Member, "it may return");
@@ -50,7 +51,7 @@ fn only_a_retired_host_is_removed_unless_it_is_lost() {
     bench.must(left(1, 5000));
     assert!(bench.why(remove_host(1, false)).contains("not retired"), "with 5000 messages");
     bench.must(left(1, 0));
-    for command in bench.state.due(bench.now_ms) {
+    for command in bench.state.due(bench.now) {
         bench.must(command);
     }
     bench.must(remove_host(1, false));
@@ -72,10 +73,10 @@ fn a_lost_host_with_names_must_be_retired_first() {
     assert_eq!((row.home, row.observed_host), (2, Some(2)));
 }
 
-fn drain_and_resume(bench: &mut Bench, n: usize, days: u64) {
+fn drain_and_resume(bench: &mut Bench, n: usize, days: u32) {
     bench.must(bench.drain(n));
     bench.settle();
-    bench.now_ms += days * DAY_MS;
+    bench.now += days * DAY;
     for _ in 0..2 {
         // A repeated command changes nothing.
         bench.must(Command::Host(HostCommand::Resume { name: host(n) }));
@@ -90,7 +91,7 @@ fn row(bench: &Bench, n: usize) -> MxName {
 #[test]
 fn a_name_with_a_planned_move_away_returns_until_its_date() {
     let mut bench = Bench::new(1, 0);
-    let date = bench.now_ms + 30 * DAY_MS;
+    let date = bench.now + 30 * DAY;
     bench.must(point(1, 2, Some(date), true));
     let before = row(&bench, 1).pending;
     bench.must(bench.drain(1));
@@ -98,7 +99,7 @@ fn a_name_with_a_planned_move_away_returns_until_its_date() {
     assert_eq!(row(&bench, 1).observed_host, Some(2), "it leaves with the drain");
     bench.must(Command::Host(HostCommand::Resume { name: host(1) }));
     let back = row(&bench, 1);
-    assert_eq!(back.desired_record(bench.now_ms, bench.state.names().ttl()), Some((1, 60)));
+    assert_eq!(back.desired_record(bench.now, bench.state.names().ttl()), Some((1, 60)));
     bench.settle();
     let back = row(&bench, 1);
     let shown = (back.observed_host, back.home, &back.pending);
@@ -117,7 +118,7 @@ fn a_name_with_a_planned_move_away_returns_until_its_date() {
 fn a_name_with_a_planned_move_to_a_drained_host_stays() {
     for days in [0, 31] {
         let mut bench = Bench::new(3, 0);
-        let date = bench.now_ms + 30 * DAY_MS;
+        let date = bench.now + 30 * DAY;
         bench.must(point(3, 1, Some(date), false));
         let before = row(&bench, 3).pending;
         bench.must(bench.drain(1));
@@ -138,7 +139,7 @@ fn a_name_with_a_planned_move_to_a_drained_host_stays() {
 #[test]
 fn a_planned_move_to_a_drained_host_is_dropped() {
     let mut bench = Bench::new(1, 0);
-    bench.must(point(1, 2, Some(bench.now_ms + 30 * DAY_MS), false));
+    bench.must(point(1, 2, Some(bench.now + 30 * DAY), false));
     bench.must(bench.drain(1));
     bench.settle();
     bench.must(bench.drain(2));
@@ -151,23 +152,23 @@ fn a_planned_move_to_a_drained_host_is_dropped() {
 
 #[test]
 fn a_host_of_a_planned_name_can_be_drained() {
-    for from_ms in [None, Some(31 * DAY_MS)] {
+    for starts_at in [None, Some(UnixTime::EPOCH + 31 * DAY)] {
         let mut bench = Bench::new(4, 0);
         let (new, on) = (name(5), host(1));
-        bench.must(Command::Name(NameCommand::Add { name: new, host: on, from_ms }));
+        bench.must(Command::Name(NameCommand::Add { name: new, host: on, starts_at }));
         let mut lost = bench.clone();
         bench.must(bench.drain(1));
         let moved = row(&bench, 5);
         assert_ne!(moved.desired_host(), Some(1));
         assert_eq!(
-            moved.pending.map(|pointing| pointing.from_ms > bench.now_ms),
-            Some(from_ms.is_some()),
+            moved.pending.map(|pointing| pointing.starts_at > bench.now),
+            Some(starts_at.is_some()),
             "the date stays"
         );
         bench.must(Command::Host(HostCommand::Resume { name: host(1) }));
         assert_eq!(row(&bench, 5).desired_host(), Some(1));
         bench.settle();
-        bench.now_ms = 40 * DAY_MS;
+        bench.now = UnixTime::EPOCH + 40 * DAY;
         bench.settle();
         assert_eq!((row(&bench, 5).observed_host, row(&bench, 5).home), (Some(1), 1));
 
@@ -186,7 +187,7 @@ fn a_host_without_an_address_cannot_resume() {
         let addresses = addresses.iter().map(|ip| ip.parse().unwrap()).collect();
         Command::Host(HostCommand::Set { name: host(1), addresses })
     };
-    bench.must(point(1, 2, Some(bench.now_ms + DAY_MS), false));
+    bench.must(point(1, 2, Some(bench.now + DAY), false));
     assert!(bench.why(set(&[])).contains("MX names point to mx1"), "until tomorrow");
     bench.must(bench.drain(1));
     bench.settle();
@@ -206,13 +207,13 @@ fn a_drain_does_not_wait_for_planned_moves_between_other_hosts() {
     let mut bench = Bench::new(4, 0);
     bench.must(point(1, 2, None, true));
     bench.publish();
-    bench.must(point(1, 3, Some(bench.now_ms + 30 * DAY_MS), false));
+    bench.must(point(1, 3, Some(bench.now + 30 * DAY), false));
     bench.must(bench.drain(1));
-    assert!(bench.state.accepts_mail(1, bench.now_ms), "caches have it");
+    assert!(bench.state.accepts_mail(1, bench.now), "caches have it");
     bench.settle();
-    assert!(!bench.state.accepts_mail(1, bench.now_ms), "not for 30 days");
+    assert!(!bench.state.accepts_mail(1, bench.now), "not for 30 days");
     bench.must(left(1, 0));
-    let due = bench.state.due(bench.now_ms);
+    let due = bench.state.due(bench.now);
     assert!(matches!(due.as_slice(), [Command::Host(_)]), "{due:?}");
 }
 
@@ -246,9 +247,9 @@ fn a_move_cannot_be_cancelled_if_the_old_host_leaves() {
 #[test]
 fn a_retirement_cannot_be_cancelled_if_the_host_leaves() {
     let mut bench = Bench::new(4, 0);
-    bench.must(retire(1, bench.now_ms + DAY_MS));
-    bench.now_ms += DAY_MS;
-    for command in bench.state.due(bench.now_ms) {
+    bench.must(retire(1, bench.now + DAY));
+    bench.now += DAY;
+    for command in bench.state.due(bench.now) {
         bench.must(command);
     }
     bench.must(bench.drain(1));
@@ -266,12 +267,12 @@ fn a_planned_move_does_not_keep_a_name_at_a_drained_host() {
     bench.must(bench.drain(1));
     let to = row(&bench, 1).desired_host().unwrap();
     let other = if to == 3 { 4 } else { 3 };
-    let date = bench.now_ms + 30 * DAY_MS;
+    let date = bench.now + 30 * DAY;
     bench.must(point(1, other, Some(date), false));
     bench.settle();
     assert_eq!(row(&bench, 1).observed_host, Some(to), "the drain continues until the date");
-    assert!(!bench.state.accepts_mail(1, bench.now_ms));
-    bench.now_ms = date;
+    assert!(!bench.state.accepts_mail(1, bench.now));
+    bench.now = date;
     bench.settle();
     assert_eq!(row(&bench, 1).observed_host, HostId::try_from(other).ok());
 }

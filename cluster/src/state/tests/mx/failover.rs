@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-
-const MINUTE_MS: u64 = 60_000;
+use crate::duration::{DAY, MINUTE};
 
 impl Bench {
     /// A fleet whose DNS is checked, so that names can move by themselves.
@@ -31,13 +30,13 @@ impl Bench {
     fn lead(&mut self, minutes: u64, up: &[HostId]) {
         let up = BTreeSet::from_iter(up.iter().copied());
         for _ in 0..minutes {
-            for step in self.state.failovers().due(&up, self.now_ms) {
+            for step in self.state.failovers().due(&up, self.now) {
                 self.must(step.into());
             }
             self.publish();
             self.must(Command::Tick);
             self.state = rebuilt(&self.state);
-            self.now_ms += MINUTE_MS;
+            self.now += MINUTE;
         }
     }
 
@@ -47,7 +46,7 @@ impl Bench {
     }
 
     fn wait(&self, n: usize) -> Option<FailoverWait> {
-        self.state.failovers().wait(self.state.names().get(&name(n))?, self.now_ms)
+        self.state.failovers().wait(self.state.names().get(&name(n))?, self.now)
     }
 }
 
@@ -55,10 +54,10 @@ impl Bench {
 fn names_leave_after_the_delay_and_return_after_twice_that() {
     let mut bench = Bench::with_failover(3, 9);
     bench.lose(3);
-    let at_ms = bench.now_ms + 15 * MINUTE_MS;
+    let at = bench.now + 15 * MINUTE;
     bench.lead(15, &[1, 2, 4]);
     assert_eq!(bench.hosts(), [1, 2, 3]);
-    assert_eq!(bench.wait(3), Some(FailoverWait::Leaves { host: 3, at_ms }));
+    assert_eq!(bench.wait(3), Some(FailoverWait::Leaves { host: 3, at }));
     bench.lead(1, &[1, 2, 4]);
     assert_eq!(bench.hosts(), [1, 2, 4], "no customer gets two names on one host");
     assert_eq!(bench.wait(3), Some(FailoverWait::Recovery { host: 3 }));
@@ -69,7 +68,7 @@ fn names_leave_after_the_delay_and_return_after_twice_that() {
     assert_eq!(bench.hosts(), [1, 2, 4], "a gap starts the wait again");
     bench.lead(1, &[1, 2, 3, 4]);
     assert_eq!((bench.hosts(), bench.wait(3)), (vec![1, 2, 3], None));
-    bench.now_ms += DAY_MS;
+    bench.now += DAY;
     bench.must(Command::Tick);
     assert!(!bench.state.parts().any(|part| matches!(part, Part::Failovers(_))));
 }
@@ -130,7 +129,7 @@ fn a_name_that_left_two_hosts_ends_at_its_home() {
 #[test]
 fn decisions_of_operators_stay() {
     let mut bench = Bench::with_failover(5, 0);
-    bench.must(point(5, 4, Some(bench.now_ms + 50 * MINUTE_MS), true));
+    bench.must(point(5, 4, Some(bench.now + 50 * MINUTE), true));
     bench.lose(1);
     bench.lead(16, &[2, 3]);
     assert!(!bench.hosts().contains(&1));

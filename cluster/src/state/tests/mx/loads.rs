@@ -1,6 +1,7 @@
 //! How names and loads are distributed.
 
 use super::*;
+use crate::duration::DAY;
 
 fn names_of(bench: &Bench, customer: &str) -> usize {
     bench.state.names().of_customer(customer).len()
@@ -36,7 +37,7 @@ fn a_customer_has_at_most_one_name_per_host() {
     bench.must(add(2, 2));
     bench.settle();
     assert_eq!(bench.state.names().customers_with_too_few().count(), 2);
-    bench.must(plan(&[], &[(5, 3)], bench.now_ms + 30 * DAY_MS));
+    bench.must(plan(&[], &[(5, 3)], bench.now + 30 * DAY));
     assert_eq!(
         bench.state.names().customers_with_too_few().count(),
         0,
@@ -55,19 +56,19 @@ fn loads(fleet: &Fleet) -> [u64; 4] {
 #[test]
 fn the_observed_load_moves_only_with_customers_and_names() {
     let mut bench = Bench::new(4, 8);
-    let seen = |bench: &Bench| loads(&Fleet::observed(&bench.state, bench.now_ms));
+    let seen = |bench: &Bench| loads(&Fleet::observed(&bench.state, bench.now));
     let before = seen(&bench);
-    bench.must(plan(&[1], &[(5, 2)], bench.now_ms + 30 * DAY_MS));
+    bench.must(plan(&[1], &[(5, 2)], bench.now + 30 * DAY));
     bench.must(announce());
     bench.settle();
     assert_eq!(seen(&bench), before, "nobody has moved");
-    assert_eq!(loads(&Fleet::planned(&bench.state, bench.now_ms))[0], 0, "the planner looks ahead");
+    assert_eq!(loads(&Fleet::planned(&bench.state, bench.now))[0], 0, "the planner looks ahead");
     for n in 1..=8 {
-        let survey = Survey::Moved { at_ms: bench.now_ms };
+        let survey = Survey::Moved { at: bench.now };
         bench.must(surveyed(&format!("c{n}"), survey));
     }
     let after = seen(&bench);
-    assert_eq!((after[0], after), (0, loads(&Fleet::after_migration(&bench.state, bench.now_ms))));
-    bench.must(point(3, 4, Some(bench.now_ms + DAY_MS), false));
+    assert_eq!((after[0], after), (0, loads(&Fleet::after_migration(&bench.state, bench.now))));
+    bench.must(point(3, 4, Some(bench.now + DAY), false));
     assert_eq!(seen(&bench), after, "its date has not come");
 }

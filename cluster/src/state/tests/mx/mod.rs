@@ -17,16 +17,16 @@ use proptest::prelude::*;
 use self::notifications::notified;
 use super::super::*;
 use super::rebuilt;
+use crate::clocks::testing::{EPOCH, at_ms};
+use crate::duration::{DAY, HOUR, SECOND};
 use crate::state::HostId;
-
-const DAY_MS: u64 = 86_400_000;
 
 /// A fleet with four hosts, a zone, and a clock that the test moves.
 #[derive(Clone)]
 struct Bench {
     state: State,
     index: u64,
-    now_ms: u64,
+    now: UnixTime,
 }
 
 fn name(n: usize) -> String {
@@ -39,7 +39,7 @@ fn host(n: usize) -> String {
 
 impl Bench {
     fn new(names: usize, customers: usize) -> Self {
-        let mut bench = Self { state: State::default(), index: 0, now_ms: DAY_MS };
+        let mut bench = Self { state: State::default(), index: 0, now: EPOCH + DAY };
         let new = |n: usize| NewHost {
             name: host(n),
             address: format!("192.0.2.{n}:7946"),
@@ -49,11 +49,11 @@ impl Bench {
         };
         bench.must(Command::Cluster(ClusterCommand::Bootstrap { host: new(1), seed: 1 }));
         for n in 2..=4 {
-            let (hash, expires_ms) = ([u8::try_from(n).unwrap(); 32], bench.now_ms + 1000);
+            let (hash, expires_at) = ([u8::try_from(n).unwrap(); 32], bench.now + SECOND);
             bench.must(Command::Cluster(ClusterCommand::IssueToken {
                 hash,
                 name: host(n),
-                expires_ms,
+                expires_at,
             }));
             bench.must(Command::Cluster(ClusterCommand::Join { token: hash, host: new(n) }));
         }
@@ -81,7 +81,7 @@ impl Bench {
     /// An announced migration of six customers; no notification is sent yet.
     fn announced() -> Self {
         let mut bench = Self::new(4, 6);
-        bench.must(plan(&[1], &[(5, 1)], bench.now_ms + 30 * DAY_MS));
+        bench.must(plan(&[1], &[(5, 1)], bench.now + 30 * DAY));
         bench.must(announce());
         bench.settle();
         bench
@@ -89,7 +89,7 @@ impl Bench {
 
     fn ask(&mut self, command: Command) -> Outcome {
         self.index += 1;
-        let request = Request::new(self.index.into(), "ops", self.now_ms, command);
+        let request = Request::new(self.index.into(), "ops", self.now, command);
         self.state.apply(self.index, &request)
     }
 
@@ -106,7 +106,7 @@ impl Bench {
     fn publish(&mut self) {
         let names: Vec<MxName> = self.state.names().iter().cloned().collect();
         for row in names {
-            let wanted = row.desired_record(self.now_ms, self.state.names().ttl());
+            let wanted = row.desired_record(self.now, self.state.names().ttl());
             let (host, ttl_s) = (wanted.map(|(host, _)| host), wanted.map_or(0, |(_, ttl)| ttl));
             if row.pending.is_some() || wanted.is_some_and(|(_, ttl)| ttl != row.ttl_s) {
                 // A change whose date has not come is not in DNS, and so not reported.
@@ -119,7 +119,7 @@ impl Bench {
     fn settle(&mut self) {
         for _ in 0..3 {
             self.publish();
-            self.now_ms += 2 * 3_600_000;
+            self.now += 2 * HOUR;
         }
         self.ask(Command::Tick).unwrap();
     }
@@ -142,14 +142,14 @@ impl Bench {
     }
 
     fn drain(&self, n: usize) -> Command {
-        let plan = Fleet::to_drain(&self.state, &host(n), self.now_ms).drain(&host(n));
+        let plan = Fleet::to_drain(&self.state, &host(n), self.now).drain(&host(n));
         let moves = plan.map(|plan| plan.moves).unwrap_or_default();
         let moves = moves.into_iter().map(|step| (step.name, step.to)).collect();
-        Command::Host(HostCommand::Drain { name: host(n), deadline_ms: None, moves })
+        Command::Host(HostCommand::Drain { name: host(n), deadline: None, moves })
     }
 
     fn check(&self) -> Result<(), TestCaseError> {
-        let stranded: Vec<_> = self.state.names().stranded(self.now_ms).collect();
+        let stranded: Vec<_> = self.state.names().stranded(self.now).collect();
         prop_assert!(stranded.is_empty(), "names of hosts out of service: {stranded:?}");
         for (customer, names) in self.state.names().assignments() {
             for name in names {
@@ -166,11 +166,11 @@ impl Bench {
 }
 
 fn add(n: usize, on: usize) -> Command {
-    Command::Name(NameCommand::Add { name: name(n), host: host(on), from_ms: None })
+    Command::Name(NameCommand::Add { name: name(n), host: host(on), starts_at: None })
 }
 
-fn point(n: usize, to: usize, from_ms: Option<u64>, rehome: bool) -> Command {
-    Command::Name(NameCommand::Point { moves: vec![(name(n), host(to))], from_ms, rehome })
+fn point(n: usize, to: usize, starts_at: Option<UnixTime>, rehome: bool) -> Command {
+    Command::Name(NameCommand::Point { moves: vec![(name(n), host(to))], starts_at, rehome })
 }
 
 fn remove_host(n: usize, force: bool) -> Command {
@@ -183,15 +183,15 @@ fn published(name: &str, host: Option<HostId>, ttl_s: u32) -> Command {
     Command::Name(NameCommand::Observed { name, host, ttl_s, addresses })
 }
 
-fn retire(n: usize, at_ms: u64) -> Command {
-    Command::Name(NameCommand::Retire { name: name(n), at_ms })
+fn retire(n: usize, at: UnixTime) -> Command {
+    Command::Name(NameCommand::Retire { name: name(n), at })
 }
 
-fn plan(retire: &[usize], introduce: &[(usize, usize)], ends_ms: u64) -> Command {
+fn plan(retire: &[usize], introduce: &[(usize, usize)], ends_at: UnixTime) -> Command {
     Command::Migration(MigrationCommand::Plan {
         retire: retire.iter().map(|n| name(*n)).collect(),
         introduce: introduce.iter().map(|(n, on)| (name(*n), host(*on))).collect(),
-        ends_ms,
+        ends_at,
         text: "mx1 goes away.".to_owned(),
     })
 }
@@ -223,9 +223,9 @@ fn surveyed_for(migration: u64, customer: &str, survey: Survey, adopted: &[usize
 #[test]
 fn bad_names_hosts_and_dates_are_refused_with_the_reason() {
     let mut bench = Bench::new(4, 4);
-    let add_named = |name: &str, host: &str, from_ms| {
+    let add_named = |name: &str, host: &str, starts_at| {
         let (name, host) = (name.to_owned(), host.to_owned());
-        Command::Name(NameCommand::Add { name, host, from_ms })
+        Command::Name(NameCommand::Add { name, host, starts_at })
     };
     let before = bench.tables();
     let expect = [
@@ -236,14 +236,14 @@ fn bad_names_hosts_and_dates_are_refused_with_the_reason() {
         (add_named("MX.relay.test", "mx1", None), "not a host name"),
         (add(1, 2), "mx-1.relay.test exists already"),
         (add_named("x.relay.test", "mx9", None), "there is no host mx9"),
-        (add_named("x.relay.test", "mx1", Some(5)), "in the past"),
-        (point(1, 2, Some(5), false), "in the past"),
+        (add_named("x.relay.test", "mx1", Some(at_ms(5))), "in the past"),
+        (point(1, 2, Some(at_ms(5)), false), "in the past"),
         (point(9, 2, None, false), "there is no MX name"),
-        (retire(1, 5), "in the past"),
-        (plan(&[1], &[], 5), "in the past"),
-        (plan(&[1, 1], &[], DAY_MS * 9), "given twice"),
-        (plan(&[], &[(1, 2)], DAY_MS * 9), "exists already"),
-        (plan(&[1, 2, 3, 4], &[], DAY_MS * 9), "would have no name left"),
+        (retire(1, at_ms(5)), "in the past"),
+        (plan(&[1], &[], at_ms(5)), "in the past"),
+        (plan(&[1, 1], &[], EPOCH + DAY * 9), "given twice"),
+        (plan(&[], &[(1, 2)], EPOCH + DAY * 9), "exists already"),
+        (plan(&[1, 2, 3, 4], &[], EPOCH + DAY * 9), "would have no name left"),
         (announce(), "there is no open migration"),
         (remove_host(1, false), "mail may still arrive at mx1 by mx-1.relay.test"),
         (remove_host(1, true), "mail may still arrive at mx1 by mx-1.relay.test"),
@@ -262,16 +262,16 @@ fn names_cannot_point_to_a_drained_host_and_a_used_host_cannot_be_removed() {
     assert!(bench.why(point(2, 1, None, false)).contains("being drained"));
     let retire = |force, moves| Command::Host(HostCommand::Retire { name: host(1), force, moves });
     assert!(bench.why(retire(false, Vec::new())).contains("mail may still arrive at mx1"));
-    assert!(bench.state.accepts_mail(1, bench.now_ms), "names lead to it until DNS is changed");
+    assert!(bench.state.accepts_mail(1, bench.now), "names lead to it until DNS is changed");
     bench.settle();
-    assert!(!bench.state.accepts_mail(1, bench.now_ms));
+    assert!(!bench.state.accepts_mail(1, bench.now));
     assert!(bench.why(retire(false, Vec::new())).contains("not counted its queue"));
     let applied = bench.state.applied_index();
     let left = |messages| Command::Host(HostCommand::QueueRemaining { id: 1, messages, applied });
     bench.must(left(7));
     assert!(bench.why(retire(false, Vec::new())).contains("still has 7 messages"));
     bench.must(left(0));
-    assert!(matches!(bench.state.due(bench.now_ms).as_slice(), [Command::Host(_)]));
+    assert!(matches!(bench.state.due(bench.now).as_slice(), [Command::Host(_)]));
     bench.must(retire(false, Vec::new()));
     assert!(bench.why(point(2, 1, None, false)).contains("retired"));
     bench.must(Command::Host(HostCommand::Resume { name: host(1) }));
@@ -293,10 +293,10 @@ fn a_used_name_is_not_removed_and_a_removed_one_not_reused() {
     let mut bench = Bench::new(4, 4);
     let remove = |force| Command::Name(NameCommand::Remove { name: name(1), force });
     assert!(bench.why(remove(false)).contains("has no retirement date"));
-    bench.must(retire(1, bench.now_ms + DAY_MS));
-    bench.now_ms += DAY_MS;
+    bench.must(retire(1, bench.now + DAY));
+    bench.now += DAY;
     assert!(bench.why(remove(false)).contains("would lose mail: c1"));
-    assert!(bench.state.due(bench.now_ms).is_empty(), "customers still use it");
+    assert!(bench.state.due(bench.now).is_empty(), "customers still use it");
     bench.must(remove(true));
     assert_ne!(
         bench.state.names().get(&name(1)).unwrap().status(),
@@ -312,8 +312,8 @@ fn a_used_name_is_not_removed_and_a_removed_one_not_reused() {
 #[test]
 fn a_migration_removes_names_only_when_no_customer_uses_them() {
     let mut bench = Bench::new(4, 6);
-    let ends_ms = bench.now_ms + 30 * DAY_MS;
-    bench.must(plan(&[1, 2], &[(5, 3), (6, 4)], ends_ms));
+    let ends_at = bench.now + 30 * DAY;
+    bench.must(plan(&[1, 2], &[(5, 3), (6, 4)], ends_at));
     let before: Vec<_> =
         bench.state.names().assignments().map(|(c, n)| (c.to_owned(), n.to_vec())).collect();
     bench.must(announce());
@@ -324,7 +324,7 @@ fn a_migration_removes_names_only_when_no_customer_uses_them() {
     bench.settle();
     bench.notify_all();
     assert!(bench.why(FINISH).contains("date has not come"));
-    bench.now_ms = ends_ms;
+    bench.now = ends_at;
     let affected: Vec<_> =
         before.iter().filter(|(_, n)| n.contains(&name(1)) || n.contains(&name(2))).collect();
     let why = bench.why(FINISH);
@@ -335,21 +335,21 @@ fn a_migration_removes_names_only_when_no_customer_uses_them() {
         u64::try_from(affected.len()).unwrap()
     );
     for (customer, _) in &affected {
-        bench.must(surveyed(customer, Survey::Moved { at_ms: ends_ms }));
+        bench.must(surveyed(customer, Survey::Moved { at: ends_at }));
     }
     let (customer, used) = (affected[0].0.clone(), affected[0].1[0].clone());
     let old = if used == name(1) || used == name(2) { used } else { affected[0].1[1].clone() };
     let counts = vec![TrafficCount { customer, name: Some(old), messages: 3 }];
     bench.must(Command::Traffic { counts });
     assert!(bench.why(FINISH).contains(&affected[0].0), "mail still arrives by the old name");
-    bench.now_ms += 4 * DAY_MS;
-    let due = bench.state.due(bench.now_ms);
+    bench.now += 4 * DAY;
+    let due = bench.state.due(bench.now);
     assert_eq!(due, [FINISH]);
     bench.must(FINISH);
     bench.settle();
     assert_eq!(bench.state.names().get(&name(1)).unwrap().status(), NameStatus::Removed);
     assert_eq!(
-        bench.state.notices().iter().next().unwrap().status(bench.now_ms),
+        bench.state.notices().iter().next().unwrap().status(bench.now),
         NoticeStatus::Resolved
     );
 }
@@ -360,7 +360,7 @@ fn a_cancelled_migration_keeps_a_new_name_that_customers_use() {
     let moved = bench.state.names().assignments().find(|(_, names)| names.contains(&name(5)));
     let moved = moved.unwrap().0.to_owned();
     // One of its domains has moved, another one has not.
-    bench.must(surveyed_with(&moved, Survey::Old { at_ms: 1 }, &[5, 4]));
+    bench.must(surveyed_with(&moved, Survey::Old { at: at_ms(1) }, &[5, 4]));
     assert_eq!(bench.state.migrations().step(&moved).unwrap().adopted, [name(5)]);
     bench.must(CANCEL);
     bench.settle();
@@ -371,7 +371,7 @@ fn a_cancelled_migration_keeps_a_new_name_that_customers_use() {
 #[test]
 fn a_cancelled_migration_keeps_a_new_name_for_notified_customers_that_may_use_it() {
     for (survey, expected) in
-        [(Survey::Unknown, Some(NameStatus::Active)), (Survey::Old { at_ms: 1 }, None)]
+        [(Survey::Unknown, Some(NameStatus::Active)), (Survey::Old { at: at_ms(1) }, None)]
     {
         let mut bench = Bench::announced();
         let rows: Vec<_> = bench.state.migrations().steps().map(|(id, _)| id.to_owned()).collect();
@@ -390,7 +390,7 @@ fn a_cancelled_migration_keeps_a_new_name_for_notified_customers_that_may_use_it
 fn old_migrations_are_deleted() {
     let mut bench = Bench::new(4, 1);
     for n in 1..=1002 {
-        assert_eq!(bench.must(plan(&[1], &[], bench.now_ms + DAY_MS)), n);
+        assert_eq!(bench.must(plan(&[1], &[], bench.now + DAY)), n);
         bench.must(CANCEL);
     }
     let ids: Vec<u64> = bench.state.migrations().iter().map(|migration| migration.id).collect();

@@ -1,10 +1,13 @@
 //! Hosted MTA-STS policies, and the senders that cache them.
 
+use std::time::Duration;
+
 use super::*;
+use crate::duration::DAY;
 
 const DOMAIN: &str = "c1.test";
 const TTL_S: u32 = 60;
-const TTL_MS: u64 = 60_000;
+const TTL: Duration = Duration::from_mins(1);
 
 fn setting(name: &str, value: &str) -> Command {
     SettingCommand::Set { name: name.to_owned(), value: Some(value.to_owned()) }.into()
@@ -38,7 +41,7 @@ impl Bench {
         assert!(!bench.state.parts().any(|part| matches!(part, Part::MtaSts(_))));
         bench.must(mode(DOMAIN, MtaStsMode::Enforce));
         bench.publish_id();
-        bench.now_ms += 30 * DAY_MS;
+        bench.now += 30 * DAY;
         bench
     }
 
@@ -51,31 +54,31 @@ impl Bench {
     }
 
     fn policy(&self) -> Option<MtaStsPolicy> {
-        self.state.mta_sts().policy(DOMAIN, self.now_ms)
+        self.state.mta_sts().policy(DOMAIN, self.now)
     }
 
     fn policy_wait(&self, n: usize) -> Option<MtaStsWait> {
-        self.state.mta_sts().wait(DOMAIN, &name(n), self.now_ms)
+        self.state.mta_sts().wait(DOMAIN, &name(n), self.now)
     }
 
-    fn caches_for(&self, ms: u64) -> Option<MtaStsWait> {
-        Some(MtaStsWait::Caches { until_ms: self.now_ms + TTL_MS + ms })
+    fn caches_for(&self, duration: Duration) -> Option<MtaStsWait> {
+        Some(MtaStsWait::Caches { until: self.now + TTL + duration })
     }
 }
 
 #[test]
 fn a_new_name_waits_for_the_id_and_then_for_cached_policies() {
     let mut bench = Bench::hosting();
-    bench.must(plan(&[1], &[(3, 3)], bench.now_ms + 30 * DAY_MS));
+    bench.must(plan(&[1], &[(3, 3)], bench.now + 30 * DAY));
     assert_eq!(bench.policy().unwrap().patterns, [1, 2, 3].map(name).into());
-    bench.now_ms += 10 * DAY_MS;
+    bench.now += 10 * DAY;
     assert_eq!((bench.policy_wait(1), bench.policy_wait(3)), (None, Some(MtaStsWait::Record)));
     bench.publish_id();
-    assert_eq!(bench.policy_wait(3), bench.caches_for(7 * DAY_MS));
+    assert_eq!(bench.policy_wait(3), bench.caches_for(7 * DAY));
     bench.must(mode("c2.test", MtaStsMode::Enforce));
-    let later = bench.state.mta_sts().wait("c2.test", &name(3), bench.now_ms);
+    let later = bench.state.mta_sts().wait("c2.test", &name(3), bench.now);
     assert_eq!(later, None, "all of its policies have the name");
-    bench.now_ms += 7 * DAY_MS + TTL_MS;
+    bench.now += 7 * DAY + TTL;
     assert_eq!(bench.policy_wait(3), None);
 }
 
@@ -84,20 +87,20 @@ fn the_wait_follows_the_lifetime_of_the_policies_that_senders_have() {
     let mut bench = Bench::hosting();
     bench.must(setting("mta_sts.max_age", "1d"));
     bench.publish_id();
-    bench.now_ms += DAY_MS;
+    bench.now += DAY;
     bench.must(add(3, 3));
     bench.publish_id();
     assert_eq!(
         bench.policy_wait(3),
-        bench.caches_for(6 * DAY_MS),
+        bench.caches_for(6 * DAY),
         "lowering it does not help at once"
     );
-    bench.now_ms += 7 * DAY_MS;
+    bench.now += 7 * DAY;
     bench.must(add(4, 4));
     bench.publish_id();
     bench.must(setting("mta_sts.max_age", "30d"));
     bench.publish_id();
-    assert_eq!(bench.policy_wait(4), bench.caches_for(DAY_MS), "the longer policies have the name");
+    assert_eq!(bench.policy_wait(4), bench.caches_for(DAY), "the longer policies have the name");
 }
 
 #[test]
@@ -106,8 +109,8 @@ fn a_name_below_a_wildcard_that_all_senders_have_does_not_wait() {
     bench.must(setting("mta_sts.wildcard", "on"));
     bench.publish_id();
     bench.must(add(3, 3));
-    assert_eq!(bench.policy_wait(3), bench.caches_for(7 * DAY_MS));
-    bench.now_ms += 8 * DAY_MS;
+    assert_eq!(bench.policy_wait(3), bench.caches_for(7 * DAY));
+    bench.now += 8 * DAY;
     bench.must(add(4, 4));
     bench.must(setting("mta_sts.wildcard", "off"));
     assert_eq!([1, 3, 4].map(|n| bench.policy_wait(n)), [None; 3]);
@@ -127,7 +130,7 @@ fn other_hosts_are_added_at_once_and_removed_late() {
     };
     assert_eq!(others(&bench), ["new.c1.test", "old.c1.test"]);
     assert!(bench.id() > id);
-    bench.now_ms += 7 * DAY_MS;
+    bench.now += 7 * DAY;
     bench.must(observed(&["new.c1.test"]));
     assert_eq!(others(&bench), ["new.c1.test"]);
 }
@@ -138,15 +141,15 @@ fn a_policy_ends_with_the_mode_none_until_earlier_ones_have_expired() {
     for end in [mode(DOMAIN, MtaStsMode::Off), remove] {
         let mut bench = Bench::hosting();
         bench.must(end);
-        bench.now_ms += 30 * DAY_MS;
+        bench.now += 30 * DAY;
         bench.publish_id();
-        bench.now_ms += 7 * DAY_MS;
+        bench.now += 7 * DAY;
         assert_eq!(bench.must(MtaStsCommand::Expire.into()), 0);
         assert_eq!(bench.policy().unwrap().mode, MtaStsMode::Off);
-        bench.now_ms += TTL_MS;
-        assert!(bench.policy().is_none() && bench.state.mta_sts().has_expired(bench.now_ms));
+        bench.now += TTL;
+        assert!(bench.policy().is_none() && bench.state.mta_sts().has_expired(bench.now));
         assert_eq!(bench.must(MtaStsCommand::Expire.into()), 1);
-        assert!(!bench.state.mta_sts().has_expired(bench.now_ms));
+        assert!(!bench.state.mta_sts().has_expired(bench.now));
     }
 }
 
@@ -154,7 +157,7 @@ fn a_policy_ends_with_the_mode_none_until_earlier_ones_have_expired() {
 struct Sender {
     id: u64,
     policy: MtaStsPolicy,
-    at_ms: u64,
+    at: UnixTime,
 }
 
 proptest! {
@@ -183,12 +186,12 @@ proptest! {
             };
             let _refused_or_not = bench.ask(command);
             prop_assert!(bench.policy() == before.1 || bench.id() > before.0);
-            bench.now_ms += [0, 1000, DAY_MS, 2 * DAY_MS][n];
-            let now_ms = bench.now_ms;
-            senders.retain(|sender| now_ms < sender.at_ms + 1000 * sender.policy.max_age_s);
-            senders.iter_mut().filter(|s| s.id == id_in_dns).for_each(|s| s.at_ms = now_ms);
+            bench.now += [Duration::ZERO, SECOND, DAY, 2 * DAY][n];
+            let now = bench.now;
+            senders.retain(|sender| now < sender.at + Duration::from_secs(sender.policy.max_age_s));
+            senders.iter_mut().filter(|s| s.id == id_in_dns).for_each(|s| s.at = now);
             let fetched = bench.policy().filter(|policy| policy.mode != MtaStsMode::Off);
-            senders.extend(fetched.map(|policy| Sender { id: id_in_dns, policy, at_ms: now_ms }));
+            senders.extend(fetched.map(|policy| Sender { id: id_in_dns, policy, at: now }));
             let is_advised = |n: &usize| {
                 let row = bench.state.names().get(&name(*n));
                 row.is_some_and(|row| !row.is_removed()) && bench.policy_wait(*n).is_none()
@@ -198,7 +201,7 @@ proptest! {
                 prop_assert!(senders.iter().all(|s| s.policy.patterns.iter().any(allows)), "{n}");
             }
         }
-        let restored = rebuilt(&bench.state).mta_sts().policy(DOMAIN, bench.now_ms);
+        let restored = rebuilt(&bench.state).mta_sts().policy(DOMAIN, bench.now);
         prop_assert_eq!(restored, bench.policy());
     }
 }

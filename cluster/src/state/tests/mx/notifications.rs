@@ -1,6 +1,7 @@
 //! Notifications to customers about a migration: who was notified, and who is notified next.
 
 use super::*;
+use crate::duration::DAY;
 
 const REMIND: Command = Command::Migration(MigrationCommand::Remind);
 
@@ -33,15 +34,15 @@ impl Bench {
     /// The date has come but customers block the migration: its notice is updated once.
     pub(super) fn report_overdue(&mut self) {
         let overdue = Command::Migration(MigrationCommand::Overdue);
-        for command in self.state.due(self.now_ms) {
+        for command in self.state.due(self.now) {
             assert_eq!(command, overdue);
             self.must(command);
         }
-        assert!(self.state.due(self.now_ms).is_empty());
+        assert!(self.state.due(self.now).is_empty());
         assert!(self.ask(overdue).is_err());
         let notice = self.state.notices().iter().next().unwrap();
         assert!(notice.updates.last().unwrap().text.contains("still use the old names"));
-        assert!(self.state.migrations().overdue_customers(self.now_ms) > 0);
+        assert!(self.state.migrations().overdue_customers(self.now) > 0);
     }
 
     fn step(&self, customer: &str) -> &MigrationStep {
@@ -99,7 +100,7 @@ fn the_next_migration_waits_until_notified_customers_got_the_cancellation() {
     }
     bench.must(CANCEL);
     bench.settle();
-    let next = plan(&[1], &[], bench.now_ms + 30 * DAY_MS);
+    let next = plan(&[1], &[], bench.now + 30 * DAY);
     for (at, customer) in moving.iter().enumerate().skip(1) {
         let why = bench.why(next.clone());
         let left = text::counted(moving.len() - at);
@@ -117,17 +118,17 @@ fn the_next_migration_waits_for_cancellation_notifications_for_a_day_at_most() {
     let mut bench = Bench::announced();
     bench.notify_all();
     bench.must(CANCEL);
-    let next = plan(&[1], &[], bench.now_ms + 30 * DAY_MS);
+    let next = plan(&[1], &[], bench.now + 30 * DAY);
     assert!(bench.why(next.clone()).contains("must first be notified"));
-    bench.now_ms += DAY_MS;
+    bench.now += DAY;
     bench.must(next);
 }
 
 #[test]
 fn a_new_name_gets_its_share_of_customers_and_only_they_are_notified() {
     let mut bench = Bench::new(3, 40);
-    bench.must(plan(&[], &[(5, 4)], bench.now_ms + 30 * DAY_MS));
-    let after = Fleet::after_migration(&bench.state, bench.now_ms);
+    bench.must(plan(&[], &[(5, 4)], bench.now + 30 * DAY));
+    let after = Fleet::after_migration(&bench.state, bench.now);
     let load = |host: usize| -> u64 {
         after.names.iter().filter(|name| name.host == Some(host)).map(|name| name.load).sum()
     };
@@ -154,15 +155,15 @@ fn a_migration_is_overdue_only_after_its_date_and_with_blockers() {
     let mut bench = Bench::announced();
     let overdue = Command::Migration(MigrationCommand::Overdue);
     assert!(bench.ask(overdue.clone()).is_err());
-    assert_eq!(bench.state.migrations().overdue_customers(bench.now_ms), 0);
+    assert_eq!(bench.state.migrations().overdue_customers(bench.now), 0);
     let customers: Vec<String> =
         bench.state.migrations().steps().map(|(customer, _)| customer.to_owned()).collect();
     for customer in customers {
-        bench.must(surveyed(&customer, Survey::Moved { at_ms: 1 }));
+        bench.must(surveyed(&customer, Survey::Moved { at: UnixTime::from_ms(1) }));
     }
-    bench.now_ms += 30 * DAY_MS;
+    bench.now += 30 * DAY;
     assert!(bench.ask(overdue).is_err());
-    assert_eq!(bench.state.due(bench.now_ms), [FINISH]);
+    assert_eq!(bench.state.due(bench.now), [FINISH]);
 }
 
 #[test]
@@ -171,8 +172,8 @@ fn a_migration_whose_notice_would_be_too_long_cannot_be_planned() {
     let plan = |bytes: usize| {
         let name = |n| (format!("{}{n:03}.relay.test", "x".repeat(57)), host(1));
         let (introduce, text) = ((0..100).map(name).collect(), "x".repeat(bytes));
-        let ends_ms = 90 * DAY_MS;
-        Command::Migration(MigrationCommand::Plan { retire: Vec::new(), introduce, ends_ms, text })
+        let ends_at = UnixTime::EPOCH + 90 * DAY;
+        Command::Migration(MigrationCommand::Plan { retire: Vec::new(), introduce, ends_at, text })
     };
     assert!(bench.why(plan(4000)).contains("too long for one notice"));
     bench.must(plan(2000));

@@ -1,15 +1,18 @@
 //! Random commands: names point to hosts that accept mail, and cancelling restores the state.
 
+use std::time::Duration;
+
 use proptest::collection::vec;
 
 use super::*;
+use crate::duration::{DAY, MINUTE, millis};
 
 #[derive(Debug, Clone)]
 enum Op {
     Add(usize, usize),
-    Point(usize, usize, Option<u64>, bool),
+    Point(usize, usize, Option<Duration>, bool),
     Stay(usize),
-    Retire(usize, u64),
+    Retire(usize, Duration),
     Keep(usize),
     Remove(usize),
     Drain(usize),
@@ -18,26 +21,27 @@ enum Op {
     RetireHost(usize),
     RemoveHost(usize),
     Assign(usize, usize, usize),
-    Plan(Vec<usize>, Vec<(usize, usize)>, u64),
+    Plan(Vec<usize>, Vec<(usize, usize)>, Duration),
     Announce,
     Finish,
     Cancel,
     Moved(usize),
     Publish,
     Due,
-    Later(u64),
+    Later(Duration),
 }
 
 fn ops() -> impl Strategy<Value = Op> {
     let (n, h) = (1_usize..10, 1_usize..5);
-    let later = prop_oneof![Just(60_000_u64), Just(3_600_000), Just(DAY_MS), Just(10 * DAY_MS)];
-    let date = prop::option::weighted(0.3, 1_u64..20 * DAY_MS);
+    let later = prop_oneof![Just(MINUTE), Just(HOUR), Just(DAY), Just(10 * DAY)];
+    let ahead = || (1..millis(20 * DAY)).prop_map(Duration::from_millis);
+    let date = prop::option::weighted(0.3, ahead());
     prop_oneof![
         2 => (n.clone(), h.clone()).prop_map(|(n, h)| Op::Add(n, h)),
         4 => (n.clone(), h.clone(), date, any::<bool>())
             .prop_map(|(n, h, d, r)| Op::Point(n, h, d, r)),
         2 => n.clone().prop_map(Op::Stay),
-        2 => (n.clone(), 1..20 * DAY_MS).prop_map(|(n, d)| Op::Retire(n, d)),
+        2 => (n.clone(), ahead()).prop_map(|(n, d)| Op::Retire(n, d)),
         1 => n.clone().prop_map(Op::Keep),
         2 => n.clone().prop_map(Op::Remove),
         3 => h.clone().prop_map(Op::Drain),
@@ -46,7 +50,7 @@ fn ops() -> impl Strategy<Value = Op> {
         2 => h.clone().prop_map(Op::RetireHost),
         1 => h.clone().prop_map(Op::RemoveHost),
         2 => (1_usize..6, n.clone(), n.clone()).prop_map(|(c, a, b)| Op::Assign(c, a, b)),
-        3 => (vec(n.clone(), 0..3), vec((n, h), 0..3), 1..20 * DAY_MS)
+        3 => (vec(n.clone(), 0..3), vec((n, h), 0..3), ahead())
             .prop_map(|(r, i, d)| Op::Plan(r, i, d)),
         3 => Just(Op::Announce),
         1 => Just(Op::Finish),
@@ -60,7 +64,7 @@ fn ops() -> impl Strategy<Value = Op> {
 
 /// Events between a change and its cancellation.
 fn half_way() -> impl Strategy<Value = Op> {
-    prop_oneof![Just(Op::Publish), Just(Op::Later(60_000)), Just(Op::Announce)]
+    prop_oneof![Just(Op::Publish), Just(Op::Later(MINUTE)), Just(Op::Announce)]
 }
 
 /// `PROPTEST_CASES` sets a larger number.
@@ -78,9 +82,9 @@ impl Bench {
         let service = |command| Some(Command::Host(command));
         match op {
             Op::Add(n, h) => Some(add(*n, *h)),
-            Op::Point(n, h, d, r) => Some(point(*n, *h, d.map(|d| self.now_ms + d), *r)),
+            Op::Point(n, h, d, r) => Some(point(*n, *h, d.map(|d| self.now + d), *r)),
             Op::Stay(n) => Some(Command::Name(NameCommand::CancelMove { name: name(*n) })),
-            Op::Retire(n, d) => Some(retire(*n, self.now_ms + d)),
+            Op::Retire(n, d) => Some(retire(*n, self.now + *d)),
             Op::Keep(n) => Some(Command::Name(NameCommand::CancelRetire { name: name(*n) })),
             Op::Remove(n) => {
                 Some(Command::Name(NameCommand::Remove { name: name(*n), force: false }))
@@ -100,13 +104,13 @@ impl Bench {
                 let names = vec![name(*a), name(*b)];
                 Some(Command::Customer(CustomerCommand::AssignNames { id: format!("c{c}"), names }))
             }
-            Op::Plan(r, i, d) => Some(plan(r, i, self.now_ms + d)),
+            Op::Plan(r, i, d) => Some(plan(r, i, self.now + *d)),
             Op::Announce => Some(announce()),
             Op::Finish => Some(FINISH),
             Op::Cancel => Some(CANCEL),
             Op::Moved(c) => {
                 let newest = self.state.migrations().newest()?;
-                let survey = Survey::Moved { at_ms: self.now_ms };
+                let survey = Survey::Moved { at: self.now };
                 Some(surveyed_for(newest.id, &format!("c{c}"), survey, &[]))
             }
             Op::Publish | Op::Due | Op::Later(_) => None,
@@ -116,9 +120,9 @@ impl Bench {
     fn run(&mut self, op: &Op) {
         match op {
             Op::Publish => self.publish(),
-            Op::Later(ms) => self.now_ms += ms,
+            Op::Later(pause) => self.now += *pause,
             Op::Due => {
-                for command in self.state.due(self.now_ms) {
+                for command in self.state.due(self.now) {
                     self.must(command);
                 }
             }

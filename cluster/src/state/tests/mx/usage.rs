@@ -1,6 +1,7 @@
 //! Customers are assigned the names that their MX records have.
 
 use super::*;
+use crate::duration::DAY;
 use crate::state::{Need, UsedNames};
 
 /// Four names and two customers, with this cluster version.
@@ -56,17 +57,17 @@ fn a_migration_concerns_those_with_an_old_name_and_those_without_an_answer() {
     let mut bench = bench();
     bench.must(found("c1", &[1], false));
     bench.must(found("c2", &[2, 3], true));
-    bench.must(plan(&[1], &[(5, 1)], bench.now_ms + DAY_MS));
+    bench.must(plan(&[1], &[(5, 1)], bench.now + DAY));
     bench.must(announce());
     bench.settle();
     let assigned = bench.state.names().of_customer("c1").to_vec();
     bench.must(found("c1", &[1], false));
     assert!(bench.state.names().of_customer("c1") == assigned && assigned != [name(1)]);
-    bench.must(surveyed("c1", Survey::Old { at_ms: 1 }));
+    bench.must(surveyed("c1", Survey::Old { at: UnixTime::from_ms(1) }));
     let needs = |bench: &Bench| ["c1", "c2"].map(|id| bench.state.migrations().need(id));
     assert_eq!(needs(&bench), [Need::Change, Need::Unknown]);
     assert_eq!(bench.state.migrations().blockers().len(), 2);
-    bench.must(surveyed("c2", Survey::Moved { at_ms: 1 }));
+    bench.must(surveyed("c2", Survey::Moved { at: UnixTime::from_ms(1) }));
     assert_eq!(needs(&bench), [Need::Change, Need::Nothing]);
     let (customers, without_contact) = (vec!["c1".to_owned()], Vec::new());
     let sent = MigrationCommand::Notified { migration: 1, round: 1, customers, without_contact };

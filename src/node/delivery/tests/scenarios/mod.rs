@@ -22,7 +22,8 @@ use std::sync::mpsc;
 use mxfleet_base::smtp::Authentication;
 use mxfleet_base::smtp::authentication::{Checked, Finding};
 use mxfleet_base::system::{clock, simulated};
-use mxfleet_cluster::{DomainOptions, parse_duration_ms};
+use mxfleet_cluster::DomainOptions;
+use mxfleet_cluster::duration::parse_duration;
 use mxfleet_delivery::schedule;
 
 use self::output::Output;
@@ -54,9 +55,7 @@ impl Scenario {
             ["domain", name, servers, ref options @ ..] => self.add(name, servers, options).await,
             ["set", name, value] => self.world.set(name, value).await,
             ["send", ref words @ ..] => self.send(words).await,
-            ["wait", time] => {
-                self.wait(Duration::from_millis(parse_duration_ms(time).unwrap())).await
-            }
+            ["wait", time] => self.wait(parse_duration(time).unwrap()).await,
             ["restart"] => {
                 let limits = self.world.deliveries.limits().clone();
                 self.world = self.world.restart(limits).await;

@@ -190,7 +190,7 @@ impl<'a> Run<'a> {
     }
 
     fn chunk(&mut self, id: EntryId, text: Vec<u8>) {
-        self.pace(text.len() as u64);
+        self.throttle(text.len() as u64);
         let (answer, answered) = oneshot::channel();
         self.shared.queue.push(Request::Chunk { id, text, answer, room: None });
         // If this fails, the copy of the entry fails because of the missing chunk.
@@ -198,7 +198,7 @@ impl<'a> Run<'a> {
     }
 
     fn send(&mut self, what: CopyOf, bytes: u64) {
-        self.pace(bytes);
+        self.throttle(bytes);
         let (answer, answered) = mpsc::channel();
         self.shared.queue.push(Request::Copy(Box::new(Copy { what, answer })));
         self.waiting.push(answered);
@@ -219,7 +219,7 @@ impl<'a> Run<'a> {
     }
 
     /// Wait as long as needed to observe `compact_bytes_per_second`.
-    fn pace(&mut self, bytes: u64) {
+    fn throttle(&mut self, bytes: u64) {
         self.bytes += bytes;
         let rate = self.shared.limits.compact_bytes_per_second.max(1);
         let due = Duration::from_millis(self.bytes.saturating_mul(1000) / rate);

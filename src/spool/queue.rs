@@ -224,7 +224,7 @@ impl Queue {
     pub(super) fn take(
         &self,
         taken: &mut Vec<Request>,
-        pace: &mut Pace,
+        rate: &mut CommitRate,
         deadline: Option<Instant>,
     ) {
         taken.clear();
@@ -237,10 +237,10 @@ impl Queue {
             }
             self.sleep(&mut state, 1, left);
         }
-        if state.commits > 0 && pace.is_fast() {
-            self.linger(&mut state, pace.is_crowded());
+        if state.commits > 0 && rate.is_fast() {
+            self.linger(&mut state, rate.is_crowded());
         }
-        pace.record_round(state.commits, Instant::now());
+        rate.record_round(state.commits, Instant::now());
         state.commits = 0;
         std::mem::swap(&mut state.requests, taken);
     }
@@ -293,7 +293,7 @@ fn kib(bytes: usize) -> usize {
 
 /// Measures how fast commits arrive.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct CommitRate {
     last: Option<Instant>,
     /// Moving average of the time between commits.
     between: Duration,
@@ -301,7 +301,7 @@ pub(super) struct Pace {
     round: usize,
 }
 
-impl Pace {
+impl CommitRate {
     pub(super) fn new() -> Self {
         Self { last: None, between: Duration::from_secs(1), round: 0 }
     }
@@ -336,35 +336,35 @@ impl Pace {
 mod tests {
     use super::*;
 
-    fn pace(between: Duration, commits: usize, rounds: u32) -> Pace {
-        let mut pace = Pace::new();
+    fn rate(between: Duration, commits: usize, rounds: u32) -> CommitRate {
+        let mut rate = CommitRate::new();
         let start = Instant::now();
         for round in 0..rounds {
-            pace.record_round(commits, start + between * round);
+            rate.record_round(commits, start + between * round);
         }
-        pace
+        rate
     }
 
     #[test]
     fn the_writer_waits_only_while_commits_arrive_fast() {
-        assert!(!pace(Duration::from_millis(10), 1, 1000).is_fast());
-        assert!(!pace(Duration::from_millis(1), 1, 1000).is_fast());
-        assert!(pace(Duration::from_micros(150), 1, 100).is_fast());
-        assert!(pace(Duration::from_millis(2), 20, 100).is_fast());
-        assert!(!Pace::new().is_fast());
+        assert!(!rate(Duration::from_millis(10), 1, 1000).is_fast());
+        assert!(!rate(Duration::from_millis(1), 1, 1000).is_fast());
+        assert!(rate(Duration::from_micros(150), 1, 100).is_fast());
+        assert!(rate(Duration::from_millis(2), 20, 100).is_fast());
+        assert!(!CommitRate::new().is_fast());
     }
 
     #[test]
     fn a_burst_after_a_pause_is_fast_again() {
-        let mut pace = pace(Duration::from_micros(150), 1, 100);
+        let mut rate = rate(Duration::from_micros(150), 1, 100);
         let mut now = Instant::now() + Duration::from_secs(60);
-        pace.record_round(1, now);
-        assert!(!pace.is_fast());
+        rate.record_round(1, now);
+        assert!(!rate.is_fast());
         for _ in 0..40 {
             now += Duration::from_micros(150);
-            pace.record_round(1, now);
+            rate.record_round(1, now);
         }
-        assert!(pace.is_fast());
+        assert!(rate.is_fast());
     }
 
     #[tokio::test]

@@ -21,7 +21,7 @@ use super::error::SpoolError;
 use super::format::{Cut, Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::index::{Index, IndexEntry};
 use super::item::UpdateItem;
-use super::queue::{Commit, CopyOf, Pace, Receipt, Request};
+use super::queue::{Commit, CommitRate, CopyOf, Receipt, Request};
 use super::record::{self, EntryChange, EntryMeta, Part};
 use super::shared::Shared;
 use super::state::StatusUpdate;
@@ -110,10 +110,10 @@ impl Writer {
 
     /// Serve requests until [`Request::Close`].
     pub(super) fn run(mut self) {
-        let (mut requests, mut pace) = (Vec::new(), Pace::new());
+        let (mut requests, mut rate) = (Vec::new(), CommitRate::new());
         loop {
             let deadline = [self.sync_due, self.retry_at].into_iter().flatten().min();
-            self.shared.queue.take(&mut requests, &mut pace, deadline);
+            self.shared.queue.take(&mut requests, &mut rate, deadline);
             let mut close = None;
             for request in requests.drain(..) {
                 match request {

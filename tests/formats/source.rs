@@ -28,7 +28,7 @@ const LAYERS: [&str; 5] = ["cluster/", "src/", "src/admin/", "src/web/", "src/cl
 /// The spool encodes these without serde.
 const WITHOUT_SERDE: [&str; 3] = ["Hold", "RemovalReason", "StatusUpdate"];
 
-struct Found {
+struct Declarations {
     path: String,
     outline: Outline,
     /// Whether it can be part of a format.
@@ -37,7 +37,7 @@ struct Found {
 
 /// In order of name.
 pub(super) fn formats() -> Vec<Outline> {
-    let (mut types, mut wanted) = (BTreeMap::<String, Vec<Found>>::new(), Vec::new());
+    let (mut types, mut wanted) = (BTreeMap::<String, Vec<Declarations>>::new(), Vec::new());
     for path in ["cluster/src", "src"].iter().flat_map(|folder| files(folder)) {
         let text = std::fs::read_to_string(root().join(&path)).unwrap();
         for item in syn::parse_file(&text).unwrap().items {
@@ -50,7 +50,7 @@ pub(super) fn formats() -> Vec<Outline> {
             }
             let is_encodable = derives || is_manual || outline.line.starts_with("type ");
             let namesakes = types.entry(outline.name().to_owned()).or_default();
-            namesakes.push(Found { path: path.clone(), outline, is_encodable });
+            namesakes.push(Declarations { path: path.clone(), outline, is_encodable });
         }
     }
     let mut formats = BTreeSet::new();
@@ -68,7 +68,7 @@ pub(super) fn formats() -> Vec<Outline> {
 }
 
 /// What a name in the file `path` may refer to: the type in that file, or else each with that name.
-fn meanings<'a>(namesakes: &'a [Found], path: &str) -> Vec<&'a Found> {
+fn meanings<'a>(namesakes: &'a [Declarations], path: &str) -> Vec<&'a Declarations> {
     let layer = |path: &str| LAYERS.iter().rposition(|layer| path.starts_with(layer));
     let named = namesakes.iter().filter(|found| layer(&found.path) <= layer(path));
     let (here, elsewhere): (Vec<_>, Vec<_>) = named.partition(|found| found.path == path);

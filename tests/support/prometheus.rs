@@ -17,7 +17,7 @@ pub fn rules() -> PathBuf {
 
 /// The speed of the rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pace {
+pub enum Speed {
     /// As in production.
     Production,
     /// Sixty times faster: a minute in a rule takes a second.
@@ -35,12 +35,12 @@ pub struct Prometheus {
 
 impl Prometheus {
     /// Monitor these nodes with the configuration of `ops/prometheus`, but scrape every second.
-    pub fn watching(fleet: &Fleet, pace: Pace) -> Self {
+    pub fn watching(fleet: &Fleet, speed: Speed) -> Self {
         let folder = scratch();
         let (address, prober) = (free_address(), free_address());
         for name in ["recording.yml", "alerts.yml"] {
             let text = std::fs::read_to_string(rules().join(name)).unwrap();
-            let text = if pace == Pace::SixtyTimes { hurried(&text) } else { text };
+            let text = if speed == Speed::SixtyTimes { hurried(&text) } else { text };
             std::fs::write(folder.path().join(name), text).unwrap();
         }
         let config = folder.path().join("prometheus.yml");

@@ -24,11 +24,11 @@ const RUN: Duration = Duration::from_secs(20);
 
 /// Node `id` of `nodes` reports its share of the rate.
 async fn reporter(node: mxfleet_cluster::Cluster, id: HostId, nodes: HostId) {
-    let mut pace = tokio::time::interval(LINGER);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut ticks = tokio::time::interval(LINGER);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (begun, mut sequence, mut reported) = (Instant::now(), 0, 0);
     loop {
-        pace.tick().await;
+        ticks.tick().await;
         // Rejections during the last report go into the next one.
         let gathered = (begun.elapsed().as_secs_f64() * RATE as f64 / nodes as f64) as usize;
         if gathered == reported {

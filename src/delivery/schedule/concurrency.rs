@@ -33,7 +33,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Limits of all servers.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PaceBounds {
+pub(super) struct WindowBounds {
     pub(super) window_start: u32,
     pub(super) probe_pause_min: Duration,
     pub(super) probe_pause_max: Duration,
@@ -100,7 +100,7 @@ impl Failing {
 }
 
 impl ConcurrencyWindow {
-    pub(super) fn new(bounds: &PaceBounds, limit: Limit) -> Self {
+    pub(super) fn new(bounds: &WindowBounds, limit: Limit) -> Self {
         let window = bounds.window_start.max(1);
         Self {
             window,
@@ -118,7 +118,7 @@ impl ConcurrencyWindow {
     }
 
     /// Without a limit, and with this number of open connections.
-    pub(super) fn in_use(bounds: &PaceBounds, connections: u32) -> Self {
+    pub(super) fn in_use(bounds: &WindowBounds, connections: u32) -> Self {
         let concurrency = Self::new(bounds, Limit::Default(u32::MAX));
         Self { connections, window: concurrency.window.max(connections), ..concurrency }
     }
@@ -333,7 +333,7 @@ impl ConcurrencyWindow {
 
 /// A failure of a connection.
 pub(super) struct Setback<'a> {
-    pub(super) bounds: &'a PaceBounds,
+    pub(super) bounds: &'a WindowBounds,
     pub(super) error: &'a Failure,
     pub(super) now: ScheduleTime,
     pub(super) entropy: u64,
@@ -346,7 +346,7 @@ mod tests {
     use super::*;
     use crate::schedule::tests::REFUSED;
 
-    const BOUNDS: PaceBounds = PaceBounds {
+    const BOUNDS: WindowBounds = WindowBounds {
         window_start: 4,
         probe_pause_min: Duration::from_secs(5),
         probe_pause_max: Duration::from_mins(5),

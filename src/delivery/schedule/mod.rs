@@ -46,7 +46,7 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Destination;
 
-use concurrency::PaceBounds;
+use concurrency::WindowBounds;
 use connections::Connection;
 use job::Lane;
 use servers::Servers;
@@ -105,7 +105,7 @@ impl<I: Id> Schedule<I> {
             seed,
             connections_max: bounds.connections_max.max(1),
             jobs: Jobs::new(epoch),
-            servers: Servers::new(PaceBounds {
+            servers: Servers::new(WindowBounds {
                 window_start: bounds.window_start,
                 probe_pause_min: bounds.probe_pause_min,
                 probe_pause_max: bounds.probe_pause_max,

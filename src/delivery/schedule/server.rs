@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use super::concurrency::{ConcurrencyWindow, PaceBounds};
+use super::concurrency::{ConcurrencyWindow, WindowBounds};
 use super::terms::Limit;
 use super::time::ScheduleTime;
 
@@ -39,7 +39,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(key: Option<ServerKey>, bounds: &PaceBounds, limit: Limit) -> Self {
+    pub(super) fn new(key: Option<ServerKey>, bounds: &WindowBounds, limit: Limit) -> Self {
         Self {
             key,
             concurrency: ConcurrencyWindow::new(bounds, limit),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::net::SocketAddr;
 
-use super::concurrency::{ConcurrencyWindow, PaceBounds};
+use super::concurrency::{ConcurrencyWindow, WindowBounds};
 use super::destination::DestinationQueue;
 use super::server::{Server, ServerKey};
 use super::table::Table;
@@ -16,7 +16,7 @@ use super::{Id, Jobs, Limit};
 pub(super) struct Servers {
     pub(super) rows: Table<Server>,
     numbers: HashMap<ServerKey, u32>,
-    pub(super) bounds: PaceBounds,
+    pub(super) bounds: WindowBounds,
     /// Servers that may get a connection for a due job, in order.
     pub(super) ready: VecDeque<u32>,
     alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
@@ -27,7 +27,7 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) fn new(bounds: PaceBounds) -> Self {
+    pub(super) fn new(bounds: WindowBounds) -> Self {
         Self {
             rows: Table::new(),
             numbers: HashMap::new(),
@@ -176,7 +176,7 @@ impl Servers {
     pub(super) fn record<R>(
         &mut self,
         number: u32,
-        change: impl FnOnce(&mut ConcurrencyWindow, &PaceBounds) -> R,
+        change: impl FnOnce(&mut ConcurrencyWindow, &WindowBounds) -> R,
     ) -> Option<R> {
         let server = self.rows.get_mut(number)?;
         self.dead -= if server.concurrency.is_dead() { server.destinations } else { 0 };

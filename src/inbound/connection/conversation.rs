@@ -196,14 +196,14 @@ where
     /// Handle one command line of `bytes` bytes, CRLF included.
     async fn line(&mut self, bytes: usize) -> Result<(), End> {
         let now = self.start_command_timeout();
-        let facts = LineContext {
+        let context = LineContext {
             now: now.into_std(),
             buffered: self.input.len() > bytes,
             writable: self.inbound.intake.is_writable(),
             stopping: self.deadline.is_stopping() || !self.inbound.serving.is_serving(),
             tls: self.inbound.tls.as_ref().is_some_and(|tls| tls.is_ready()),
         };
-        let step = self.session.line(&self.input[..bytes - 2], &facts, &mut self.out);
+        let step = self.session.line(&self.input[..bytes - 2], &context, &mut self.out);
         self.input.advance(bytes);
         if !self.session.is_chunking() {
             self.message = None;

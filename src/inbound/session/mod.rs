@@ -124,11 +124,11 @@ impl Session {
     }
 
     /// Handle one line, without its CRLF.
-    pub fn line(&mut self, line: &[u8], facts: &LineContext, out: &mut Outbox) -> SessionAction {
+    pub fn line(&mut self, line: &[u8], context: &LineContext, out: &mut Outbox) -> SessionAction {
         self.commands = self.commands.saturating_add(1);
         let utf8 = self.transaction.as_ref().is_some_and(|t| t.mail.parameters.smtputf8);
         let command = command::parse(line, utf8);
-        if facts.stopping && !(self.chunking && matches!(command, Ok(Command::Bdat(_)))) {
+        if context.stopping && !(self.chunking && matches!(command, Ok(Command::Bdat(_)))) {
             return Self::close(canned::STOPPING, out);
         }
         if self.commands > self.server.limits().session_commands_max {
@@ -138,7 +138,7 @@ impl Session {
             Ok(command) if self.tally.command(&command, self.server.limits()) => {
                 Self::close(canned::TOO_MANY_ERRORS, out)
             }
-            Ok(command) => self.command(command, facts, out),
+            Ok(command) => self.command(command, context, out),
             Err(reply) => {
                 // Then the reply to DATA is that no recipient is valid, not that RCPT is missing.
                 if command::is_rcpt(line)
@@ -154,15 +154,15 @@ impl Session {
     fn command(
         &mut self,
         command: Command,
-        facts: &LineContext,
+        context: &LineContext,
         out: &mut Outbox,
     ) -> SessionAction {
         match command {
             Command::Rcpt(rcpt) => self.rcpt(rcpt, out),
-            Command::Mail(mail) => self.mail(mail, facts, out),
-            Command::Ehlo(name) => self.hello(name, true, facts, out),
-            Command::Helo(name) => self.hello(name, false, facts, out),
-            Command::Data => self.data(facts, out),
+            Command::Mail(mail) => self.mail(mail, context, out),
+            Command::Ehlo(name) => self.hello(name, true, context, out),
+            Command::Helo(name) => self.hello(name, false, context, out),
+            Command::Data => self.data(context, out),
             Command::Bdat(chunk) => self.bdat(chunk),
             Command::BdatBroken => Self::close(canned::BDAT_SYNTAX, out),
             Command::Rset => {
@@ -173,7 +173,7 @@ impl Session {
             Command::Help => respond(canned::HELP, out),
             Command::Vrfy => respond(canned::VRFY, out),
             Command::Etrn(domain) => self.etrn(domain, out),
-            Command::StartTls => self.start_tls(facts, out),
+            Command::StartTls => self.start_tls(context, out),
             Command::Quit => {
                 out.canned(canned::BYE);
                 SessionAction::Quit
@@ -189,19 +189,19 @@ impl Session {
         &mut self,
         name: String,
         extended: bool,
-        facts: &LineContext,
+        context: &LineContext,
         out: &mut Outbox,
     ) -> SessionAction {
-        if facts.buffered {
+        if context.buffered {
             return Self::close(canned::TALKED_EARLY, out);
         }
         self.reset();
         self.helo = Some(Helo { name, extended });
-        out.line(250, self.server.hello(extended, facts.tls && self.tls.is_none()));
+        out.line(250, self.server.hello(extended, context.tls && self.tls.is_none()));
         SessionAction::Read
     }
 
-    fn mail(&mut self, mail: Mail, facts: &LineContext, out: &mut Outbox) -> SessionAction {
+    fn mail(&mut self, mail: Mail, context: &LineContext, out: &mut Outbox) -> SessionAction {
         let limits = self.server.limits();
         if self.helo.is_none() {
             return self.reject(canned::NEED_HELO, out);
@@ -218,12 +218,12 @@ impl Session {
         if self.messages >= limits.session_messages_max {
             return Self::close(canned::TOO_MANY_MESSAGES, out);
         }
-        self.deferred = !facts.writable;
+        self.deferred = !context.writable;
         if self.deferred {
             return respond(canned::SPOOL_FULL, out);
         }
         self.messages += 1;
-        self.transaction = Some(Box::new(Transaction::new(mail, facts.now, &self.server)));
+        self.transaction = Some(Box::new(Transaction::new(mail, context.now, &self.server)));
         respond(canned::MAIL_OK, out)
     }
 
@@ -324,8 +324,8 @@ impl Session {
 
     /// DATA ends a group of pipelined commands (RFC 2920 section 3.1). A client that sends text
     /// before our 354 does not read replies.
-    fn data(&mut self, facts: &LineContext, out: &mut Outbox) -> SessionAction {
-        if facts.buffered {
+    fn data(&mut self, context: &LineContext, out: &mut Outbox) -> SessionAction {
+        if context.buffered {
             return Self::close(canned::TALKED_EARLY, out);
         }
         match self.incoming() {
@@ -399,17 +399,17 @@ impl Session {
         }
     }
 
-    fn start_tls(&mut self, facts: &LineContext, out: &mut Outbox) -> SessionAction {
+    fn start_tls(&mut self, context: &LineContext, out: &mut Outbox) -> SessionAction {
         if self.tls.is_some() {
             return self.reject(canned::TLS_ALREADY, out);
         }
-        if !facts.tls {
+        if !context.tls {
             return self.reject(canned::UNSUPPORTED, out);
         }
         if self.helo.is_none() {
             return self.reject(canned::NEED_HELO, out);
         }
-        if facts.buffered {
+        if context.buffered {
             return Self::close(canned::TALKED_EARLY, out);
         }
         out.canned(canned::START_TLS);

@@ -10,14 +10,14 @@ fn session() -> Session {
     Session::new(Arc::new(server), [192, 0, 2, 1].into())
 }
 
-fn facts() -> LineContext {
+fn context() -> LineContext {
     LineContext { now: Instant::now(), buffered: false, writable: true, stopping: false, tls: true }
 }
 
 /// The reply and next step for a line. Recipients are accepted.
-fn send(session: &mut Session, line: &str, facts: &LineContext) -> (String, SessionAction) {
+fn send(session: &mut Session, line: &str, context: &LineContext) -> (String, SessionAction) {
     let mut out = Outbox::default();
-    let mut step = session.line(line.as_bytes(), facts, &mut out);
+    let mut step = session.line(line.as_bytes(), context, &mut out);
     if let SessionAction::Rcpt(Rcpt { to: Some(address), parameters }) = step {
         let (notify, orcpt) = (parameters.notify, parameters.orcpt);
         step = session.decide(Ok(Recipient { notify, orcpt, ..Recipient::new(address) }), &mut out);
@@ -27,7 +27,7 @@ fn send(session: &mut Session, line: &str, facts: &LineContext) -> (String, Sess
 
 fn envelope(session: &mut Session) {
     for line in ["EHLO c.test", "MAIL FROM:<a@b.test>", "RCPT TO:<u@customer.test>"] {
-        assert!(send(session, line, &facts()).0.starts_with("250"), "{line}");
+        assert!(send(session, line, &context()).0.starts_with("250"), "{line}");
     }
 }
 
@@ -35,7 +35,7 @@ fn envelope(session: &mut Session) {
 fn data_completes_the_envelope_and_ends_the_transaction() {
     let mut session = session();
     envelope(&mut session);
-    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &context()) else {
         panic!("no DATA")
     };
     let envelope = incoming.take_envelope(7, HeaderFields::default(), None);
@@ -43,7 +43,7 @@ fn data_completes_the_envelope_and_ends_the_transaction() {
     assert_eq!(envelope.recipients.len(), 1);
     assert_eq!(envelope.origin.helo, "c.test");
     assert_eq!(envelope.origin.received_at_us, 7);
-    assert!(send(&mut session, "DATA", &facts()).0.starts_with("503"));
+    assert!(send(&mut session, "DATA", &context()).0.starts_with("503"));
 }
 
 #[test]
@@ -58,9 +58,9 @@ fn a_repeated_recipient_is_accepted_and_stored_once() {
         "RCPT TO:<u@other.test>",
         "RCPT TO:<u@customer.test>",
     ] {
-        assert!(send(&mut session, line, &facts()).0.starts_with("250"), "{line}");
+        assert!(send(&mut session, line, &context()).0.starts_with("250"), "{line}");
     }
-    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &context()) else {
         panic!("no DATA")
     };
     let kept = incoming.take_envelope(7, HeaderFields::default(), None).recipients;
@@ -71,7 +71,7 @@ fn a_repeated_recipient_is_accepted_and_stored_once() {
 
 #[test]
 fn no_command_may_be_pipelined_after_one_that_ends_its_group() {
-    let buffered = LineContext { buffered: true, ..facts() };
+    let buffered = LineContext { buffered: true, ..context() };
     for line in ["EHLO c.test", "HELO c.test", "DATA", "STARTTLS"] {
         let mut session = session();
         envelope(&mut session);
@@ -84,25 +84,25 @@ fn no_command_may_be_pipelined_after_one_that_ends_its_group() {
 #[test]
 fn a_pipelined_envelope_is_deferred_as_a_whole_while_the_spool_is_full() {
     let mut session = session();
-    send(&mut session, "EHLO client.test", &facts());
-    let full = LineContext { writable: false, ..facts() };
+    send(&mut session, "EHLO client.test", &context());
+    let full = LineContext { writable: false, ..context() };
     for line in ["MAIL FROM:<a@client.test>", "RCPT TO:<b@acme.test>", "DATA"] {
         let (reply, _) = send(&mut session, line, &full);
         assert!(reply.starts_with("452 4.3.1"), "{line}: {reply}");
     }
-    send(&mut session, "RSET", &facts());
-    assert!(send(&mut session, "RCPT TO:<b@acme.test>", &facts()).0.starts_with("503"));
+    send(&mut session, "RSET", &context());
+    assert!(send(&mut session, "RCPT TO:<b@acme.test>", &context()).0.starts_with("503"));
 }
 
 #[test]
 fn starttls_resets_the_session() {
     let mut session = session();
     envelope(&mut session);
-    assert!(matches!(send(&mut session, "STARTTLS", &facts()).1, SessionAction::StartTls));
+    assert!(matches!(send(&mut session, "STARTTLS", &context()).1, SessionAction::StartTls));
     session.secured("TLSv1.3", Some("mx-a.relay.test".to_owned()));
-    assert_eq!(send(&mut session, "MAIL FROM:<a@b.test>", &facts()).0, canned::NEED_HELO.line());
+    assert_eq!(send(&mut session, "MAIL FROM:<a@b.test>", &context()).0, canned::NEED_HELO.line());
     envelope(&mut session);
-    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &facts()) else {
+    let (_, SessionAction::Data(mut incoming)) = send(&mut session, "DATA", &context()) else {
         panic!("no DATA")
     };
     assert!(incoming.trace("mx1", None, &"x", 0).contains("with ESMTPS id x"));
@@ -116,8 +116,8 @@ fn starttls_resets_the_session() {
 fn the_received_field_does_not_disclose_other_recipients() {
     let mut session = session();
     envelope(&mut session);
-    send(&mut session, "RCPT TO:<secret@customer.test>", &facts());
-    let (_, SessionAction::Data(incoming)) = send(&mut session, "DATA", &facts()) else {
+    send(&mut session, "RCPT TO:<secret@customer.test>", &context());
+    let (_, SessionAction::Data(incoming)) = send(&mut session, "DATA", &context()) else {
         panic!("no DATA")
     };
     assert!(!incoming.trace("mx1", None, &"x", 0).contains("customer.test"));
@@ -125,10 +125,10 @@ fn the_received_field_does_not_disclose_other_recipients() {
 
 #[test]
 fn a_stopping_node_only_finishes_messages_between_chunks() {
-    let stopping = LineContext { stopping: true, ..facts() };
+    let stopping = LineContext { stopping: true, ..context() };
     let mut session = session();
     envelope(&mut session);
-    assert!(matches!(send(&mut session, "BDAT 1", &facts()).1, SessionAction::Chunk(_, Some(_))));
+    assert!(matches!(send(&mut session, "BDAT 1", &context()).1, SessionAction::Chunk(_, Some(_))));
     assert!(matches!(send(&mut session, "BDAT 1", &stopping).1, SessionAction::Chunk(_, None)));
     let (reply, step) = send(&mut session, "NOOP", &stopping);
     assert_eq!(reply, canned::STOPPING.line());
@@ -139,7 +139,7 @@ fn a_stopping_node_only_finishes_messages_between_chunks() {
 fn every_reply_but_three_has_an_enhanced_code() {
     for line in ["NOOP", "FOO", "VRFY x", "EXPN x", "HELP", "MAIL", "RCPT", "DATA", "RSET", "QUIT"]
     {
-        let (reply, _) = send(&mut session(), line, &facts());
+        let (reply, _) = send(&mut session(), line, &context());
         let (class, rest) = (&reply[..1], &reply[4..]);
         assert!(rest.starts_with(&format!("{class}.")), "{line}: {reply}");
     }
@@ -150,7 +150,7 @@ fn long_recipients(session: &mut Session) -> usize {
     let parameter = "y".repeat(490);
     let is_accepted = |number: &usize| {
         let line = format!("RCPT TO:<u{number}@customer.test> ORCPT=rfc822;{parameter}");
-        let (reply, _) = send(session, &line, &facts());
+        let (reply, _) = send(session, &line, &context());
         assert!(reply.starts_with("250") || reply.starts_with("452 4.5.3"), "{reply}");
         reply.starts_with("250")
     };
@@ -163,7 +163,7 @@ fn the_memory_of_an_envelope_is_limited() {
     envelope(&mut session);
     let taken = long_recipients(&mut session);
     assert!((100..=64 * 1024 / 490).contains(&taken), "{taken}");
-    let (_, step) = send(&mut session, "DATA", &facts());
+    let (_, step) = send(&mut session, "DATA", &context());
     assert!(matches!(step, SessionAction::Data(_)), "earlier recipients get the message");
 }
 
@@ -182,10 +182,10 @@ fn the_memory_of_all_envelopes_is_limited_and_ordinary_mail_passes() {
     assert!(taken[0] > 50 && (12..30).contains(&taken[399]), "{taken:?}");
     // The end of a transaction releases its memory.
     for session in &mut sessions[..300] {
-        send(session, "RSET", &facts());
+        send(session, "RSET", &context());
     }
     let last = &mut sessions[399];
-    send(last, "RSET", &facts());
+    send(last, "RSET", &context());
     envelope(last);
     assert!(long_recipients(last) > taken[399]);
 }

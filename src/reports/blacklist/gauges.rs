@@ -10,10 +10,10 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Update the metrics until dropped. Counters start at 0 with the process, like all others.
 pub(super) async fn run(cluster: &Cluster) {
-    let mut pace = clock::ticks(UPDATE_INTERVAL);
+    let mut ticks = clock::ticks(UPDATE_INTERVAL);
     let mut before = cluster.view().blacklist().counts();
     loop {
-        pace.tick().await;
+        ticks.tick().await;
         before = update(cluster, before);
     }
 }

@@ -122,11 +122,11 @@ impl NoBounce {
 }
 
 /// Decide about one recipient.
-pub(crate) fn rule(facts: BounceInput<'_>) -> Rule {
+pub(crate) fn rule(input: BounceInput<'_>) -> Rule {
     use NoBounce::{NotCustomer, NotRequested, NullSender, OwnAddress};
     let external = Terms { headers_only: true, budgeted: true };
     let customer = Terms { headers_only: false, budgeted: false };
-    match facts {
+    match input {
         BounceInput { sender: None, .. } => Rule::Suppress(NullSender),
         BounceInput { is_own: true, .. } => Rule::Suppress(OwnAddress),
         BounceInput { cause, recipient, .. } if !wants(cause, recipient.notify) => {
@@ -193,12 +193,12 @@ mod tests {
             (Relayed, false, Send, Rule::Suppress(NotCustomer)),
         ] {
             let (sender, recipient, is_own) = (&sender, &success, false);
-            let facts =
+            let input =
                 BounceInput { cause, sender, recipient, is_own, is_customer, non_customers };
-            assert_eq!(rule(facts), expected, "{facts:?}");
-            let none = BounceInput { sender: &None, ..facts };
+            assert_eq!(rule(input), expected, "{input:?}");
+            let none = BounceInput { sender: &None, ..input };
             assert_eq!(rule(none), Rule::Suppress(NoBounce::NullSender));
-            let own = BounceInput { is_own: true, ..facts };
+            let own = BounceInput { is_own: true, ..input };
             assert_eq!(rule(own), Rule::Suppress(NoBounce::OwnAddress));
         }
     }
@@ -220,7 +220,7 @@ mod tests {
         }
         let sender = Some(address());
         let recipient = recipient(Some(Notify::NEVER));
-        let facts = BounceInput {
+        let input = BounceInput {
             cause: Cause::Rejected,
             sender: &sender,
             recipient: &recipient,
@@ -228,6 +228,6 @@ mod tests {
             is_customer: true,
             non_customers: NonCustomers::Send,
         };
-        assert_eq!(rule(facts), Rule::Suppress(NoBounce::NotRequested));
+        assert_eq!(rule(input), Rule::Suppress(NoBounce::NotRequested));
     }
 }

@@ -79,7 +79,7 @@ impl Incidents {
 }
 
 /// The setting `incident.after`, and the time between two checks.
-fn pace(state: &State) -> (Duration, Duration) {
+fn timing(state: &State) -> (Duration, Duration) {
     let after = state.settings().get(settings::incident::AFTER);
     (after, (after / CHECKS).clamp(INTERVAL_MIN, INTERVAL_MAX))
 }

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::contacts::contacts_outside;
 use super::due::{Ended, started};
-use super::{notification, pace};
+use super::{notification, timing};
 use crate::customers::mail::{Draft, Mailer, are_notifications_on};
 
 /// For the audit log.
@@ -31,7 +31,7 @@ impl IncidentNotifier {
         let (mut ended, mut unreachable) = (Ended::default(), BTreeSet::new());
         loop {
             let state = self.cluster.view();
-            let (after, interval) = pace(&state);
+            let (after, interval) = timing(&state);
             if self.cluster.is_leader() {
                 let agreed = self.cluster.clock(wall_time()).agreed();
                 // Nothing is recorded meanwhile, so incidents that outlast a pilot are due then.

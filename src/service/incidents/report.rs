@@ -18,7 +18,7 @@ use mxfleet_delivery::worker::QueueManager;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::pace;
+use super::timing;
 
 /// Reports are repeated after this time; the fleet forgets them after 30 minutes.
 const REPEAT_AFTER: Duration = Duration::from_mins(10);
@@ -54,7 +54,7 @@ impl IncidentReporter {
         let mut checks = Checks::default();
         loop {
             let state = self.cluster.view();
-            let (after, interval) = pace(&state);
+            let (after, interval) = timing(&state);
             if let Some(host) = self.cluster.node_id() {
                 self.report(host, &state, after, &mut checks).await;
             }

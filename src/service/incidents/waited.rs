@@ -9,7 +9,7 @@ use mxfleet_cluster::{Cluster, Finding, HostId, IncidentCommand, State, UnixTime
 use mxfleet_delivery::worker::QueueManager;
 use tokio::time::sleep;
 
-use super::pace;
+use super::timing;
 
 /// How often the queue is read. It is soon empty when the server is back, so this is more often
 /// than counts are reported.
@@ -37,7 +37,7 @@ impl WaitedCounter {
             if let Some(host) = self.cluster.node_id() {
                 self.sample(&state, host, &mut peaks);
             }
-            if reported.elapsed() >= pace(&state).1 {
+            if reported.elapsed() >= timing(&state).1 {
                 peaks.retain(|_, mail| state.outages().lacks(mail));
                 self.report(peaks.values().take(COUNTS_MAX).cloned().collect()).await;
                 reported = Instant::now();

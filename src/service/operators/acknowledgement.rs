@@ -36,18 +36,18 @@ pub(crate) struct AutoReplyInput<'a> {
 }
 
 /// Why there is no reply; `None` if there is one.
-pub(crate) fn objection(facts: AutoReplyInput<'_>) -> Option<&'static str> {
-    let Some(sender) = facts.sender else { return Some("null_sender") };
-    if facts.is_ours {
+pub(crate) fn objection(input: AutoReplyInput<'_>) -> Option<&'static str> {
+    let Some(sender) = input.sender else { return Some("null_sender") };
+    if input.is_ours {
         return Some("ours");
     }
-    if let Some(why) = facts.mail.automatic {
+    if let Some(why) = input.mail.automatic {
         return Some(why);
     }
     if is_program(sender) {
         return Some("program");
     }
-    (!facts.is_authentic).then_some("not_authentic")
+    (!input.is_authentic).then_some("not_authentic")
 }
 
 fn is_program(sender: &Address) -> bool {
@@ -149,9 +149,9 @@ mod tests {
             ("x-bounces@acme.test", &person, true, false, Some("program")),
         ] {
             let sender = address(sender);
-            let facts = AutoReplyInput { sender: Some(&sender), mail, is_authentic, is_ours };
-            assert_eq!(objection(facts), expected, "{sender}");
-            assert_eq!(objection(AutoReplyInput { sender: None, ..facts }), Some("null_sender"));
+            let input = AutoReplyInput { sender: Some(&sender), mail, is_authentic, is_ours };
+            assert_eq!(objection(input), expected, "{sender}");
+            assert_eq!(objection(AutoReplyInput { sender: None, ..input }), Some("null_sender"));
         }
     }
 

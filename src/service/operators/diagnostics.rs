@@ -41,7 +41,7 @@ pub(crate) struct Arrival<'a> {
 
 /// The state of a customer.
 #[derive(Debug, Clone)]
-pub(crate) struct CustomerFacts<'a> {
+pub(crate) struct CustomerDiagnosis<'a> {
     /// Its row.
     pub customer: &'a Customer,
     /// Its MX names.
@@ -49,7 +49,7 @@ pub(crate) struct CustomerFacts<'a> {
     /// The number of the newest migration and the customer's part in it.
     pub migration: Option<(u64, &'a MigrationStep)>,
     /// Its first domains.
-    pub domains: Vec<DomainFacts<'a>>,
+    pub domains: Vec<DomainDiagnosis<'a>>,
     /// The number of all its domains.
     pub domains_in_all: usize,
     /// Recent failures, one per line, the newest last.
@@ -58,7 +58,7 @@ pub(crate) struct CustomerFacts<'a> {
 
 /// The state of a domain.
 #[derive(Debug, Clone)]
-pub(crate) struct DomainFacts<'a> {
+pub(crate) struct DomainDiagnosis<'a> {
     pub row: &'a Domain,
     /// The number of blacklisted recipients, if available.
     pub blacklisted: Option<u64>,
@@ -69,21 +69,21 @@ pub(crate) struct DomainFacts<'a> {
 }
 
 /// The diagnostics as text.
-pub(crate) fn text(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String {
+pub(crate) fn text(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> String {
     let mut out = Lines::default();
     let Arrival { host, id, date, client, mail_from, .. } = arrival;
     out.add(&format!("{host} received this message on {date} as {id} from {client},"));
     out.add(&format!("return path <{mail_from}>. The original is attached."));
     out.add("");
     out.add(&authorship(arrival, customers));
-    for facts in customers {
+    for diagnosis in customers {
         out.add("");
-        customer(&mut out, facts);
+        customer(&mut out, diagnosis);
     }
     out.text
 }
 
-fn authorship(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String {
+fn authorship(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> String {
     let findings = arrival.found.map_or_else(
         || "SPF and DKIM could not be checked".to_owned(),
         |found| {
@@ -99,7 +99,8 @@ fn authorship(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String 
     let whose = match customers {
         [] => "not a contact of any customer".to_owned(),
         all => {
-            let ids: Vec<&str> = all.iter().map(|facts| facts.customer.id.as_str()).collect();
+            let ids: Vec<&str> =
+                all.iter().map(|diagnosis| diagnosis.customer.id.as_str()).collect();
             format!("a contact of {}", ids.join(", "))
         }
     };
@@ -110,20 +111,20 @@ fn authorship(arrival: &Arrival<'_>, customers: &[CustomerFacts<'_>]) -> String 
     format!("Author: {author}, {whose}; {known}. ({findings})")
 }
 
-fn customer(out: &mut Lines, facts: &CustomerFacts<'_>) {
-    let CustomerFacts { customer, names, .. } = facts;
+fn customer(out: &mut Lines, diagnosis: &CustomerDiagnosis<'_>) {
+    let CustomerDiagnosis { customer, names, .. } = diagnosis;
     let status = match customer.status {
         CustomerStatus::Active => "active",
         CustomerStatus::Suspended => "SUSPENDED: its mail is deferred with 450",
     };
     out.add(&format!("Customer {} ({}): {status}", customer.id, customer.name));
     out.add(&format!("MX names: {}", or_none(names)));
-    match facts.migration {
+    match diagnosis.migration {
         None => out.add("Migration: none"),
         Some((number, step)) => migration(out, number, step),
     }
-    out.add(&format!("Domains: {}", facts.domains_in_all));
-    for domain in &facts.domains {
+    out.add(&format!("Domains: {}", diagnosis.domains_in_all));
+    for domain in &diagnosis.domains {
         let Domain { name, route, options: DomainOptions { tls, .. }, .. } = domain.row;
         out.add(&format!("  {name}: route {route}, TLS {tls}"));
         out.add(&format!("    queue here: {}", domain.queue));
@@ -134,14 +135,14 @@ fn customer(out: &mut Lines, facts: &CustomerFacts<'_>) {
         let listed = domain.blacklisted.map_or("unavailable".to_owned(), |n| n.to_string());
         out.add(&format!("    blacklisted recipients: {listed}{frozen}"));
     }
-    if facts.domains_in_all > facts.domains.len() {
-        out.add(&format!("  and {} more", facts.domains_in_all - facts.domains.len()));
+    if diagnosis.domains_in_all > diagnosis.domains.len() {
+        out.add(&format!("  and {} more", diagnosis.domains_in_all - diagnosis.domains.len()));
     }
-    if facts.failures.is_empty() {
+    if diagnosis.failures.is_empty() {
         out.add("Recent failures on this host: none");
     } else {
         out.add("Recent failures on this host, the newest last:");
-        facts.failures.iter().for_each(|line| out.add(&format!("  {line}")));
+        diagnosis.failures.iter().for_each(|line| out.add(&format!("  {line}")));
     }
 }
 
@@ -231,21 +232,21 @@ mod tests {
             survey: Survey::Old { at: UnixTime::EPOCH },
             ..MigrationStep::default()
         };
-        let facts = DomainFacts {
+        let diagnosis = DomainDiagnosis {
             row: &row,
             blacklisted: Some(7),
             frozen_since: Some(UnixTime::EPOCH),
             queue: "12 messages, the oldest 4h old; failing: connection refused".into(),
         };
-        let facts = CustomerFacts {
+        let diagnosis = CustomerDiagnosis {
             customer: &customer,
             names: &["mx1.relay.test".to_owned()],
             migration: Some((7, &step)),
-            domains: vec![facts; domains.min(DOMAINS_MAX)],
+            domains: vec![diagnosis; domains.min(DOMAINS_MAX)],
             domains_in_all: domains,
             failures: vec!["550 5.1.1 no\r\nsuch user".into()],
         };
-        text(&arrival, &[facts])
+        text(&arrival, &[diagnosis])
     }
 
     #[test]

@@ -316,14 +316,14 @@ impl Inbox {
         let found = forwarding.authentication.as_ref();
         let is_authentic =
             |sender: &Address| found.is_some_and(|found| found.is_of(sender.domain()));
-        let facts = acknowledgement::AutoReplyInput {
+        let input = acknowledgement::AutoReplyInput {
             sender,
             mail: &forwarding.mail,
             is_authentic: sender.is_some_and(is_authentic),
             is_ours: sender.is_some_and(|sender| self.is_ours(sender, forwarding)),
         };
         let id = forwarding.id;
-        if let Some(why) = acknowledgement::objection(facts) {
+        if let Some(why) = acknowledgement::objection(input) {
             tracing::debug!(%id, why, "not acknowledged");
             return Ok(None);
         }

@@ -14,7 +14,7 @@ use mxfleet_spool::EntryId;
 use tokio::sync::Semaphore;
 
 use super::diagnostics::{
-    self, Arrival, CUSTOMERS_MAX, CustomerFacts, DOMAINS_MAX, DomainFacts, FAILURES_MAX,
+    self, Arrival, CUSTOMERS_MAX, CustomerDiagnosis, DOMAINS_MAX, DomainDiagnosis, FAILURES_MAX,
 };
 
 /// Days of the trace that are searched, including today.
@@ -69,10 +69,10 @@ impl Lookup {
             let lookup = tokio::time::timeout(TIMEOUT, self.look_up(queue, &view, names)).await;
             lookup.ok().flatten().unwrap_or_else(DomainDiagnostics::unavailable)
         };
-        let facts = customers
-            .iter()
-            .filter_map(|(id, names)| Some(found.facts(&view, view.customers().get(id)?, names)));
-        let facts: Vec<CustomerFacts<'_>> = facts.collect();
+        let diagnosis = customers.iter().filter_map(|(id, names)| {
+            Some(found.diagnosis(&view, view.customers().get(id)?, names))
+        });
+        let diagnosis: Vec<CustomerDiagnosis<'_>> = diagnosis.collect();
         let arrival = Arrival {
             host: &self.hostname,
             id: &id.to_string(),
@@ -83,7 +83,7 @@ impl Lookup {
             found: authentication,
             is_authors: is_authentic,
         };
-        diagnostics::text(&arrival, &facts)
+        diagnostics::text(&arrival, &diagnosis)
     }
 
     async fn look_up(
@@ -164,13 +164,13 @@ impl DomainDiagnostics {
     }
 
     /// `names`: all domains of the customer.
-    fn facts<'a>(
+    fn diagnosis<'a>(
         &self,
         view: &'a State,
         customer: &'a Customer,
         names: &[String],
-    ) -> CustomerFacts<'a> {
-        let domain = |row: &'a Domain| DomainFacts {
+    ) -> CustomerDiagnosis<'a> {
+        let domain = |row: &'a Domain| DomainDiagnosis {
             row,
             blacklisted: (!self.is_unavailable)
                 .then(|| self.blacklisted.get(&row.name).copied().unwrap_or_default()),
@@ -186,7 +186,7 @@ impl DomainDiagnostics {
         };
         let rows = names.iter().filter_map(|name| view.domains().get(name));
         let number = view.migrations().newest().map(|migration| migration.id);
-        CustomerFacts {
+        CustomerDiagnosis {
             customer,
             names: view.names().of_customer(&customer.id),
             migration: number.zip(view.migrations().step(&customer.id)),

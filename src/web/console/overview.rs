@@ -50,7 +50,7 @@ async fn show(session: Session, Query(search): Query<MailForm>, Query(tab): Quer
     let is_current = session.admin.cluster.is_current();
     let shows_tokens = session.may(&Call::Operator(OperatorCall::List));
     let content = run_blocking(move || {
-        let facts = FleetSignals {
+        let signals = FleetSignals {
             state: &state,
             now,
             is_current,
@@ -59,33 +59,33 @@ async fn show(session: Session, Query(search): Query<MailForm>, Query(tab): Quer
             names: &names,
             queues: &queues,
         };
-        render(&facts, &stats)
+        render(&signals, &stats)
     });
     let content = content.await.map_err(|error| Failure::new(&session, &error))?;
     Ok(page(&session, "Overview", "/", &content))
 }
 
-fn render(facts: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
-    let problems = facts.problems();
+fn render(signals: &FleetSignals<'_>, stats: &FleetStats) -> Markup {
+    let problems = signals.problems();
     html! {
         (heading(&[], "Overview", &html! {}))
-        (incomplete(&facts.queues.problems))
+        (incomplete(&signals.queues.problems))
         @if !problems.is_empty() {
             (card("Needs attention", &html! {
                 ul .problems { @for problem in problems.iter().map(Problem::render) { (problem) } }
             }))
-        } @else if facts.queues.problems.is_empty() {
+        } @else if signals.queues.problems.is_empty() {
             (alert(Level::Good, &html! { "Nothing needs attention." }))
         }
         (card("Traffic", &totals_and_graphs(stats)))
         div .columns {
-            (card("Hosts", &hosts::table().all(facts.hosts)))
-            @for host in facts.hosts {
+            (card("Hosts", &hosts::table().all(signals.hosts)))
+            @for host in signals.hosts {
                 @if let Some(drain) = &host.drain {
                     (card(&format!("Drain of {}", host.name), &hosts::drain(drain)))
                 }
             }
-            @if let Some(progress) = migration(facts.state) { (card("Migration", &progress)) }
+            @if let Some(progress) = migration(signals.state) { (card("Migration", &progress)) }
         }
     }
 }

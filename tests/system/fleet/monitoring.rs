@@ -11,7 +11,7 @@ use crate::support::eventually;
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::message;
 use crate::support::node::{Setup, http_get};
-use crate::support::prometheus::{Pace, Prometheus};
+use crate::support::prometheus::{Prometheus, Speed};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::smtp::Smtp;
 use serde_json::Value;
@@ -136,7 +136,7 @@ fn send_mail(mut client: Smtp, number: u64) {
 #[test]
 fn a_healthy_fleet_is_fully_monitored_and_raises_no_alert() {
     let site = Site::new();
-    let prometheus = Prometheus::watching(&site.fleet, Pace::Production);
+    let prometheus = Prometheus::watching(&site.fleet, Speed::Production);
     eventually("all targets up: three nodes, and port 25 of each", SEEN, || {
         prometheus.targets().0 == 6
     });
@@ -213,7 +213,7 @@ const OF_THE_MACHINE: &[&str] = &["HostOverloaded", "SpoolDiskLow"];
 #[test]
 fn urgent_problems_raise_alerts_and_an_hour_of_health_does_not() {
     let mut site = Site::new();
-    let prometheus = Prometheus::watching(&site.fleet, Pace::SixtyTimes);
+    let prometheus = Prometheus::watching(&site.fleet, Speed::SixtyTimes);
     eventually("all targets up", SEEN, || prometheus.targets().0 == 6);
     // These rules run sixty times faster.
     let begun = Instant::now();

@@ -112,7 +112,7 @@ fn keep(origin: &Trace, messages: u64) {
             spent_ns += cpu_ns() - before;
         }
     }
-    let bytes = dir.path().join("history/1/2026-11-24.trace_log").metadata().unwrap().len();
+    let bytes = dir.path().join("trace-log/1/2026-11-24.log").metadata().unwrap().len();
     let [cpu, bytes] = [spent_ns / 1000, bytes].map(|all| all as f64 / messages as f64);
     println!("on the replica: {cpu:.1} us of CPU and {bytes:.0} bytes each");
 }

@@ -14,8 +14,8 @@ use super::super::days;
 use super::file::{TraceLog, TraceLogError};
 use super::{Coverage, Lengths, Stream};
 
-const SUFFIX: &str = ".trace_log";
-const FACTS: &str = "trace_logs.json";
+const SUFFIX: &str = ".log";
+const MANIFEST: &str = "manifest.json";
 
 /// What the files of the trace logs do not show.
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -50,12 +50,12 @@ pub(super) struct Store {
 impl Store {
     /// What cannot be read is logged and left out: other hosts have it, too.
     pub(super) fn open(dir: &Path, bytes_max: u64) -> Self {
-        let manifest = match std::fs::read(dir.join(FACTS)) {
+        let manifest = match std::fs::read(dir.join(MANIFEST)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Manifest::default()),
             read => read.and_then(|json| Ok(serde_json::from_slice(&json)?)),
         };
         let manifest = manifest.unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read {FACTS} in {}", dir.display());
+            tracing::error!(%error, "cannot read {MANIFEST} in {}", dir.display());
             Manifest::default()
         });
         let mut store = Self {
@@ -99,7 +99,7 @@ impl Store {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
         std::fs::create_dir_all(&self.dir)?;
-        private::write_json(&self.dir.join(FACTS), &manifest)?;
+        private::write_json(&self.dir.join(MANIFEST), &manifest)?;
         self.manifest = manifest;
         Ok(())
     }

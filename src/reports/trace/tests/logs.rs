@@ -43,7 +43,7 @@ impl World {
     }
 
     fn trace_log(&self) -> PathBuf {
-        self.dir.path().join("trace-log/7/2026-11-24.trace_log")
+        self.dir.path().join("trace-log/7/2026-11-24.log")
     }
 }
 

@@ -1,11 +1,11 @@
-//! Valid rows, wildcards and aliases.
+//! Valid rows, wildcards, aliases and owners.
 
 use super::*;
 use crate::clocks::UnixTime;
 use crate::duration::days;
 use crate::state::{
-    Command, Customer, CustomerCommand, CustomerStatus, Request, Route, SettingCommand, State,
-    TlsPolicy, domain_of,
+    Command, Customer, CustomerCommand, CustomerStatus, OwnerId, Request, Route, SettingCommand,
+    State, TlsPolicy, domain_of,
 };
 
 fn alias(name: &str, customer: &str, target: &str) -> Domain {
@@ -215,4 +215,42 @@ fn a_name_that_was_given_up_cannot_be_ordered_by_others_for_90_days() {
         apply(&mut state.clone(), claim(name, "acme", Claim::Order)).unwrap();
         apply(&mut later.clone(), claim(name, "bravo", Claim::Order)).unwrap();
     }
+}
+
+/// Whether mail that was queued for this owner of shop.test is delivered, also after a snapshot.
+fn delivers_for(state: &State, owner: OwnerId) -> bool {
+    let mut restored = State::default();
+    state.parts().for_each(|part| restored.restore(part));
+    let [before, after] =
+        [state, &restored].map(|state| state.row_of_queue("shop.test", Some(owner)).is_some());
+    assert_eq!(before, after);
+    before
+}
+
+#[test]
+fn queued_mail_stays_with_its_owner_when_a_domain_changes_hands() {
+    let mut state = with(&[("shop.test", "acme")]);
+    let owners = ["acme", "bravo"].map(|id| state.customers().owner(id));
+    for (customer, expected) in
+        [("acme", [true, false]), ("bravo", [false, true]), ("acme", [true, false])]
+    {
+        let change = DomainChange { customer: Some(customer.to_owned()), ..Default::default() };
+        apply(&mut state, DomainCommand::Set { name: "shop.test".to_owned(), change }).unwrap();
+        assert_eq!(owners.map(|owner| delivers_for(&state, owner)), expected, "{customer}");
+    }
+    remove(&mut state, "shop.test").unwrap();
+    apply(&mut state, claim("shop.test", "acme", Claim::Admin)).unwrap();
+    assert_eq!(owners.map(|owner| delivers_for(&state, owner)), [true, false]);
+}
+
+#[test]
+fn a_new_customer_with_an_old_id_owns_no_earlier_mail() {
+    let mut state = with(&[("shop.test", "acme")]);
+    let (former, customer) =
+        (state.customers().owner("acme"), state.customers().get("acme").cloned());
+    remove(&mut state, "shop.test").unwrap();
+    apply(&mut state, CustomerCommand::Remove { id: "acme".to_owned() }).unwrap();
+    apply(&mut state, CustomerCommand::Add(customer.unwrap())).unwrap();
+    apply(&mut state, claim("shop.test", "acme", Claim::Admin)).unwrap();
+    assert!(delivers_for(&state, state.customers().owner("acme")) && !delivers_for(&state, former));
 }

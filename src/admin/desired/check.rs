@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
-    Claim, CustomerCommand, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
+    Claim, CustomerCommand, Domain, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
     SettingCommand, State, UnixTime, sender_pattern, some_of,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
@@ -103,6 +103,13 @@ impl Draft {
         if steps.is_empty() && former.is_none() {
             return Ok(None);
         }
+        // It came along under the claim of its target, which does not count for its own name.
+        if let (Some(_), Row::Domain { values, .. }, Some(Domain { name, customer, .. })) =
+            (&former, row, self.state.domains().get(&key.name))
+        {
+            let claimed = self.state.check_claim(name, customer, claim(values));
+            claimed.map_err(|refusal| vec![Fault::new(ROW, refusal)])?;
+        }
         let mut before = values(&self.state, key);
         if let (Some(Values::Domain(before)), Some(customer)) = (&mut before, former) {
             before.customer = Own::given(customer);
@@ -175,12 +182,7 @@ impl Draft {
             Row::Domain { values, lines, .. } => {
                 let us = FleetIdentity { own: &self.own, fleet: state };
                 let args = domain_args(name, values, lines.clone(), mode);
-                let claim = if values.allow_overlap == Own::given(true) {
-                    Claim::Override
-                } else {
-                    Claim::Admin
-                };
-                domains::plan(us, state.domains().get(name), &args, claim, self.now)
+                domains::plan(us, state.domains().get(name), &args, claim(values), self.now)
             }
             Row::Absent(key) if values(state, key).is_none() => Ok(Vec::new()),
             Row::Absent(Key { table, name }) => Ok(vec![match table {
@@ -226,6 +228,10 @@ fn canonical(row: &Row) -> Key {
         Table::Sender => Key { table, name: sender_pattern(&name).unwrap_or(name) },
         Table::Setting | Table::Notification | Table::Customer => Key { table, name },
     }
+}
+
+fn claim(values: &DomainValues) -> Claim {
+    if values.allow_overlap == Own::given(true) { Claim::Override } else { Claim::Admin }
 }
 
 fn domain_args(

@@ -80,6 +80,13 @@ fn an_alias_moves_to_another_customer_only_together_with_its_target() {
     assert!(shown.contains("a.test") && shown.contains("z.test"), "{shown}");
     assert!(apply(&wanted, &[]).status.success());
     assert_eq!(node.admin(&["export"]), wanted);
+
+    node.admin(&["domain", "add", "*.z.test", "--customer", "bolt", "--route", "127.0.0.1:9"]);
+    node.admin(&["domain", "add", "hr.z.test", "--alias-of", "z.test"]);
+    let back = "[domains.'z.test']\ncustomer = 'z'\nallow_overlap = true\n\
+                [domains.'a.test']\ncustomer = 'z'\n[domains.'hr.z.test']\ncustomer = 'z'\n";
+    assert_fails(&apply(back, &[]), "hr.z.test is below *.z.test");
+    assert!(apply(&format!("{back}allow_overlap = true\n"), &[]).status.success());
     assert!(apply("", &["--prune", "--yes", "--force"]).status.success());
     assert_eq!(node.json(&["domain", "list"]), json!([]));
 }

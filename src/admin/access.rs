@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use mxfleet_cluster::settings::{self, SettingKind};
-use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of};
+use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of, random_id};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -220,17 +220,21 @@ fn domain(call: &DomainCall) -> Permission {
 
 impl Admin {
     /// Answer a call of an operator, as far as its role and its quota allow.
-    /// The audit log gets what is forbidden.
+    /// The audit log gets what is forbidden, and changes that contradict the state.
     pub async fn answer_to(
         &self,
         credential: &Credential,
         call: Call,
         options: &CallOptions,
     ) -> Answer<Value> {
-        let what = describe(&call);
+        let (what, is_change) = (describe(&call), needed(&call).is_change());
+        let id = options.request_id.unwrap_or_else(random_id);
+        let options = &CallOptions { request_id: Some(id), ..options.clone() };
         let answer = self.answer_within_role(credential, call, options).await;
+        // The state machine records what it refuses itself.
+        let is_unrecorded = || is_change && !self.view().knows_request(id);
         if let Err(ApiError { kind, error, .. }) = &answer
-            && *kind == ErrorKind::Forbidden
+            && (*kind == ErrorKind::Forbidden || (*kind == ErrorKind::Conflict && is_unrecorded()))
         {
             self.record(&options.actor, Event::Denied { what, why: error.clone() });
         }
@@ -295,9 +299,9 @@ impl Admin {
 /// A call and the row that it names. Its other values may be secret or personal.
 fn describe(call: &Call) -> String {
     let fields = to_json(call).unwrap_or_default();
-    let words =
-        ["call", "verb", "name", "id", "domain", "customer"].map(|key| fields[key].as_str());
-    words.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    let command = ["call", "verb"].map(|key| Some(fields[key].as_str()?.replace('_', "-")));
+    let row = ["name", "id", "domain", "customer"].map(|key| Some(fields[key].as_str()?.into()));
+    command.into_iter().chain(row).flatten().collect::<Vec<String>>().join(" ")
 }
 
 /// A customer reaches its own domains and their recipients only. What is not listed here is

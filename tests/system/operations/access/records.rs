@@ -14,11 +14,13 @@ fn calls_beyond_a_role_are_refused_and_recorded() {
     let node = Node::start();
     node.serve("acme.test", "192.0.2.1:25");
     node.serve("bolt.test", "198.51.100.2:25");
+    run(&node, "domain add other.test --alias-of acme.test");
     let overlap = json!({"name": "it.acme.test", "alias_of": "bolt.test", "allow_overlap": true});
     for (role, call, body, status) in [
         ("support", "domain/recipients", json!({"name": "acme.test", "remove": ["jane"]}), 403),
         ("provisioning", "domain/hand-over", json!({"name": "acme.test"}), 403),
         ("provisioning", "domain/add", overlap, 403),
+        ("provisioning", "domain/set", json!({"name": "acme.test", "customer": "bolt"}), 409),
         ("customer:bolt", "domain/show", json!({"name": "acme.test"}), 404),
     ] {
         let name = call.replace('/', "-");
@@ -29,7 +31,7 @@ fn calls_beyond_a_role_are_refused_and_recorded() {
         );
         let record = &audit(&node, "denied")[0];
         assert!(
-            text(record, "actor").starts_with(&name) && text(record, "what").ends_with("acme.test")
+            text(record, "actor").starts_with(&name) && text(record, "what").contains("acme.test")
         );
         assert!(record["refused"].is_string());
     }

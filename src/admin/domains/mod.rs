@@ -252,8 +252,11 @@ Remove { name, .. } => Changed = {
     let removed = admin.change(DomainCommand::Remove { name: name.clone() }, options).await?;
     removed.warn(stranded_mail(admin, &[name]).await)
 };
-HandOver { name } => Changed =
-    admin.change(DomainCommand::HandOver { name: domain_name(&name)? }, options).await?;
+HandOver { name } => Changed = {
+    let name = domain_name(&name)?;
+    let changed = admin.change(DomainCommand::HandOver { name: name.clone() }, options).await?;
+    changed.warn(ownership::nothing_to_hand_over(&admin.view(), &name))
+};
 Maintenance { name, starts_at, ends_at, over } => Changed = {
     let name = domain_name(&name)?;
     incidents::set_maintenance(admin, &name, starts_at, ends_at, over, options).await?

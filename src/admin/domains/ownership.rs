@@ -101,6 +101,16 @@ pub(super) fn deleted(before: &State, after: &State, old: &Domain) -> Option<Str
     })
 }
 
+/// A warning if a name had no earlier owner, because the operator probably means another row.
+pub(super) fn nothing_to_hand_over(state: &State, name: &str) -> Option<String> {
+    (!state.domains().was_owned(name)).then(|| {
+        format!(
+            "{name} had no earlier owner. Mail waits under the name that accepted it, which \
+             `mxfleet queue summary` shows: add that name again, and hand it over"
+        )
+    })
+}
+
 /// Warnings if mail is queued for former owners of these names, and no row takes it.
 pub(crate) async fn stranded_mail(admin: &Admin, names: &[String]) -> Vec<String> {
     let (state, mut scopes) = (admin.view(), HashMap::new());

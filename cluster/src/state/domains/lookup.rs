@@ -10,7 +10,6 @@ use std::borrow::Cow;
 
 use super::row::WILDCARD;
 use super::{Domain, Domains, wildcard_parent};
-use crate::clocks::UnixTime;
 use crate::state::settings::service;
 use crate::state::{OwnerId, Route, State, domain_of};
 
@@ -95,7 +94,7 @@ impl State {
         match self.domains.get(name) {
             Some(row) => row.takes_mail_of(owner).then_some(row),
             // This host may not know the row yet.
-            None if self.domains.former.ended_at(name) == UnixTime::EPOCH => None,
+            None if !self.domains.was_owned(name) => None,
             None => self.row_of(name).filter(|row| Some(row.owner) == owner),
         }
     }

@@ -69,6 +69,11 @@ impl FormerOwners {
 }
 
 impl Domains {
+    /// Whether a customer has given up exactly this name.
+    pub fn was_owned(&self, name: &str) -> bool {
+        !self.former.of(name).is_empty()
+    }
+
     /// The owners that have given up this name, or a wildcard that matches it.
     pub fn former_owners(&self, name: &str) -> impl Iterator<Item = OwnerId> + use<> {
         self.former.over(name).into_iter().map(|(owner, _)| owner)

@@ -150,6 +150,9 @@ fn the_next_owner_of_a_domain_or_an_id_finds_no_mark_of_the_former_one() {
     fleet.nodes[2].restart();
     assert_clean(&mut fleet, "acme", &third);
 
+    run(&fleet.nodes[0], "domain add *.shop.test --customer acme --route mx");
+    let other = fleet.nodes[0].try_admin(&["domain", "hand-over", "*.shop.test"]);
+    assert!(stderr(&other).contains("had no earlier owner"), "{other:?}");
     run(&fleet.nodes[0], "domain hand-over shop.test");
     let queued =
         || third.received().iter().filter(|one| one.to() == ["zq-queued@shop.test"]).count();

@@ -118,6 +118,12 @@ pub(super) async fn answer(
     CallAnswer::Found { found }
 }
 
+/// Those of `ids` that have ended according to this host's own record.
+pub(super) async fn ended(inner: &Arc<Inner>, ids: Vec<EntryId>) -> HashSet<EntryId> {
+    let found = in_record(inner, ids).await.into_iter();
+    found.filter_map(|(id, found)| (found == Found::End).then_some(id)).collect()
+}
+
 /// The messages that have ended, and those of which the record may lack that.
 pub(super) async fn in_record(inner: &Arc<Inner>, ids: Vec<EntryId>) -> Vec<(EntryId, Found)> {
     if ids.is_empty() {

@@ -178,7 +178,7 @@ pub(super) async fn finish(inner: &Arc<Inner>, queue: &QueueManager) {
 }
 
 /// Returns whether the ends are on stable storage. `is_logged`: whether a failure is.
-async fn write_ends(inner: &Arc<Inner>, is_logged: bool) -> bool {
+pub(super) async fn write_ends(inner: &Arc<Inner>, is_logged: bool) -> bool {
     inner.collect_ends();
     let inner = Arc::clone(inner);
     let written = tokio::task::spawn_blocking(move || inner.ended.write()).await;

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::ledger::Ledger;
 use super::listing::{Listing, list};
 use super::verify::{self, Reports};
-use super::{Inner, orphans};
+use super::{Inner, find, orphans};
 
 /// How often the other hosts are asked whether they have restarted.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
@@ -146,10 +146,12 @@ impl<'a> Review<'a> {
         }
         join_all(new_hosts.iter().map(|host| verify::check_gap(inner, *host))).await;
         let mut ids = inner.own_messages();
-        ids.retain(|id| inner.restart.is_older(*id) && !self.reports.contains_key(id));
-        if !new_hosts.is_empty() {
-            verify::check(inner, self.queue, &ids).await;
-        }
+        ids.retain(|id| inner.restart.is_older(*id));
+        // An earlier process may have learned of an end, and stopped before it deleted the message.
+        let ended = find::ended(inner, ids.clone()).await;
+        let can_ask = !new_hosts.is_empty();
+        ids.retain(|id| ended.contains(id) || can_ask && !self.reports.contains_key(id));
+        verify::check(inner, self.queue, &ids).await;
         verify::mark_survivors(inner, self.queue, &self.reports, &mut self.marked).await;
         inner.ledger.lock().is_checked = true;
         inner.announced.notify_waiters();
@@ -176,7 +178,9 @@ impl<'a> Review<'a> {
         let is_alarming = self.rules.want_copies() && inner.has_others();
         let alarming = if is_alarming { missing.clone() } else { Vec::new() };
         inner.ledger.lock().recount(alarming, |id| is_alarming && inner.spool.owns(id));
+        // A new copy would show the next process a message that certainly waits for its delivery.
         missing.retain(|id| !inner.waiting.lock().contains(id));
+        missing.retain(|id| !inner.ledger.lock().unverified.contains(id));
         let has_more = !self.hosts.is_empty() && replace(inner, &missing).await;
         let can_hold = |id| state.hosts().get(id).is_some_and(Host::is_in_service);
         let is_alone = !inner.others().into_iter().any(can_hold);

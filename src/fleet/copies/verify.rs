@@ -9,11 +9,12 @@ use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::HostId;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Hold};
+use tokio::task::spawn_blocking;
 
 use super::evidence::{self, Activity, Own, Survivor};
 use super::find::Findings;
 use super::messages::{Call, CallAnswer};
-use super::{Inner, find};
+use super::{Inner, TIMEOUT, find, restart};
 
 /// Messages that are taken out of the schedule at the same time, so that they share a sync.
 const AT_ONCE: usize = 64;
@@ -137,13 +138,21 @@ pub(super) async fn check_gap(inner: &Inner, host: HostId) {
 
 /// Mark the messages that the last process may have delivered without a record, unless they are
 /// `marked`.
+///
+/// **Invariant:** afterward, each such message has its end or its mark on stable storage. The
+/// evidence of the crash is erased next, so another restart could not find it out again.
 pub(super) async fn mark_survivors(
-    inner: &Inner,
+    inner: &Arc<Inner>,
     queue: &QueueManager,
     reports: &Reports,
     marked: &mut HashSet<EntryId>,
 ) {
     let (restart, before) = (&inner.restart, marked.len());
+    let unverified = Vec::from_iter(inner.ledger.lock().unverified.iter().copied());
+    let ended = match restart::write_ends(inner, true).await {
+        true => find::ended(inner, unverified).await,
+        false => HashSet::new(),
+    };
     for id in inner.own_messages().into_iter().filter(|id| restart.is_older(*id)) {
         let report = reports.get(&id);
         let mut survivor = Survivor {
@@ -153,8 +162,7 @@ pub(super) async fn mark_survivors(
             activity: report.map(|(activity, _)| *activity),
             lacks_results: report.is_some_and(|(_, lacks_results)| *lacks_results),
         };
-        // One that is unverified has ended or moved, and is not delivered here.
-        if evidence::doubt(survivor).is_none() || inner.ledger.lock().unverified.contains(&id) {
+        if evidence::doubt(survivor).is_none() || ended.contains(&id) {
             continue;
         }
         // The next delivery reports a message that cannot be read.
@@ -168,6 +176,10 @@ pub(super) async fn mark_survivors(
     }
     if let marked @ 1.. = marked.len() - before {
         tracing::warn!("this host may have delivered {marked} messages before its start already");
+        let trace = inner.trace.clone();
+        if !matches!(spawn_blocking(move || trace.flush(TIMEOUT)).await, Ok(true)) {
+            tracing::warn!("the marks of possible duplicates are not in the trace yet");
+        }
     }
 }
 

@@ -2,13 +2,17 @@
 
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::support::fixtures::copies::{
-    MESSAGES, Queue, await_line, count, data, deliver, queued, sum,
+    MESSAGES, Queue, await_line, count, data, deferring, deliver, queued, sum,
 };
 use crate::support::fleet::Fleet;
 use crate::support::node::Node;
 use crate::support::process::output;
+use crate::support::sink::{Sink, Step};
 use crate::support::{SOON, eventually, free_address};
 
 const ROLLBACKS: &str = "mxfleet_disk_rollbacks_total";
@@ -48,6 +52,46 @@ fn a_host_that_is_reverted_to_a_snapshot_loses_nothing_and_repeats_nothing() {
     queue.deliver_once(&[0, 1, 2], MESSAGES);
     assert!(queue.fleet.nodes[1].metric(ROLLBACKS) > 0.0);
     await_line(&queue.fleet.nodes[1], "the disk of this host has gone back in time");
+}
+
+/// Two hosts, and a server that does not answer at one step while the flag is set.
+fn with_stalling_server(is_step: fn(&Step<'_>) -> bool) -> (Queue, Arc<AtomicBool>) {
+    let stalls = Arc::new(AtomicBool::new(false));
+    let (is_down, is_stalling) = (Arc::new(AtomicBool::new(true)), Arc::clone(&stalls));
+    let defer = deferring(&is_down).script.unwrap();
+    let server = Sink::scripted(move |step| {
+        while is_step(step) && is_stalling.load(Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        defer(step)
+    });
+    (Queue::with(2, server, is_down), stalls)
+}
+
+#[test]
+fn an_end_that_a_host_learns_after_a_crash_survives_its_next_restart() {
+    let (mut queue, stalls) = with_stalling_server(|step| matches!(step, Step::Connect));
+    queue.send(0, 1..=1);
+    let image = snapshot(&mut queue.fleet.nodes[0]);
+    queue.deliver_once(&[0], 1);
+    queue.await_copies(&[1], 0);
+    queue.fleet.nodes[1].terminate();
+    revert(&mut queue.fleet.nodes[0], &image);
+    eventually("the end of the session", SOON, || queue.server.open() == 0);
+    // While an attempt waits for the greeting, the message cannot be deleted.
+    stalls.store(true, Ordering::Relaxed);
+    queue.begin(0);
+    eventually("an attempt", SOON, || {
+        queue.fleet.nodes[0].retry_all();
+        queue.server.open() == 1
+    });
+    queue.begin(1);
+    let record = data(&queue.fleet.nodes[0]).join("copies/ended/00000000");
+    eventually("the record", SOON, || record.metadata().is_ok_and(|file| file.len() > 0));
+    queue.fleet.nodes.iter_mut().for_each(Node::kill);
+    stalls.store(false, Ordering::Relaxed);
+    queue.begin(0);
+    queue.deliver_once(&[0], 1);
 }
 
 #[test]

@@ -18,6 +18,8 @@ const IDS_MAX: usize = 50_000;
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     found: HashMap<EntryId, Found>,
+    /// The messages whose end is in this host's own record.
+    pub(super) recorded: HashSet<EntryId>,
     /// The hosts whose answer was needed, and is missing.
     missing: HashSet<HostId>,
     /// Why hosts that are up have not answered.
@@ -56,8 +58,9 @@ pub(super) async fn ask(
 ) -> Findings {
     let mut findings = Findings::default();
     findings.add(in_record(inner, ids.to_vec()).await);
-    let open: Vec<EntryId> =
-        ids.iter().copied().filter(|id| findings.of(*id) != Found::End).collect();
+    let (recorded, open): (Vec<EntryId>, Vec<EntryId>) =
+        ids.iter().partition(|id| findings.of(**id) == Found::End);
+    findings.recorded.extend(recorded);
     if open.is_empty() {
         return findings;
     }

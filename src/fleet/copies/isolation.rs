@@ -215,7 +215,7 @@ async fn give_up_taken_over(
         state.hosts().get(host.id).is_some() && state.losses().epoch(host.id) == loss
     };
     match now.hosts().iter().all(is_same) {
-        true => Ok(verified.superseded),
+        true => Ok(verified.superseded.len()),
         false => Err("a host that has joined or returned meanwhile may have copies".to_owned()),
     }
 }

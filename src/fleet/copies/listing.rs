@@ -23,7 +23,7 @@ pub(super) async fn list(
     mut reports: Option<&mut Reports>,
 ) -> Result<(), String> {
     let (mut after, mut known) = (None, inner.ledger.lock().held_at(holder));
-    let (mut orphans, mut is_behind) = (Vec::new(), false);
+    let mut orphans = Vec::new();
     loop {
         let reply = inner.ask(holder, &Call::List { after }).await?;
         let CallAnswer::Listed { copies } = reply else { return Err(reply.unexpected()) };
@@ -38,16 +38,11 @@ pub(super) async fn list(
             let is_known = known.remove(&id) || !inner.restart.is_older(id);
             if let Some(reports) = reports.as_mut().filter(|_| !is_known) {
                 let lacks_results = open < inner.spool.open_recipients(id);
-                is_behind |= lacks_results;
                 let report = reports.entry(id).or_insert((activity, false));
                 *report = (report.0.max(activity), report.1 || lacks_results);
             }
             inner.ledger.lock().add_listed(holder, id);
         }
-    }
-    if is_behind {
-        let host = inner.name_of(holder);
-        inner.restart.note_rollback(&format!("{host} has results of deliveries that it lacks"));
     }
     // What is left was there before, and is not there any more: it may have been taken over.
     let (ours, departed): (Vec<_>, Vec<_>) =

@@ -10,7 +10,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_delivery::schedule::JobState;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, Message};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -80,9 +80,12 @@ impl Restart {
         self.last.as_ref().is_some_and(|last| last.boot.is_empty() || last.boot != self.boot)
     }
 
-    /// Whether the last process certainly sent nothing to a destination when it ended.
-    pub(super) fn was_unreachable(&self, to: &Destination) -> bool {
-        self.last.as_ref().is_some_and(|last| last.unreachable.contains(&to.to_string()))
+    /// Whether the last process certainly sent nothing to the servers of a message when it ended.
+    pub(super) fn was_unreachable(&self, message: &Message) -> bool {
+        let is_listed = |to: &Destination| {
+            self.last.as_ref().is_some_and(|last| last.unreachable.contains(&to.to_string()))
+        };
+        message.pending().destinations.iter().all(|to| is_listed(&to.destination))
     }
 
     /// Whether a message is older than this process.

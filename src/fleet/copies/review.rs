@@ -145,6 +145,7 @@ impl<'a> Review<'a> {
             return;
         }
         join_all(new_hosts.iter().map(|host| verify::check_gap(inner, *host))).await;
+        verify::check_results(inner, self.queue, &self.reports).await;
         let mut ids = inner.own_messages();
         ids.retain(|id| inner.restart.is_older(*id));
         // An earlier process may have learned of an end, and stopped before it deleted the message.

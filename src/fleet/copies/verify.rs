@@ -27,7 +27,7 @@ pub(super) type Reports = HashMap<EntryId, (Activity, bool)>;
 #[derive(Debug, Default)]
 pub(super) struct Verified {
     /// Messages that have ended or belong to another host.
-    pub(super) superseded: usize,
+    pub(super) superseded: Vec<EntryId>,
     /// Those of them that are being delivered at the moment, and wait for another check.
     pub(super) busy: usize,
 }
@@ -69,18 +69,19 @@ pub(super) async fn apply(
         }
     }
     inner.ledger.lock().unverified.extend(superseded.iter().map(|(id, _)| *id));
-    let given_up = stream::iter(superseded).map(|(id, owner)| give_up(inner, queue, id, owner));
-    let given_up: Vec<GivenUp> = given_up.buffer_unordered(AT_ONCE).collect().await;
-    let count = given_up.iter().filter(|one| **one != GivenUp::Gone).count();
-    let mut busy = given_up.iter().filter(|one| **one == GivenUp::Busy).count();
-    if count > 0 {
+    let give_up = |(id, owner)| async move { (id, give_up(inner, queue, id, owner).await) };
+    let mut given_up: Vec<_> =
+        stream::iter(superseded).map(give_up).buffer_unordered(AT_ONCE).collect().await;
+    given_up.retain(|(_, how)| *how != GivenUp::Gone);
+    let mut busy = given_up.iter().filter(|(_, how)| *how == GivenUp::Busy).count();
+    if !given_up.is_empty() {
         if let Err(error) = inner.spool.flush().await {
             tracing::warn!(%error, "cannot record that other hosts have some messages yet");
-            busy = count;
+            busy = given_up.len();
         }
         inner.note_new_owner();
     }
-    Verified { superseded: count, busy }
+    Verified { superseded: given_up.into_iter().map(|(id, _)| id).collect(), busy }
 }
 
 /// Delete a message, or keep it as a copy for its `owner`.
@@ -108,7 +109,7 @@ async fn give_up(
 }
 
 /// Check messages whose copies are missing. If the fleet has not declared this host lost, only a
-/// disk that went back in time explains that others know better.
+/// crash or a disk that went back in time explains that others know better.
 pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[EntryId]) {
     if ids.is_empty() || inner.loss(&inner.cluster.view()).is_some() {
         return; // a host that returns checks all its messages
@@ -120,11 +121,38 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
     // Later, a message may be active because this process delivers it.
     let was_interrupted = !inner.restart.was_clean() && !inner.ledger.lock().is_checked;
     let doubt = was_interrupted.then_some(DuplicateCause::Interrupted);
+    let mut unexplained = HashSet::new();
+    for id in ids.iter().copied().filter(|id| !findings.recorded.contains(id)) {
+        let is_superseded = !matches!(evidence::own(findings.of(id)), Own::Deliver { .. });
+        if is_superseded && !may_have_been_sending(inner, queue, id).await {
+            unexplained.insert(id);
+        }
+    }
     let Verified { superseded, .. } = apply(inner, queue, ids, &findings, doubt).await;
-    if superseded > 0 && inner.is_sole_owner() {
-        let evidence = format!("{superseded} of its messages have ended or moved to another host");
+    let count = superseded.iter().filter(|id| unexplained.contains(id)).count();
+    if count > 0 && inner.is_sole_owner() {
+        let evidence = format!("{count} of its messages have ended or moved to another host");
         inner.restart.note_rollback(&evidence);
     }
+}
+
+/// Find out whether holders have results that this disk has lost.
+pub(super) async fn check_results(inner: &Inner, queue: &QueueManager, reports: &Reports) {
+    for (id, _) in reports.iter().filter(|(_, (_, lacks_results))| *lacks_results) {
+        if !inner.restart.went_back() && !may_have_been_sending(inner, queue, *id).await {
+            inner.restart.note_rollback("other hosts have results of deliveries that it lacks");
+        }
+    }
+}
+
+/// Whether the last process may have been sending a message when it ended. Holders learn of a
+/// result before it is on stable storage here, so it is normal that they know more of such a one.
+async fn may_have_been_sending(inner: &Inner, queue: &QueueManager, id: EntryId) -> bool {
+    let restart = &inner.restart;
+    restart.interrupted.contains(&id)
+        || restart.is_older(id)
+            && restart.has_machine_crashed()
+            && !matches!(queue.read(id).await, Ok(Some(message)) if restart.was_unreachable(&message))
 }
 
 /// Ask a host whether this one has accepted messages of which its disk knows nothing.
@@ -167,9 +195,7 @@ pub(super) async fn mark_survivors(
         }
         // The next delivery reports a message that cannot be read.
         let Ok(Some(message)) = queue.read(id).await else { continue };
-        let open = message.pending().destinations;
-        survivor.is_journal_short &=
-            !open.iter().all(|to| restart.was_unreachable(&to.destination));
+        survivor.is_journal_short &= !restart.was_unreachable(&message);
         if let Some(doubt) = evidence::doubt(survivor).filter(|_| marked.insert(id)) {
             queue.mark(&message, doubt);
         }

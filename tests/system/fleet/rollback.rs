@@ -94,6 +94,27 @@ fn an_end_that_a_host_learns_after_a_crash_survives_its_next_restart() {
     queue.deliver_once(&[0], 1);
 }
 
+/// The image is what a power loss leaves: the holder has learned of a result before its sync.
+#[test]
+fn a_result_that_a_crash_has_lost_is_not_reported_as_a_rollback() {
+    let (mut queue, stalls) = with_stalling_server(|step| matches!(step, Step::Dot));
+    stalls.store(true, Ordering::Relaxed);
+    queue.open();
+    queue.send(0, 1..=1);
+    let journals = ["sending.0", "sending.1"].map(|name| Path::new("copies").join(name));
+    let folder = data(&queue.fleet.nodes[0]);
+    let has_entry = |file| std::fs::read(folder.join(file)).unwrap().iter().any(|byte| *byte != 0);
+    eventually("the attempt", SOON, || journals.iter().any(has_entry));
+    let image = snapshot(&mut queue.fleet.nodes[0]);
+    stalls.store(false, Ordering::Relaxed);
+    queue.deliver_once(&[0], 1);
+    queue.await_copies(&[1], 0);
+    revert(&mut queue.fleet.nodes[0], &image);
+    queue.begin(0);
+    queue.deliver_once(&[0], 1);
+    assert_eq!(queue.fleet.nodes[0].metric(ROLLBACKS), 0.0);
+}
+
 #[test]
 fn mail_from_a_drained_host_survives_an_empty_spool_and_a_damaged_record() {
     let mut queue = Queue::start(4);

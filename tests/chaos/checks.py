@@ -11,11 +11,11 @@ from servers import DOMAINS
 
 # All mail is delivered within this time.
 DELIVERED_S = 240
-# What a process did so shortly before it was killed may not be on its disk, so it does it again.
-# Generous, since the machine may be busy.
-UNSYNCED_S = 3.0
 # A rollback loses what a node has learned within this time and not passed on.
 FORGOTTEN_S = 90
+# The queue ID, the recipient and the cause, in a line of the delivery log that marks a duplicate.
+MARK = re.compile(r" (\w{13}): to=<(.*?)>.*((?<=possible duplicate: )[^,]*|taken over)"
+                  r".* may have delivered")
 
 
 class Checks:
@@ -23,7 +23,7 @@ class Checks:
 
     def __init__(self, run):
         self.fleet, self.record, self.servers = run.fleet, run.record, run.servers
-        self.workers = run.workers
+        self.workers, self.is_calm = run.workers, run.options.calm
 
     def all(self):
         return [self.states, self.tables, self.queues, self.mail, self.blacklist, self.logs]
@@ -104,46 +104,23 @@ class Checks:
         self.duplicates(accepted)
 
     def duplicates(self, accepted):
-        """Each duplicate has a cause, and is marked unless its server did not confirm it."""
-        record, marked = self.record, set()
+        """Mail arrives twice only after a fault. Each repetition of a confirmed delivery has a mark."""
+        record, marks = self.record, collections.defaultdict(list)
         for node in self.fleet.nodes:
             with open(os.path.join(node.home, "deliveries.log"), errors="replace") as log:
-                marks = (line for line in log if "may have delivered it already" in line)
-                marked.update(word for line in marks for word in re.findall(r"\w{13}", line))
-        for (message, recipient), events in accepted.items():
+                for id_, recipient, cause in MARK.findall(log.read()):
+                    marks[id_, recipient].append(cause)
+        for (_, recipient), events in accepted.items():
             for first, second in zip(events, events[1:]):
-                why = self.duplicate_reason(first, second)
-                if first["answered"] and second["id"] not in marked:
-                    record.violation("an unmarked duplicate", f"{why}: {first} {second}")
-                record.counts[f"duplicates: {why or 'UNEXPLAINED'}"] += 1
-                if not why:
-                    record.violation("an unexplained duplicate",
-                                     f"{message} to {recipient}: {first} {second}")
-
-    def duplicate_reason(self, first, second):
-        """Why a message may have been delivered twice."""
-        node, at = first["by"], first["t"]
-        if not first["answered"]:
-            return "the server did not answer the final dot"
-        for name, died, cause in self.record.deaths:
-            if name == node and died > at - 0.1:
-                idle = sum(max(0, min(died, end) - max(at, begun))
-                           for other, begun, end in self.record.pauses if other == node)
-                if died - at - idle < UNSYNCED_S:
-                    return f"the node died a moment later ({cause})"
-                if died < second["t"] and second["by"] != node:
-                    return f"the node died before its holder learned of the delivery ({cause})"
-        if any(lost - 60 < at < found + 60 and lost < second["t"]
-               for _, lost, found in self.record.lost_hosts):
-            return "a host was given up for lost, and found"
-        # After these faults, two hosts may each deliver a message that was queued then.
-        queued = min(at, self.record.mail[first["m"]][2] if first["m"] in self.record.mail else 0)
-        if any(queued - UNSYNCED_S < damaged < second["t"] for _, damaged in self.record.damaged_disks):
-            return "a disk lost data"
-        if node != second["by"] and any(queued - UNSYNCED_S < lost < second["t"] + UNSYNCED_S
-                                        for _, lost in self.record.declared_lost):
-            return "a host was declared lost"
-        return None
+                mark = "the server did not confirm"
+                if first["answered"]:
+                    unused = marks[second["id"], recipient]
+                    mark = unused.pop() if unused else None
+                record.counts[f"duplicates: {mark or 'UNMARKED'}"] += 1
+                if self.is_calm:
+                    record.violation("a duplicate without a fault", f"{first} {second}")
+                elif not mark:
+                    record.violation("an unmarked duplicate", f"{first} {second}")
 
     def blacklist(self):
         """Each rejected message counts once, and the tenth rejection lists the recipient. What a

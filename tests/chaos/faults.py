@@ -208,7 +208,6 @@ class FaultInjector(Worker):
             return SKIPPED
         time.sleep(seconds)
         self.each([node], "disk freed", Node.free_disk, patience=-1)
-        self.record.pauses.append((node.name, begun, time.time()))
         self.record.full_disks.append((node.name, begun, time.time()))
 
     def partition(self, random_):
@@ -403,7 +402,6 @@ class FaultInjector(Worker):
                 if node.is_full:
                     return SKIPPED
                 node.kill("lost", None)
-                lost = time.time()
                 is_retired = wait_for(lambda: self.host(random_, "retire", node, force=True)[0],
                                       60, every=0.5)
                 # A partitioned host may not know of it yet.
@@ -418,7 +416,6 @@ class FaultInjector(Worker):
                     node.start()
                     self.resume(random_, node)
                     self.fleet.wait_ready(node)
-                self.record.lost_hosts.append((node.name, lost, time.time()))
                 return None if state == "retired" else SKIPPED
         finally:
             self.fleet.membership.release()

@@ -67,7 +67,6 @@ class Fleet:
     def supervise(self):
         while not self.is_over.wait(0.1):
             for node in self.nodes:
-                node.follow_log()
                 if node.busy.acquire(blocking=False):
                     node.supervise()
                     if node.is_damaged:
@@ -82,10 +81,8 @@ class Fleet:
             with self.membership, node.busy:
                 if node.is_running():
                     return
-                lost = time.time()
                 self.remove(random.Random(node.starts), node, force=True)
                 self.join_again(node)
-                self.record.lost_hosts.append((node.name, lost, time.time()))
                 self.record.count("hosts repaired")
         except RuntimeError as error:
             self.record.violation("the fleet is lost", str(error))

@@ -56,7 +56,6 @@ class Node:
         self.program, self.more_config = BINARY, more_config
         self.is_spared = False  # no fault ends its process
         self.process, self.starts, self.started = None, 0, 0.0
-        self.log_position = 0
         self.start_at = None  # when the supervisor starts it; None: it stays down
         self.expected_exit = None  # why the end of its process is no fault
         self.is_full, self.freed, self.is_damaged = False, 0.0, False
@@ -118,7 +117,6 @@ class Node:
             code, output = self.process.returncode, self.last_output()
             self.expected_exit = "examined"
             self.start_at = time.time() + 2  # as systemd does
-            self.record.deaths.append((self.name, time.time(), f"exit {code}"))
             self.record.count("nodes that exited by themselves")
             text = f"{self.name} exited by itself ({code}): {output}"
             if "must not take part again" in output:
@@ -132,15 +130,6 @@ class Node:
             self.start_at = None
             self.start()
 
-    def follow_log(self):
-        """Record the hosts that it declares lost. The times in its log may be wrong."""
-        with open(os.path.join(self.home, "node.log"), "rb") as log:
-            log.seek(self.log_position)
-            lines = log.read().rpartition(b"\n")[0]
-        self.log_position += len(lines)
-        for name in re.findall(rb"host (\w+) is lost", lines):
-            self.record.declared_lost.append((name.decode(), time.time()))
-
     def last_output(self):
         with open(os.path.join(self.home, "node.log"), "rb") as log:
             log.seek(max(0, os.path.getsize(log.name) - 900))
@@ -151,7 +140,6 @@ class Node:
         if not self.is_running():
             return SKIPPED
         self.expected_exit = cause
-        self.record.deaths.append((self.name, time.time(), cause))
         self.process.kill()
         self.process.wait()
         self.start_at = time.time() + restart_in if restart_in is not None else None
@@ -195,11 +183,9 @@ class Node:
     def pause(self, seconds):
         if not self.is_running():
             return SKIPPED
-        begun = time.time()
         self.process.send_signal(signal.SIGSTOP)
         time.sleep(seconds)
         self.process.send_signal(signal.SIGCONT)
-        self.record.pauses.append((self.name, begun, time.time()))
 
     def terminate(self, restart_in):
         if not self.is_running():
@@ -227,7 +213,6 @@ class Node:
         """A crash-consistent copy of its data, as a hypervisor takes it."""
         if not self.is_running() or self.is_full:
             return
-        begun = time.time()
         self.process.send_signal(signal.SIGSTOP)
         children = ["--parent", str(self.process.pid)]  # the local store
         try:
@@ -237,7 +222,6 @@ class Node:
         finally:
             subprocess.run(["pkill", "-CONT", *children])
             self.process.send_signal(signal.SIGCONT)
-        self.record.pauses.append((self.name, begun, time.time()))
 
     def revert(self, image):
         data = os.path.join(self.disk, "data")

@@ -18,12 +18,8 @@ class Record:
         self.declined = {}  # message -> the reply to the final dot, if it was not 250
         self.uncertain = set()  # messages whose final dot was not answered
         self.removed = set()  # messages that an operator deleted or returned, or tried to
-        self.deaths = []  # (node, time, cause)
-        self.pauses = []  # (node, from, to): without CPU or disk space
         self.full_disks = []  # (node, from, to)
         self.damaged_disks = []  # (node, time): it went back in time, or lost data
-        self.lost_hosts = []  # (node, time of the loss, time of the return)
-        self.declared_lost = []  # (node, time): the fleet did that by itself
         self.counts, self.violations = collections.Counter(), []
         threading.excepthook = self.thread_failed
 

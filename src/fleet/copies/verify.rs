@@ -18,6 +18,8 @@ use super::{Inner, TIMEOUT, find, restart};
 
 /// Messages that are taken out of the schedule at the same time, so that they share a sync.
 const AT_ONCE: usize = 64;
+/// Recipients that are marked before the trace is waited for. It drops events if too many wait.
+const MARKS_AT_ONCE: usize = 5000;
 
 /// What holders have listed about the messages of the last process: their activity, and whether
 /// they have results that this host lacks.
@@ -167,15 +169,15 @@ pub(super) async fn check_gap(inner: &Inner, host: HostId) {
 /// Mark the messages that the last process may have delivered without a record, unless they are
 /// `marked`.
 ///
-/// **Invariant:** afterward, each such message has its end or its mark on stable storage. The
-/// evidence of the crash is erased next, so another restart could not find it out again.
+/// The evidence of the crash is erased next, so another restart could not find it out again. This
+/// therefore waits until the ends and the marks are on stable storage.
 pub(super) async fn mark_survivors(
     inner: &Arc<Inner>,
     queue: &QueueManager,
     reports: &Reports,
     marked: &mut HashSet<EntryId>,
 ) {
-    let (restart, before) = (&inner.restart, marked.len());
+    let (restart, before, mut unwritten) = (&inner.restart, marked.len(), 0);
     let unverified = Vec::from_iter(inner.ledger.lock().unverified.iter().copied());
     let ended = match restart::write_ends(inner, true).await {
         true => find::ended(inner, unverified).await,
@@ -198,14 +200,24 @@ pub(super) async fn mark_survivors(
         survivor.is_journal_short &= !restart.was_unreachable(&message);
         if let Some(doubt) = evidence::doubt(survivor).filter(|_| marked.insert(id)) {
             queue.mark(&message, doubt);
+            unwritten += message.states.len();
+        }
+        if unwritten >= MARKS_AT_ONCE {
+            write_marks(inner).await;
+            unwritten = 0;
         }
     }
     if let marked @ 1.. = marked.len() - before {
         tracing::warn!("this host may have delivered {marked} messages before its start already");
-        let trace = inner.trace.clone();
-        if !matches!(spawn_blocking(move || trace.flush(TIMEOUT)).await, Ok(true)) {
-            tracing::warn!("the marks of possible duplicates are not in the trace yet");
-        }
+        write_marks(inner).await;
+    }
+}
+
+/// Wait until the trace has written the marks. The delivery log has them even if this fails.
+async fn write_marks(inner: &Inner) {
+    let trace = inner.trace.clone();
+    if !matches!(spawn_blocking(move || trace.flush(TIMEOUT)).await, Ok(true)) {
+        tracing::warn!("the trace may lack marks of possible duplicates; see the delivery log");
     }
 }
 

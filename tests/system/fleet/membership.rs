@@ -60,7 +60,7 @@ fn a_fourth_and_a_fifth_node_join_under_load_and_a_voter_is_removed() {
     fleet.nodes[voter].begin();
     eventually("it ends again", SOON, || !fleet.nodes[voter].is_running());
     let words = fleet.nodes[voter].process().output();
-    assert_eq!(words.matches("was removed from the fleet").count(), 2, "{words}");
+    assert_eq!(words.matches(&format!("{name} was removed from the fleet")).count(), 2, "{words}");
     // A late heartbeat on a slow machine may cause an election, but there must be no series of
     // them.
     assert!(fleet.status(leader)["term"].as_u64().unwrap() <= term + 2);

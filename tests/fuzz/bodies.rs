@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::command;
-use mxfleet_base::smtp::dots::DataScanner;
+use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_base::smtp::envelope::Origin;
 use mxfleet_base::smtp::parse::ReplyParser;
 use mxfleet_base::smtp::{Address, BodyType, Envelope, Recipient};
@@ -107,7 +107,7 @@ fn replies<'a>(input: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
     found
 }
 
-/// The end and the flaws of a text do not depend on how it arrives, and only CRLF.CRLF ends it.
+/// The end and the stored form of a text do not depend on how it arrives, and only CRLF.CRLF ends it.
 pub(crate) fn text(data: &[u8]) {
     let Some((whole, cut)) = pieces(data) else { return };
     let found = ending(std::iter::once(whole));
@@ -120,19 +120,18 @@ pub(crate) fn text(data: &[u8]) {
     assert_eq!(found.0, expected);
 }
 
-/// The position of the end, if there is one, and the flaws of the text.
-fn ending<'a>(input: impl Iterator<Item = &'a [u8]>) -> (Option<usize>, String) {
-    let (mut scanner, mut before, mut buffer) = (DataScanner::default(), 0, Vec::new());
+/// The position of the end, if there is one, and the stored text.
+fn ending<'a>(input: impl Iterator<Item = &'a [u8]>) -> (Option<usize>, Vec<u8>) {
+    let (mut scanner, mut before, mut text) = (TextScanner::new(Framing::Data), 0, Vec::new());
     for piece in input {
-        buffer.extend_from_slice(piece);
-        let scan = scanner.scan(&buffer);
+        let scan = scanner.scan(piece);
         before += scan.consumed;
-        buffer.drain(..scan.consumed);
+        text.extend_from_slice(&scan.text);
         if scan.end {
-            return (Some(before), format!("{:?}", scanner.flaws()));
+            return (Some(before), text);
         }
     }
-    (None, format!("{:?}", scanner.flaws()))
+    (None, text)
 }
 
 /// Any DSN to our return paths can be parsed, with the same result each time.

@@ -1,7 +1,7 @@
 //! The checks of the fuzz target for the answers of filters and the changes of a header. Header and
 //! answer are inflated, so that work that grows with their product is too slow for `tests/fuzz/run`.
 
-use mxfleet_base::smtp::dots::DataScanner;
+use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_inbound::filter::fuzzing::{Filtered, filter};
 
 const OWN: &str = "Authentication-Results: relay.test;\r\n\tspf=none\r\n";
@@ -27,8 +27,7 @@ pub(crate) fn answer(data: &[u8]) {
     assert!(seen.starts_with(OWN.as_bytes()) && has(RECEIVED), "a field of ours is missing");
     assert!(seen.ends_with(b"\r\n") && !has("\r\n\r\n"), "the header ends early");
     let text = [&seen[..], b"\r\n", &body.unwrap_or_default(), b".\r\n"].concat();
-    let mut scanner = DataScanner::default();
-    let scan = scanner.scan(&text);
+    let scan = TextScanner::new(Framing::Data).scan(&text);
     assert!(scan.end && scan.consumed == text.len(), "the text ends elsewhere");
-    assert_eq!(scanner.flaws(), Default::default());
+    assert!(scan.text == &text[..text.len() - 3], "the text has a bare line end");
 }

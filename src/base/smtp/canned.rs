@@ -82,9 +82,6 @@ canned! {
     TOO_LONG = "500 5.5.2 Line too long";
     /// A control character, such as a bare CR or NUL.
     CONTROL = "500 5.5.2 Control character in a command";
-    /// A line that ends in LF without CR. The session is closed, since further input may not be
-    /// commands.
-    BARE_LF = "500 5.5.2 A command ends with CRLF, not LF";
     /// Invalid UTF-8.
     NOT_TEXT = "500 5.5.2 Invalid characters in a command";
     /// An unexpected parameter.
@@ -212,10 +209,6 @@ canned! {
 
 // Invalid texts.
 canned! {
-    /// A CR or LF alone, which other servers could take for a line end.
-    BARE_NEWLINE = "550 5.5.2 The message has a bare CR or LF";
-    /// A NUL.
-    HAS_NUL = "550 5.6.0 The message has a NUL";
     /// More Received fields than `hops_max` (RFC 5321 section 6.3).
     TOO_MANY_HOPS = "554 5.4.6 Too many hops, this is a mail loop";
     /// More Received fields of this host than `own_hops_max`.

@@ -1,167 +1,159 @@
-//! The end of DATA and dot stuffing (RFC 5321 section 4.5.2).
+//! Line ends, dot stuffing and the end of DATA (RFC 5321 section 4.5.2).
 //!
-//! Only CRLF ends a line, so only CRLF.CRLF ends DATA. Messages with a CR or LF alone, or a NUL,
-//! are rejected at their end: another server could see the end of the message there (SMTP
-//! smuggling, CVE-2023-51764).
-//!
-//! Text is not copied: the scanners return slices of their input.
+//! Servers disagree about where a message with bare line ends stops, which allows SMTP smuggling
+//! (CVE-2023-51764). Two rules prevent it, as in Postfix with `smtpd_forbid_bare_newline =
+//! normalize`: only CRLF.CRLF ends DATA, and the stored text has only CRLF and stuffed dots. So a
+//! bare LF becomes CRLF, and a stray CR becomes a space. So does a NUL, which some servers skip.
+
+use std::borrow::Cow;
 
 use memchr::memchr3;
 
-/// Invalid characters found in a text.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Flaws {
-    /// A CR without LF, or an LF without CR.
-    pub bare_newline: bool,
-    pub nul: bool,
+/// CRs before an LF that belong to its line end. Programs that convert line ends twice send two.
+const LINE_END_CRS_MAX: u8 = 8;
+
+/// How a client sends a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Framing {
+    /// With stuffed dots, up to a final dot.
+    Data,
+    /// In chunks of a known size, without dot stuffing (RFC 3030).
+    Chunks,
 }
 
-/// Finds the end of DATA. The text stays dot-stuffed, also in the spool.
+/// Brings a text into the form in which it is stored and sent. The result does not depend on how
+/// the text arrives.
 #[derive(Debug, Clone)]
-pub struct DataScanner {
-    at_line_start: bool,
-    flaws: Flaws,
+pub struct TextScanner {
+    framing: Framing,
+    position: Position,
+    /// CRs that are withheld until it is known whether an LF follows.
+    crs: u8,
+    written: u64,
     stuffed: u64,
 }
 
-/// The result of [`DataScanner::scan`].
+/// A place in a line. `after_crlf`: the previous line has ended properly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Scan {
-    /// Bytes of message text at the start of the input.
-    pub text: usize,
-    /// Bytes to remove from the input. The rest, at most two bytes unless the end was found,
-    /// belongs to the next scan.
+enum Position {
+    Start {
+        after_crlf: bool,
+    },
+    /// After a leading dot in DATA, which is withheld.
+    Dot {
+        after_crlf: bool,
+    },
+    Inside,
+}
+
+/// The result of [`TextScanner::scan`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scan<'a> {
+    /// What to store. It is a copy only if it differs from the input.
+    pub text: Cow<'a, [u8]>,
+    /// Bytes to remove from the input: all of it, unless the end was found.
     pub consumed: usize,
     /// The final dot was found and consumed.
     pub end: bool,
 }
 
-impl Default for DataScanner {
-    fn default() -> Self {
-        Self { at_line_start: true, flaws: Flaws::default(), stuffed: 0 }
+impl TextScanner {
+    /// A text of which nothing has arrived.
+    pub fn new(framing: Framing) -> Self {
+        let position = Position::Start { after_crlf: true };
+        Self { framing, position, crs: 0, written: 0, stuffed: 0 }
     }
-}
 
-impl DataScanner {
-    /// Scan `input`, which continues the consumed input.
-    pub fn scan(&mut self, input: &[u8]) -> Scan {
+    /// Scan the next part of the input.
+    pub fn scan<'a>(&mut self, input: &'a [u8]) -> Scan<'a> {
+        let (mut text, mut consumed, mut end) = (Cow::Borrowed(&input[..0]), 0, false);
+        let mut append = |piece: &'a [u8]| match text.is_empty() {
+            true => text = Cow::Borrowed(piece),
+            false if piece.is_empty() => {}
+            false => text.to_mut().extend_from_slice(piece),
+        };
+        while !end && consumed < input.len() {
+            let regular = self.regular_lines(&input[consumed..]);
+            append(&input[consumed..consumed + regular]);
+            consumed += regular;
+            let Some(byte) = input.get(consumed) else { break };
+            end = self.is_end(*byte);
+            let (piece, is_consumed) = if end { (&b""[..], true) } else { self.step(*byte) };
+            append(piece);
+            consumed += usize::from(is_consumed);
+        }
+        self.written += text.len() as u64;
+        Scan { text, consumed, end }
+    }
+
+    /// The last chunk has ended. Returns what must be added, so that the text ends in CRLF.
+    pub fn finish(&self) -> &'static [u8] {
+        if self.position == Position::Inside || self.crs > 0 { b"\r\n" } else { b"" }
+    }
+
+    /// The size so far, without stuffed dots (RFC 1870 section 3).
+    pub fn bytes(&self) -> u64 {
+        self.written - self.stuffed
+    }
+
+    /// Pass over the start of `input` that is stored as it is. Returns its length.
+    fn regular_lines(&mut self, input: &[u8]) -> usize {
         let mut at = 0;
-        loop {
-            if self.at_line_start && input.get(at) == Some(&b'.') {
-                match input.get(at + 1..) {
-                    Some([b'\r', b'\n', ..]) => {
-                        return Scan { text: at, consumed: at + 3, end: true };
-                    }
-                    Some([] | [b'\r']) => return Scan { text: at, consumed: at, end: false },
-                    _ => self.stuffed += 1,
-                }
+        while self.crs == 0 && at < input.len() {
+            match (self.position, &input[at..]) {
+                (Position::Dot { .. }, _)
+                | (Position::Start { .. }, [b'.'] | [b'.', b'\r' | b'\n' | 0, ..]) => break,
+                (Position::Start { .. }, [b'.', ..]) if self.framing == Framing::Chunks => break,
+                (Position::Start { .. }, [b'.', ..]) => self.stuffed += 1,
+                (Position::Start { .. } | Position::Inside, _) => {}
             }
-            let Some(found) = find_special(input, at) else {
-                self.at_line_start &= at == input.len();
-                return Scan { text: input.len(), consumed: input.len(), end: false };
-            };
-            self.at_line_start = false;
-            at = found + 1;
-            match (input[found], input.get(at)) {
-                (b'\r', Some(b'\n')) => {
-                    at += 1;
-                    self.at_line_start = true;
-                }
-                (b'\r', None) => return Scan { text: found, consumed: found, end: false },
-                (0, _) => self.flaws.nul = true,
-                _ => self.flaws.bare_newline = true,
-            }
-        }
-    }
-
-    /// The invalid characters found so far.
-    pub fn flaws(&self) -> Flaws {
-        self.flaws
-    }
-
-    /// Stuffed dots, which do not count for the size (RFC 1870 section 3).
-    pub fn stuffed(&self) -> u64 {
-        self.stuffed
-    }
-}
-
-/// Adds dot stuffing to text that was sent in chunks (RFC 3030).
-#[derive(Debug, Clone)]
-pub struct Stuffer {
-    at_line_start: bool,
-    after_cr: bool,
-    flaws: Flaws,
-}
-
-impl Default for Stuffer {
-    fn default() -> Self {
-        Self { at_line_start: true, after_cr: false, flaws: Flaws::default() }
-    }
-}
-
-impl Stuffer {
-    /// Take the next slice of stuffed text from `input`; `None` at its end.
-    pub fn next<'a>(&mut self, input: &mut &'a [u8]) -> Option<&'a [u8]> {
-        if self.at_line_start && input.first() == Some(&b'.') {
-            self.at_line_start = false;
-            return Some(b".");
-        }
-        if input.is_empty() {
-            return None;
-        }
-        let end = self.piece(input);
-        let (piece, rest) = input.split_at(end);
-        *input = rest;
-        Some(piece)
-    }
-
-    /// What must be added at the end of the message, so that it ends in CRLF.
-    pub fn finish(&mut self) -> &'static [u8] {
-        if self.after_cr {
-            self.flaws.bare_newline = true;
-        }
-        if self.at_line_start { b"" } else { b"\r\n" }
-    }
-
-    /// The invalid characters found so far.
-    pub fn flaws(&self) -> Flaws {
-        self.flaws
-    }
-
-    /// The end of the text before the next dot that must be stuffed.
-    fn piece(&mut self, input: &[u8]) -> usize {
-        let mut at = 0;
-        if self.after_cr {
-            self.after_cr = false;
-            if input[0] == b'\n' {
-                at = 1;
-                self.at_line_start = true;
+            let ordinary = memchr3(b'\r', b'\n', 0, &input[at..]).unwrap_or(input.len() - at);
+            at += ordinary;
+            if input[at..].starts_with(b"\r\n") {
+                (at, self.position) = (at + 2, Position::Start { after_crlf: true });
             } else {
-                self.flaws.bare_newline = true;
+                self.position = if ordinary > 0 { Position::Inside } else { self.position };
+                break;
             }
         }
-        loop {
-            if self.at_line_start && at > 0 && input.get(at) == Some(&b'.') {
-                return at;
+        at
+    }
+
+    fn is_end(&self, byte: u8) -> bool {
+        (self.position, self.crs, byte) == (Position::Dot { after_crlf: true }, 1, b'\n')
+    }
+
+    /// Handle a byte at which [`Self::regular_lines`] has stopped. Returns what to store, and
+    /// whether the byte is consumed.
+    fn step(&mut self, byte: u8) -> (&'static [u8], bool) {
+        let before = std::mem::replace(&mut self.position, Position::Inside);
+        match (before, byte) {
+            (_, b'\r') if self.crs < LINE_END_CRS_MAX => {
+                (self.position, self.crs) = (before, self.crs + 1);
+                (b"", true)
             }
-            let Some(found) = find_special(input, at) else {
-                self.at_line_start &= at == input.len();
-                return input.len();
-            };
-            self.at_line_start = false;
-            at = found + 1;
-            match (input[found], input.get(at)) {
-                (b'\r', Some(b'\n')) => {
-                    at += 1;
-                    self.at_line_start = true;
-                }
-                (b'\r', None) => {
-                    self.after_cr = true;
-                    return at;
-                }
-                (0, _) => self.flaws.nul = true,
-                _ => self.flaws.bare_newline = true,
+            // A dot that only resembles the final one is text.
+            (Position::Dot { .. }, _) => {
+                self.stuffed += 1;
+                (if self.crs > 0 || matches!(byte, b'\n' | 0) { b".." } else { b"." }, false)
             }
+            (_, b'\n') => {
+                self.position = Position::Start { after_crlf: std::mem::take(&mut self.crs) > 0 };
+                (b"\r\n", true)
+            }
+            _ if self.crs > 0 => {
+                self.crs -= 1;
+                (b" ", false)
+            }
+            (Position::Start { after_crlf }, b'.') if self.framing == Framing::Data => {
+                self.position = Position::Dot { after_crlf };
+                (b"", true)
+            }
+            (Position::Start { .. }, b'.') => {
+                self.stuffed += 1;
+                (b".", false)
+            }
+            _ => (b" ", true), // a NUL
         }
     }
 }
@@ -197,11 +189,6 @@ impl Unstuffer {
         *input = rest;
         Some(piece)
     }
-}
-
-/// The first CR, LF or NUL at or after `from`.
-fn find_special(input: &[u8], from: usize) -> Option<usize> {
-    memchr3(b'\r', b'\n', 0, input.get(from..)?).map(|offset| from + offset)
 }
 
 #[cfg(test)]

@@ -58,7 +58,6 @@ pub fn kind(reply: Canned) -> RejectionKind {
         canned::BUSY => rejected("busy", "CONNECT"),
         canned::STOPPING | canned::RETIRED => rejected("not_serving", "CONNECT"),
         canned::LITERAL | canned::SOURCE_ROUTE => rejected("relay_syntax", "RCPT"),
-        canned::BARE_LF | canned::BARE_NEWLINE => rejected("bare_newline", "DATA"),
         canned::SPOOL_FULL | canned::NOT_STORED => rejected("storage", "DATA"),
         canned::ONLY_BOUNCES => rejected("return_path", "DATA"),
         canned::TOO_MANY_HOPS | canned::OWN_LOOP => rejected("loop", "DATA"),

@@ -146,7 +146,6 @@ where
                     let step = self.session.reject(canned::TOO_LONG, &mut self.out);
                     self.check_end(&step)?;
                 }
-                Framed::BareLf => return self.close(canned::BARE_LF),
                 Framed::Endless => return self.close(canned::TOO_MUCH),
                 Framed::TlsHello => return Err(End::Gone),
             }
@@ -193,7 +192,7 @@ where
         self.close(canned::PROXY_UNTRUSTED)
     }
 
-    /// Handle one command line of `bytes` bytes, CRLF included.
+    /// Handle one command line of `bytes` bytes, with its line end.
     async fn line(&mut self, bytes: usize) -> Result<(), End> {
         let now = self.start_command_timeout();
         let context = LineContext {
@@ -203,7 +202,9 @@ where
             stopping: self.deadline.is_stopping() || !self.inbound.serving.is_serving(),
             tls: self.inbound.tls.as_ref().is_some_and(|tls| tls.is_ready()),
         };
-        let step = self.session.line(&self.input[..bytes - 2], &context, &mut self.out);
+        let line = &self.input[..bytes - 1];
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        let step = self.session.line(line, &context, &mut self.out);
         self.input.advance(bytes);
         if !self.session.is_chunking() {
             self.message = None;

@@ -5,7 +5,7 @@ use std::io;
 use futures_util::future::BoxFuture;
 use mxfleet_base::authentication::{Authenticator, Client, Evidence};
 use mxfleet_base::smtp::canned::{self, Canned};
-use mxfleet_base::smtp::dots::Unstuffer;
+use mxfleet_base::smtp::dots::{Framing, Unstuffer};
 use mxfleet_base::smtp::{Authentication, Envelope, Recipient, ReversePath};
 use mxfleet_base::system::clock;
 use tokio::time::Instant;
@@ -78,6 +78,7 @@ impl<D: Draft> Message<D> {
     pub(super) async fn open<I: Intake<Draft = D>>(
         inbound: &Inbound<I>,
         incoming: Box<Incoming>,
+        framing: Framing,
         due: Instant,
     ) -> Result<Self, Canned> {
         let server = &inbound.server;
@@ -94,7 +95,7 @@ impl<D: Draft> Message<D> {
         let (name, id) = (client_name.as_deref(), draft.id());
         let trace = incoming.trace(server.hostname(), name, &id, clock::wall_us());
         let mut message = Self {
-            text: Text::new(server, own_fields(inbound, incoming.recipients())),
+            text: Text::new(server, framing, own_fields(inbound, incoming.recipients())),
             client_name,
             due,
             draft: Some(draft),

@@ -7,6 +7,7 @@ use bytes::Buf as _;
 use futures_util::poll;
 use mxfleet_base::smtp::canned;
 use mxfleet_base::smtp::command::Chunk;
+use mxfleet_base::smtp::dots::{Framing, Scan};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::panics;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -22,10 +23,9 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     I: Intake,
 {
-    /// DATA: send 354 and read the text up to the final dot. A text whose end is ambiguous ends the
-    /// session.
+    /// DATA: send 354 and read the text up to the final dot.
     pub(super) async fn data(&mut self, incoming: Box<Incoming>) -> Result<(), End> {
-        let mut message = match self.open(incoming).await {
+        let mut message = match self.open(incoming, Framing::Data).await {
             Ok(message) => message,
             Err(step) => return self.check_end(&step),
         };
@@ -33,15 +33,12 @@ where
         self.send().await?;
         loop {
             self.read_text(&mut message.due).await?;
-            let scan = message.text.scan(&self.input);
-            message.keep(&self.input[..scan.text]).await;
-            self.input.advance(scan.consumed);
-            if scan.end {
-                // After an ambiguous end, the following input may be text and not a command.
-                return match message.text.doubt() {
-                    Some(doubt) => self.close(doubt),
-                    None => self.finish(message).await,
-                };
+            let Scan { text, consumed, end } = message.text.scan(&self.input);
+            message.keep(&text).await;
+            drop(text);
+            self.input.advance(consumed);
+            if end {
+                return self.finish(message).await;
             }
             self.check_size(&message)?;
         }
@@ -54,7 +51,7 @@ where
         incoming: Option<Box<Incoming>>,
     ) -> Result<(), End> {
         let opened = match incoming {
-            Some(incoming) => self.open(incoming).await.map(Some),
+            Some(incoming) => self.open(incoming, Framing::Chunks).await.map(Some),
             None => Ok(self.message.take()),
         };
         let mut message = match opened {
@@ -79,10 +76,9 @@ where
                 self.read_text(&mut message.due).await?;
             }
             let take = self.part_of_input(left);
-            let mut input = &self.input[..take];
-            while let Some(piece) = message.text.stuff(&mut input) {
-                message.keep(piece).await;
-            }
+            let scan = message.text.scan(&self.input[..take]);
+            message.keep(&scan.text).await;
+            drop(scan);
             self.input.advance(take);
             left -= take as u64;
             self.check_size(&message)?;
@@ -128,9 +124,13 @@ where
         Ok(())
     }
 
-    async fn open(&mut self, incoming: Box<Incoming>) -> Result<Message<I::Draft>, SessionAction> {
+    async fn open(
+        &mut self,
+        incoming: Box<Incoming>,
+        framing: Framing,
+    ) -> Result<Message<I::Draft>, SessionAction> {
         let due = self.text_is_due();
-        Message::open(self.inbound, incoming, due)
+        Message::open(self.inbound, incoming, framing, due)
             .await
             .map_err(|reply| self.session.reject_message(reply, &mut self.out))
     }

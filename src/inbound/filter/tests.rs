@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::command::Mail;
-use mxfleet_base::smtp::dots::Stuffer;
+use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
@@ -104,11 +104,7 @@ impl<'a> Transaction<'a> {
 
     /// The envelope and the text that would be delivered.
     async fn data(mut self, text: &str) -> Result<(Envelope, String), Refusal> {
-        let (mut stuffer, mut stuffed, mut rest) =
-            (Stuffer::default(), Vec::new(), text.as_bytes());
-        while let Some(piece) = stuffer.next(&mut rest) {
-            stuffed.extend_from_slice(piece);
-        }
+        let mut stuffed = TextScanner::new(Framing::Chunks).scan(text.as_bytes()).text.into_owned();
         let (bytes, text) = (Some(text.len() as u64), &mut Text(stuffed.clone().into()));
         let arrived = Arrived { id: "0bVxK2pqzr001", envelope: &mut self.envelope, text, bytes };
         if let Some(mut new) = self.filters.message(self.screening, arrived).await? {

@@ -9,7 +9,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// What the input begins with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framed {
-    /// A complete line of this length, CRLF included.
+    /// A complete line of this length, with its CRLF or bare LF.
     Line(usize),
     /// An incomplete line.
     More {
@@ -18,8 +18,6 @@ pub enum Framed {
     },
     /// The end of a line that was too long: bytes to drop.
     TooLong(usize),
-    /// An LF without a CR. What follows may not be a command.
-    BareLf,
     /// A line beyond the length that we are willing to discard.
     Endless,
     /// A TLS handshake on a connection without TLS.
@@ -48,17 +46,14 @@ impl LineReader {
         }
         let too_long = so_far > bytes_max as u64;
         match end {
-            Some(end) if end == 0 || input[end - 1] != b'\r' => Framed::BareLf,
             Some(_) if too_long => {
                 self.discarded = 0;
                 Framed::TooLong(bytes)
             }
             Some(_) => Framed::Line(bytes),
             None if too_long => {
-                // Keep a CR at the end: its LF may arrive next.
-                let discard = bytes - usize::from(input.last() == Some(&b'\r'));
-                self.discarded += discard as u64;
-                Framed::More { discard }
+                self.discarded = so_far;
+                Framed::More { discard: bytes }
             }
             None => Framed::More { discard: 0 },
         }
@@ -87,7 +82,7 @@ mod tests {
                         buffer.drain(..discard);
                         break;
                     }
-                    Framed::BareLf | Framed::Endless | Framed::TlsHello => {
+                    Framed::Endless | Framed::TlsHello => {
                         found.push(framed);
                         return found;
                     }
@@ -127,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn only_crlf_ends_a_line() {
-        assert_eq!(frames(b"NOOP\n", 100), [Framed::BareLf]);
+    fn only_lf_ends_a_line() {
+        assert_eq!(frames(b"NOOP\n", 100), [Framed::Line(5)]);
         assert_eq!(frames(b"NO\rOP\r\n", 100), [Framed::Line(7)]);
         assert_eq!(frames(&[0x16, 3, 1, 0], 100), [Framed::TlsHello]);
     }

@@ -1,10 +1,10 @@
-//! Checks the text of a message as a stream: its end, size, hops and syntax.
+//! Checks the text of a message as a stream: its end, size and hops.
 
 use std::sync::Arc;
 
 use mxfleet_base::smtp::HeaderFields;
 use mxfleet_base::smtp::canned::{self, Canned};
-use mxfleet_base::smtp::dots::{DataScanner, Flaws, Scan, Stuffer};
+use mxfleet_base::smtp::dots::{Framing, Scan, TextScanner};
 
 use super::forged::OwnFields;
 use super::header::Normalizer;
@@ -14,12 +14,10 @@ use super::trace::HeaderReader;
 /// The text of one message, sent with DATA or BDAT.
 #[derive(Debug)]
 pub struct Text {
-    scanner: DataScanner,
-    stuffer: Stuffer,
+    scanner: TextScanner,
     normalizer: Normalizer,
     header: HeaderReader,
     memory: HeaderMemory,
-    bytes: u64,
     bytes_max: u64,
     hops_max: usize,
     own_hops_max: usize,
@@ -28,15 +26,13 @@ pub struct Text {
 
 impl Text {
     /// A text of which nothing has arrived.
-    pub fn new(server: &Arc<ServerIdentity>, own: OwnFields) -> Self {
+    pub fn new(server: &Arc<ServerIdentity>, framing: Framing, own: OwnFields) -> Self {
         let limits = server.limits();
         Self {
-            scanner: DataScanner::default(),
-            stuffer: Stuffer::default(),
+            scanner: TextScanner::new(framing),
             normalizer: Normalizer::new(own, limits),
             header: HeaderReader::new(server.hostname()),
             memory: HeaderMemory::new(server),
-            bytes: 0,
             bytes_max: limits.message_bytes_max,
             hops_max: limits.hops_max,
             own_hops_max: limits.own_hops_max,
@@ -44,27 +40,17 @@ impl Text {
         }
     }
 
-    /// Scan input after DATA for the text and its end.
-    pub fn scan(&mut self, input: &[u8]) -> Scan {
-        let scan = self.scanner.scan(input);
-        self.bytes += scan.text as u64;
-        scan
-    }
-
-    /// Take the next piece of text from a chunk, dot-stuffed as it is stored.
-    pub(crate) fn stuff<'a>(&mut self, input: &mut &'a [u8]) -> Option<&'a [u8]> {
-        let before = input.len();
-        let piece = self.stuffer.next(input)?;
-        self.bytes += (before - input.len()) as u64;
-        Some(piece)
+    /// Scan input for the text and its end.
+    pub fn scan<'a>(&mut self, input: &'a [u8]) -> Scan<'a> {
+        self.scanner.scan(input)
     }
 
     /// The last chunk has ended. Returns what must be added to the text.
-    pub(crate) fn finish_chunks(&mut self) -> &'static [u8] {
-        self.stuffer.finish()
+    pub(crate) fn finish_chunks(&self) -> &'static [u8] {
+        self.scanner.finish()
     }
 
-    /// Normalize a piece that [`Text::scan`] or [`Text::stuff`] has found. Returns what to store:
+    /// Normalize a piece that [`Text::scan`] has found. Returns what to store:
     /// a part of the header, and what follows it.
     pub(crate) fn normalize<'a>(&mut self, piece: &'a [u8]) -> (Vec<u8>, &'a [u8]) {
         let mut header = Vec::new();
@@ -88,19 +74,10 @@ impl Text {
         self.failure.get_or_insert(failure);
     }
 
-    /// Why the end found in DATA is unreliable. After a CR or LF alone, or a NUL, the client may
-    /// have meant a different end. A chunk has a length, so its end is certain.
-    pub fn doubt(&self) -> Option<Canned> {
-        rejection(self.scanner.flaws())
-    }
-
     /// Why the message will be rejected, as far as it is known. The order of the checks does not
     /// depend on how the text arrives.
     pub fn fault(&self) -> Option<Canned> {
-        let flaw = self.doubt().or_else(|| rejection(self.stuffer.flaws()));
-        if flaw.is_some() {
-            flaw
-        } else if self.bytes() > self.bytes_max {
+        if self.bytes() > self.bytes_max {
             Some(canned::TOO_BIG)
         } else if self.normalizer.is_too_large() {
             Some(canned::HEADER_TOO_BIG)
@@ -120,14 +97,6 @@ impl Text {
 
     /// The size as the client counts it (RFC 1870 section 3).
     pub fn bytes(&self) -> u64 {
-        self.bytes - self.scanner.stuffed()
-    }
-}
-
-fn rejection(flaws: Flaws) -> Option<Canned> {
-    match flaws {
-        Flaws { nul: true, .. } => Some(canned::HAS_NUL),
-        Flaws { bare_newline: true, .. } => Some(canned::BARE_NEWLINE),
-        _ => None,
+        self.scanner.bytes()
     }
 }

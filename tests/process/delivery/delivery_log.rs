@@ -75,10 +75,8 @@ fn rejections_have_lines_with_their_reasons() {
         helo=<client.test> check=served_domain";
     assert!(log.contains(line), "{log}");
     // Connections without SMTP or without rejections have no line.
-    let mut bare = Smtp::greeted(node.smtp());
-    bare.send(b"NOOP\n");
-    assert_eq!(bare.reply().code, 500);
-    node.await_log("helo=<client.test> check=bare_newline");
+    assert_eq!(Smtp::greeted(node.smtp()).command("BDAT x").code, 501);
+    node.await_log("helo=<client.test> check=syntax");
     assert_eq!(Smtp::greeted(node.smtp()).command("QUIT").code, 221);
     node.terminate();
     let log = std::fs::read_to_string(node.delivery_log()).unwrap();

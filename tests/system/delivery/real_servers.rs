@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::support::ca::Ca;
 use crate::support::exim::Exim;
+use crate::support::fixtures::hostile::try_to_smuggle;
 use crate::support::load::{Load, Plan};
 use crate::support::node::{Node, Setup};
 use crate::support::opensmtpd::OpenSmtpd;
@@ -55,6 +56,26 @@ fn messages_reach_postfix_and_opensmtpd_unchanged_and_once() {
     assert_all_there_once(&postfix.mailbox().mail());
     assert_all_there_once(&opensmtpd.mailbox().mail());
     assert!(node.terminate().success());
+}
+
+#[test]
+fn nothing_is_smuggled_into_postfix_or_exim() {
+    let postfix = Postfix::with("acme.test", &["user"], "smtpd_forbid_bare_newline = no\n");
+    let (exim, node) = (Exim::start("bravo.test"), Node::start());
+    node.serve("acme.test", &postfix.address().to_string());
+    node.serve("bravo.test", &exim.address().to_string());
+    for (to, mailbox) in
+        [("user@acme.test", postfix.mailbox()), ("user@bravo.test", exim.mailbox())]
+    {
+        let sent = try_to_smuggle(&node, to);
+        node.deliver_all(2 * SOON);
+        eventually("all messages", SOON, || mailbox.count() >= sent);
+        for mail in mailbox.mail() {
+            let mail = String::from_utf8_lossy(&mail);
+            assert!(mail.to_lowercase().starts_with("return-path: <sender@client.test>"), "{mail}");
+            assert!(mail.contains("Subject: outer") && mail.ends_with("smuggled\n"), "{mail}");
+        }
+    }
 }
 
 /// Every message arrived once and unchanged below the trace fields.

@@ -1,39 +1,33 @@
-//! The end of DATA does not depend on how the text arrives.
+//! What is stored does not depend on how the text arrives, and has no end of DATA in it.
 
 use proptest::prelude::*;
 
+use super::Framing::{Chunks, Data};
 use super::*;
 
-/// What DATA makes of `input` when it comes in pieces that end at `cuts`: the text, whether it
-/// ended, what lies behind the end, flaws, and stuffed dots.
-fn data(input: &[u8], cuts: &[usize]) -> (Vec<u8>, bool, Vec<u8>, Flaws, u64) {
-    let mut scanner = DataScanner::default();
-    let (mut text, mut buffer) = (Vec::new(), Vec::new());
-    for (index, piece) in pieces(input, cuts).iter().enumerate() {
-        buffer.extend_from_slice(piece);
-        let scan = scanner.scan(&buffer);
-        text.extend_from_slice(&buffer[..scan.text]);
-        buffer.drain(..scan.consumed);
-        if scan.end {
-            let behind = pieces(input, cuts)[index + 1..].concat();
-            return (text, true, [buffer, behind].concat(), scanner.flaws(), scanner.stuffed());
-        }
-        assert!(buffer.len() <= 2, "{buffer:?} waits");
-    }
-    (text, false, buffer, scanner.flaws(), scanner.stuffed())
+#[derive(Debug, PartialEq, Eq)]
+struct Read {
+    text: Vec<u8>,
+    /// What follows the final dot, if there is one.
+    behind: Option<Vec<u8>>,
+    bytes: u64,
 }
 
-/// What chunks make of `input` when it comes in pieces that end at `cuts`.
-fn chunks(input: &[u8], cuts: &[usize]) -> (Vec<u8>, Flaws) {
-    let mut stuffer = Stuffer::default();
-    let mut text = Vec::new();
-    for mut piece in pieces(input, cuts) {
-        while let Some(slice) = stuffer.next(&mut piece) {
-            text.extend_from_slice(slice);
+/// Scan `input` in pieces that end at `cuts`.
+fn read(framing: Framing, input: &[u8], cuts: &[usize]) -> Read {
+    let (mut scanner, mut text, mut at) = (TextScanner::new(framing), Vec::new(), 0);
+    for piece in pieces(input, cuts) {
+        let scan = scanner.scan(piece);
+        text.extend_from_slice(&scan.text);
+        at += scan.consumed;
+        if scan.end {
+            return Read { text, behind: Some(input[at..].to_vec()), bytes: scanner.bytes() };
         }
     }
-    text.extend_from_slice(stuffer.finish());
-    (text, stuffer.flaws())
+    if framing == Chunks {
+        text.extend_from_slice(scanner.finish());
+    }
+    Read { text, behind: None, bytes: scanner.bytes() }
 }
 
 fn pieces<'a>(input: &'a [u8], cuts: &[usize]) -> Vec<&'a [u8]> {
@@ -54,53 +48,72 @@ fn cuts() -> impl Strategy<Value = Vec<usize>> {
 }
 
 #[test]
-fn only_crlf_dot_crlf_is_the_end() {
-    let (text, end, behind, flaws, _) = data(b"a\r\n..b\r\n.\r\nQUIT\r\n", &[]);
-    assert_eq!((text, end, behind), (b"a\r\n..b\r\n".to_vec(), true, b"QUIT\r\n".to_vec()));
-    assert_eq!(flaws, Flaws::default());
-    for no_end in ["a\n.\n", "a\r\n.\n", "a\n.\r\n", "a\r.\r", "a\r\n.\r\r\n", "a\r\n.\0\r\n"] {
-        let (_, end, _, flaws, _) = data(no_end.as_bytes(), &[]);
-        assert!(!end, "{no_end:?}");
-        assert!(flaws.bare_newline || flaws.nul, "{no_end:?}");
+fn a_regular_text_is_not_copied() {
+    let scan = TextScanner::new(Data).scan(b"a\r\n..b\r\n.\r\nQUIT\r\n");
+    assert!(matches!(scan, Scan { text: Cow::Borrowed(b"a\r\n..b\r\n"), consumed: 11, end: true }));
+}
+
+#[test]
+fn line_ends_are_normalized_and_a_false_end_is_text() {
+    for (sent, stored) in [
+        ("a\nb\n\nc", "a\r\nb\r\n\r\nc"),
+        ("10%\r50%\r\r100%", "10% 50%  100%"),
+        ("a\r\r\nb\0c", "a\r\nb c"),
+        ("a\n..b", "a\r\n..b"),
+        ("a\n.\nb", "a\r\n..\r\nb"),
+        ("a\n.\r\nb", "a\r\n..\r\nb"),
+        ("a\r\n.\nb", "a\r\n..\r\nb"),
+        ("a\r\n.\r\r\nb", "a\r\n..\r\nb"),
+        ("a\r\n.\0\r\nb", "a\r\n.. \r\nb"),
+        ("a\r.\rb", "a . b"),
+    ] {
+        let text = read(Data, format!("{sent}\r\n.\r\n").as_bytes(), &[]).text;
+        assert_eq!(String::from_utf8(text).unwrap(), format!("{stored}\r\n"), "{sent:?}");
     }
 }
 
 #[test]
 fn a_text_may_be_empty() {
-    assert!(data(b".\r\n", &[]).1);
-    assert_eq!(data(b".\r\n", &[1, 2]).0, b"");
+    let empty = Read { text: Vec::new(), behind: Some(Vec::new()), bytes: 0 };
+    assert_eq!(read(Data, b".\r\n", &[1, 2]), empty);
+    assert_eq!(read(Chunks, b"", &[]).text, b"");
 }
 
 #[test]
-fn stuffed_dots_are_counted() {
-    assert_eq!(data(b"..\r\n.a\r\na.b\r\n.\r\n", &[]).4, 2);
+fn the_size_has_added_crs_and_no_stuffed_dots() {
+    assert_eq!(read(Data, b"..\r\n.a\na.b\r\n.\r\n", &[]).bytes, 11);
+    assert_eq!(read(Chunks, b".\r\na\na.b\r\n", &[]).bytes, 11);
 }
 
 #[test]
 fn chunks_are_stuffed_and_ended() {
-    assert_eq!(chunks(b".\r\n.a\r\n\r\n..b", &[]).0, b"..\r\n..a\r\n\r\n...b\r\n");
-    assert_eq!(chunks(b"", &[]), (Vec::new(), Flaws::default()));
-    assert!(chunks(b"a\r", &[]).1.bare_newline);
-    assert!(chunks(b"a\rb", &[2]).1.bare_newline);
-    assert!(!chunks(b"a\r\nb", &[2]).1.bare_newline);
+    assert_eq!(read(Chunks, b".\r\n.a\n.\n..b", &[]).text, b"..\r\n..a\r\n..\r\n...b\r\n");
+    assert_eq!(read(Chunks, b"a\r", &[]).text, b"a\r\n");
+}
+
+#[test]
+fn a_long_run_of_crs_is_not_withheld() {
+    assert_eq!(TextScanner::new(Data).scan(&[b'\r'; 108]).text.len(), 100);
 }
 
 proptest! {
     #[test]
-    fn data_does_not_depend_on_the_pieces(input in bytes(), cuts in cuts()) {
-        prop_assert_eq!(data(&input, &cuts), data(&input, &[]));
+    fn the_result_does_not_depend_on_the_pieces(input in bytes(), cuts in cuts()) {
+        for framing in [Data, Chunks] {
+            prop_assert_eq!(read(framing, &input, &cuts), read(framing, &input, &[]));
+        }
     }
 
     #[test]
-    fn chunks_do_not_depend_on_the_pieces(input in bytes(), cuts in cuts()) {
-        prop_assert_eq!(chunks(&input, &cuts), chunks(&input, &[]));
-    }
-
-    #[test]
-    fn stuffed_chunks_are_one_message(input in bytes()) {
-        let (text, flaws) = chunks(&input, &[]);
-        let (read, end, behind, seen, _) = data(&[&text[..], b".\r\n"].concat(), &[]);
-        prop_assert_eq!((read, end, behind, seen), (text, true, Vec::new(), flaws));
+    fn no_server_can_find_an_end_in_a_stored_text(input in bytes()) {
+        for framing in [Data, Chunks] {
+            let text = read(framing, &[&input[..], b"\r\n.\r\n"].concat(), &[]).text;
+            for line in text.split_inclusive(|byte| *byte == b'\n') {
+                let line = line.strip_suffix(b"\r\n").unwrap();
+                prop_assert!(!line.contains(&b'\r') && !line.contains(&0));
+                prop_assert_ne!(line.trim_ascii_end(), b".");
+            }
+        }
     }
 
     #[test]
@@ -108,26 +121,21 @@ proptest! {
         input in "(\\.|a|\r\n){0,30}",
         size in 1..9_usize,
     ) {
-        let (text, _) = chunks(input.as_bytes(), &[]);
-        let (mut unstuffer, mut read) = (Unstuffer::default(), Vec::new());
+        let text = read(Chunks, input.as_bytes(), &[]).text;
+        let (mut unstuffer, mut restored) = (Unstuffer::default(), Vec::new());
         for mut piece in text.chunks(size) {
             while let Some(part) = unstuffer.next(&mut piece) {
-                read.extend_from_slice(part);
+                restored.extend_from_slice(part);
             }
         }
         let end = if input.is_empty() || input.ends_with("\r\n") { "" } else { "\r\n" };
-        prop_assert_eq!(String::from_utf8(read).unwrap(), input + end);
+        prop_assert_eq!(String::from_utf8(restored).unwrap(), input + end);
     }
 
     #[test]
     fn the_first_end_is_the_first_crlf_dot_crlf(input in bytes()) {
-        let (text, end, behind, ..) = data(&input, &[]);
         let framed = [b"\r\n", &input[..]].concat();
         let found = framed.windows(5).position(|window| window == b"\r\n.\r\n");
-        prop_assert_eq!(end, found.is_some());
-        if let Some(at) = found {
-            prop_assert_eq!(&text, &input[..at]);
-            prop_assert_eq!(&behind, &input[at + 3..]);
-        }
+        prop_assert_eq!(read(Data, &input, &[]).behind, found.map(|at| input[at + 3..].to_vec()));
     }
 }

@@ -23,7 +23,7 @@ const GROUPS: &[&[u8]] = &[
 ];
 
 /// The number of reply lines to each group; the last one is the end of the connection.
-const REPLY_LINES: [usize; 5] = [10, 6, 4, 14, 2];
+const REPLY_LINES: [usize; 5] = [10, 6, 4, 14, 4];
 
 async fn play(cuts: &[usize]) -> (Vec<String>, Vec<Accepted>) {
     let server = Server::start(Setup::default()).await;
@@ -67,11 +67,10 @@ fn replies_do_not_depend_on_segments() {
     expected.extend(["250"; 10]);
     expected.extend(["250", "500", "250", "250", "550", "354"]);
     expected.extend(["250", "250", "250", "354"]);
-    expected.extend(["250", "250", "250", "250", "250", "250", "250", "250", "550", "250", "250"]);
-    expected.extend(["250", "250", "354"]);
-    expected.extend(["550", ""]);
+    expected.extend(["250"; 13]);
+    expected.extend(["354", "250", "250", "221", ""]);
     assert_eq!(codes, expected);
-    assert_eq!(whole.1.len(), 3);
+    assert_eq!(whole.1.len(), 5);
     assert!(whole.1[2].text.ends_with(b">\r\n..a\r\n..\r\n..\r\n\r\n..x\r\n"));
 
     // Every single cut, then random combinations.

@@ -93,18 +93,6 @@ fn data_after_bdat_is_out_of_order() {
 }
 
 #[test]
-fn a_bare_line_feed_rejects_the_whole_chunked_message() {
-    let relay = Relay::start();
-    let mut client = relay.client();
-    client.envelope("s@client.test", &[USER]);
-    client.bdat(b"Subject: a\r\n\r\nbare\nfeed\r\n", false);
-    let reply = client.bdat(b"more\r\n", true);
-    assert!([503, 550].contains(&reply.code), "{reply:?}");
-    assert_in_step(&mut client);
-    relay.assert_nothing_arrives();
-}
-
-#[test]
 fn a_chunked_text_without_a_last_line_end_still_ends_cleanly() {
     let relay = Relay::start();
     let mut client = relay.client();

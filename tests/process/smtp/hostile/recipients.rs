@@ -117,12 +117,6 @@ fn bytes_that_truncate_an_address_are_rejected() {
             assert_in_step(&mut client);
         }
     }
-    // After a bare LF, the following bytes must not be read as commands.
-    let mut client = relay.client();
-    client.command("MAIL FROM:<s@client.test>");
-    client.send(b"RCPT TO:<u@customer.test>\nRCPT TO:<v@customer.test>\r\n");
-    assert_eq!(client.reply().code, 500);
-    assert!(client.reply().is_closed());
     relay.assert_nothing_arrives();
 }
 

@@ -31,6 +31,7 @@ mod delivery {
     mod encrypt;
     mod misbehaving_servers;
     mod mx_routes;
+    mod other_forms;
     mod outgoing;
     mod shared_servers;
     mod unreachable_server;

@@ -1,5 +1,6 @@
 //! An attempt to deliver a message, and its result for each recipient.
 
+mod form;
 mod message;
 mod progress;
 mod send;
@@ -15,6 +16,7 @@ use mxfleet_spool::{EntryId, Outcome, Queued};
 use crate::health::Effect;
 use crate::verdict::{FailureContext, Scope, Verdict, judge};
 
+pub use form::Form;
 pub use message::LoadedMessage;
 pub use progress::{NextStep, Progress};
 pub use send::{ReturnPaths, send};

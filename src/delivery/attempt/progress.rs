@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{AttemptResults, RecipientResult};
+use super::{AttemptResults, Form, RecipientResult};
 use crate::health::Effect;
 use crate::verdict::Scope;
 
@@ -49,6 +49,7 @@ struct Observed {
     has_skipped: bool,
     /// Recipients at which it has closed the connection since its last final reply.
     hang_ups: u32,
+    form: Form,
 }
 
 impl Progress {
@@ -74,6 +75,11 @@ impl Progress {
             self.left.clone_from(&self.open);
         }
         self.left.split_at(self.left.len().min(self.server.recipients_max.unwrap_or(usize::MAX)))
+    }
+
+    /// The form in which the current server gets the message.
+    pub fn form(&mut self) -> &mut Form {
+        &mut self.server.form
     }
 
     /// Whether a server that was asked about a recipient may accept it later.

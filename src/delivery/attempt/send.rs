@@ -1,10 +1,10 @@
 //! Sends a message over an open connection.
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::smtp::{Envelope, Response};
+use mxfleet_base::smtp::{Envelope, Failure, Response, Stage};
 use mxfleet_spool::EntryId;
 
-use super::LoadedMessage;
+use super::{Form, LoadedMessage};
 use crate::client::{Connection, Outgoing};
 
 /// Replaces the return path of messages to domains whose servers send bounces later (VERP).
@@ -29,44 +29,48 @@ pub trait ReturnPaths: Send + Sync + 'static {
 ///
 /// A server that accepts fewer in one transaction receives the others in the next one. The loop
 /// ends after a delivery, so that it is recorded before the next transaction and a crash repeats
-/// nothing.
+/// nothing. If the server refuses the text, the `form` changes as long as another one may pass.
 pub async fn send(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,
     id: EntryId,
     message: &LoadedMessage,
     recipients: &[u32],
+    form: &mut Form,
 ) -> Vec<(u32, Response)> {
     let (mut responses, mut untried) = (Vec::new(), recipients.to_vec());
-    let is_separate = return_paths.applies(message);
+    let has_own_path = return_paths.applies(message);
     while let Some(first) = untried.first().copied() {
-        let (own, asked) = match is_separate {
-            true => {
-                (Some(return_paths.envelope(id, message, first).await), vec![untried.remove(0)])
-            }
-            false => (None, std::mem::take(&mut untried)),
+        let count = if has_own_path || form.is_separate { 1 } else { untried.len() };
+        let asked: Vec<u32> = untried.drain(..count).collect();
+        let own = match has_own_path {
+            true => Some(return_paths.envelope(id, message, first).await),
+            false => None,
         };
         let mut envelope = message.envelope_for(own.as_ref().unwrap_or(&message.envelope)).await;
         if let Some(target) = &connection.hop().alias_of {
             // Those of other destinations are not sent.
             envelope.to_mut().recipients.iter_mut().for_each(|to| to.rewrite(target));
         }
+        form.recall(message, first).await;
+        let (text, bytes) = form.text(message);
         let outgoing = Outgoing {
             envelope: &envelope,
-            recipients: if is_separate { &[0] } else { &asked },
-            bytes: message.bytes,
-            text: message.text(),
+            recipients: if has_own_path { &[0] } else { &asked },
+            bytes,
+            text,
             broke_over_tls: message.broke_over_tls(&asked),
         };
-        let answered = asked.iter().copied().zip(connection.deliver(outgoing).await);
+        let mut answered = connection.deliver(outgoing).await;
+        let is_adapted = adapt(form, id, message, &mut answered).await;
         let (left, tried): (Vec<_>, Vec<_>) =
-            answered.partition(|(_, one)| *one == Response::NotTried);
+            asked.into_iter().zip(answered).partition(|(_, one)| *one == Response::NotTried);
         untried.splice(..0, left.iter().map(|(recipient, _)| *recipient));
         let is_delivered = tried.iter().any(|(_, one)| matches!(one, Response::Accepted { .. }));
-        if is_delivered && is_separate {
+        if is_delivered && has_own_path {
             return_paths.delivered(id, first, &envelope);
         }
-        let is_stuck = tried.is_empty() || untried.is_empty();
+        let is_stuck = tried.is_empty() && !is_adapted;
         responses.extend(tried);
         if is_delivered || is_stuck || !connection.is_usable() {
             break;
@@ -74,4 +78,24 @@ pub async fn send(
     }
     responses.extend(untried.into_iter().map(|recipient| (recipient, Response::NotTried)));
     responses
+}
+
+/// If another form may pass, change to it, and withdraw the refusals of the text.
+async fn adapt(
+    form: &mut Form,
+    id: EntryId,
+    message: &LoadedMessage,
+    responses: &mut [Response],
+) -> bool {
+    let is_at_text = |failure: &Failure| failure.stage >= Stage::Data;
+    let mut refused: Vec<&mut Response> =
+        responses.iter_mut().filter(|one| one.failure().is_some_and(is_at_text)).collect();
+    let Some(failure) = refused.first().and_then(|one| one.failure()) else { return false };
+    if !form.adapt(message, failure, refused.len()).await {
+        return false;
+    }
+    let how = if form.is_separate { "to each recipient alone" } else { "with folded lines" };
+    tracing::info!(%id, "sending the message again, {how}, after the reply: {failure}");
+    refused.iter_mut().for_each(|one| **one = Response::NotTried);
+    true
 }

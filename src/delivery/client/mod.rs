@@ -10,6 +10,7 @@ mod connect;
 mod connection;
 mod dialog;
 mod examine;
+mod fold;
 mod introduce;
 mod login;
 mod socket;

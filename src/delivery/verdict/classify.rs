@@ -110,6 +110,17 @@ pub fn names_greylisting(reply: &Reply) -> bool {
     ["greylist", "graylist", "postgrey"].iter().any(|word| text.contains(word))
 }
 
+/// Whether the rejection of a text may concern only some of its recipients. The recipient filter of
+/// Exchange rejects the whole message if one of them is unknown.
+pub(crate) fn names_a_recipient(reply: &Reply) -> bool {
+    let text = reply.text().to_ascii_lowercase();
+    // RFC 3463: a destination address, a mailbox, or too many recipients.
+    matches!(
+        reply.enhanced,
+        Some(Enhanced(_, 1, 0..=6 | 10) | Enhanced(_, 2, _) | Enhanced(_, 5, 3))
+    ) || ["recipient", "rcpt", "user", "mailbox", "quota"].iter().any(|word| text.contains(word))
+}
+
 /// Classify a reply as it appears in a log or a bounce: one or more lines with their codes. A line
 /// end may be written as `\n`. A text without a reply code does not count.
 pub fn classify_text(stage: Stage, raw: &str) -> Classification {

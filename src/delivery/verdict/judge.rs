@@ -19,8 +19,9 @@
 //! | 15 | A failure whose bounce cannot be stored | waits | is sent |
 //!
 //! A recipient that waits is first offered to the next server of the route, except by rules 3 and
-//! 4. The senders of the last column are counted in `memory/senders.rs`. The same table is
-//! explained in `ops/docs/design/delivery.md`.
+//! 4. The senders of the last column are counted in `health/senders.rs`. A refusal of the text is
+//! judged only when no other form is left to try (`attempt/form.rs`). The same table is explained
+//! in `ops/docs/design/delivery.md`.
 
 use std::time::Duration;
 

@@ -13,6 +13,7 @@ mod patterns;
 use mxfleet_base::smtp::failure::status_of;
 use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
 
+pub(crate) use classify::names_a_recipient;
 pub use classify::{
     Class, Classification, classify, classify_deferral, classify_text, names_greylisting,
 };

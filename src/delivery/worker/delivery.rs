@@ -127,14 +127,19 @@ impl Engine {
             }
             panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
             let (now, later) = progress.recipients(server.server);
-            let (paths, connection) = (&*self.parts.return_paths, &mut server.connection);
-            let responses = attempt::send(connection, paths, job.ticket.id, &message, now).await;
+            let (now, later, form) = (now.to_vec(), later.to_vec(), progress.form());
+            let (paths, connection, before) =
+                (&*self.parts.return_paths, &mut server.connection, *form);
+            let responses =
+                attempt::send(connection, paths, job.ticket.id, &message, &now, form).await;
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
+                // A server that hangs up after it has refused one form has not failed.
+                server.sent += u32::from(*form != before);
                 servers.reopen(&mut tried).await;
                 continue;
             }
             server.sent += 1;
-            let (later, sees_client) = (later.to_vec(), server.connection.is_introduced());
+            let sees_client = server.connection.is_introduced();
             let attempt = self.attempt_at(permit, server, &job, &message);
             let has_other = |one| servers.has_unasked(&tried) || progress.is_deferred(one);
             let mut judged = self.judge(&attempt, responses, sees_client, has_other);
@@ -168,6 +173,16 @@ impl Engine {
             return next;
         }
         job.message = Some(message);
+        self.end_without_attempt(permit, job, tried).await
+    }
+
+    /// No server has been offered the message.
+    async fn end_without_attempt(
+        self: &Arc<Self>,
+        permit: &Permit,
+        job: Job,
+        tried: Tried,
+    ) -> Next {
         if let Some((relay, failure)) = tried.own_error {
             suspend(self, permit, Some(relay), &failure);
         }

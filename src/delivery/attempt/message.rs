@@ -99,6 +99,13 @@ impl LoadedMessage {
         self.state(recipient).map_or(0, |state| state.attempts)
     }
 
+    /// When a recipient is offered. Those with the fewest attempts come first, because the last
+    /// attempt may have ended before them. Google takes only one domain in a transaction.
+    pub(crate) fn rank(&self, recipient: u32) -> (u32, Option<&str>) {
+        let to = self.envelope.recipients.get(recipient as usize);
+        (self.attempts(recipient), to.map(|to| to.address.domain()))
+    }
+
     /// Whether TLS may have prevented the last attempt for one of these recipients.
     pub fn broke_over_tls(&self, recipients: &[u32]) -> bool {
         let mut last = recipients.iter().filter_map(|one| self.last_failure(*one));

@@ -53,11 +53,10 @@ struct Observed {
 }
 
 impl Progress {
-    /// An attempt for these recipients. Those with the fewest `attempts` come first, because the
-    /// last attempt may have ended before them.
-    pub fn new(recipients: &[u32], attempts: impl Fn(u32) -> u32) -> Self {
+    /// An attempt for these recipients. They are offered in the order of their `rank`.
+    pub fn new<R: Ord>(recipients: &[u32], rank: impl Fn(u32) -> R) -> Self {
         let mut open = recipients.to_vec();
-        open.sort_by_key(|recipient| attempts(*recipient));
+        open.sort_by_key(|recipient| rank(*recipient));
         Self {
             left: open.clone(),
             open,

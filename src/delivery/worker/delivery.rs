@@ -116,8 +116,7 @@ impl Engine {
                 return self.skip(permit, job, &error, sent);
             }
         };
-        let mut progress =
-            Progress::new(job.ticket.recipients.as_slice(), |one| message.attempts(one));
+        let mut progress = Progress::new(job.ticket.recipients.as_slice(), |one| message.rank(one));
         let mut last: Option<(Attempt, AttemptResults)> = None;
         let origin = &message.envelope.origin;
         while let Some(server) = servers.next(self, permit, origin, &mut tried).await {

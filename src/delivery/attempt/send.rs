@@ -41,7 +41,8 @@ pub async fn send(
     let (mut responses, mut untried) = (Vec::new(), recipients.to_vec());
     let has_own_path = return_paths.applies(message);
     while let Some(first) = untried.first().copied() {
-        let count = if has_own_path || form.is_separate { 1 } else { untried.len() };
+        let most = connection.hop().smtp.recipients_max.map_or(usize::MAX, |most| most as usize);
+        let count = if has_own_path || form.is_separate { 1 } else { untried.len().min(most) };
         let asked: Vec<u32> = untried.drain(..count).collect();
         let own = match has_own_path {
             true => Some(return_paths.envelope(id, message, first).await),

@@ -73,7 +73,7 @@ const SUBMISSIONS_PORT: u16 = 465;
 impl Hop {
     /// Whether the connection begins with the TLS handshake.
     fn has_implicit_tls(&self) -> bool {
-        self.is_smarthost && self.address.port() == SUBMISSIONS_PORT
+        self.smtp.implicit_tls || self.address.port() == SUBMISSIONS_PORT
     }
 
     fn key(&self) -> ServerName {

@@ -103,6 +103,24 @@ fn port_465_has_implicit_tls() {
 }
 
 #[test]
+fn a_domain_can_have_implicit_tls_and_few_recipients_per_transaction() {
+    let folder = scratch();
+    let (cert, key) = Ca::new(folder.path()).issue(&["mail.acme.test"]);
+    let more = format!(
+        "smtpd_tls_cert_file = {}\nsmtpd_tls_key_file = {}\nsmtpd_tls_wrappermode = yes\n",
+        cert.display(),
+        key.display()
+    );
+    let (postfix, node) = (Postfix::with("acme.test", &["a", "b", "c"], &more), Node::start());
+    node.serve("acme.test", &postfix.address().to_string());
+    node.admin(&["domain", "set", "acme.test", "--implicit-tls", "on", "--recipients-max", "2"]);
+    let to = ["a@acme.test", "b@acme.test", "c@acme.test"];
+    assert_eq!(node.client().deliver("a@sender.test", &to, TEXT).code, 250);
+    eventually("three deliveries", SOON, || postfix.log().matches("status=sent").count() == 3);
+    assert!(postfix.log().contains("nrcpt=2") && postfix.log().contains("nrcpt=1"));
+}
+
+#[test]
 fn only_the_verified_smarthost_gets_the_password_and_only_for_generated_mail() {
     let site = Site::new("127.0.0.1", ACCOUNT.1);
     let impostor = site.smarthost(free_address(), "other.test", "PLAIN");

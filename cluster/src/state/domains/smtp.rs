@@ -115,10 +115,14 @@ impl fmt::Display for Extensions {
 }
 
 /// How a domain's servers are addressed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SmtpOptions {
     /// Extensions that are not used, even if the servers announce them.
     pub without: Extensions,
+    /// Begin with the TLS handshake on any port.
+    pub implicit_tls: bool,
+    /// The most recipients in one transaction.
+    pub recipients_max: Option<u32>,
     /// Send the address of the original client with XCLIENT.
     pub xclient: bool,
     /// Send the address of the original client with the PROXY protocol.

@@ -143,7 +143,8 @@ impl Connection {
 
     /// Whether the connection is encrypted, and need not be.
     fn may_drop_tls(&self) -> bool {
-        self.wire.socket().tls_version().is_some() && self.hop.tls == TlsPolicy::Opportunistic
+        let is_optional = self.hop.tls == TlsPolicy::Opportunistic && !self.hop.has_implicit_tls();
+        is_optional && self.wire.socket().tls_version().is_some()
     }
 
     /// Note for the next attempt that TLS may be why the connection broke after the text had begun.

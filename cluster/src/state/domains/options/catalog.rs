@@ -29,6 +29,16 @@ macro_rules! domain_options {
             [value_name = "LIST"]
             without: $crate::Extensions = Extensions::default();
 
+            /// Begin each connection with the TLS handshake instead of STARTTLS. On port 465, that
+            /// always happens
+            [value_name = "ON|OFF"]
+            implicit_tls: bool = false;
+
+            /// Maximum number of recipients in one transaction with the domain's servers; 0 learns
+            /// it from their replies
+            [value_name = "COUNT"]
+            recipients_max: Option<u32> = None;
+
             /// Envelope sender of relayed mail: `plain` is the original one. `verp` is an address
             /// of the fleet, which then receives the server's bounces and blacklists unknown
             /// recipients

@@ -90,8 +90,14 @@ impl DomainOptions {
 
     /// How the domain's servers are addressed.
     pub fn smtp(&self) -> SmtpOptions {
-        let Self { without, xclient, proxy_protocol, client_certificate, .. } = *self;
-        SmtpOptions { without, xclient, proxy_protocol, client_certificate }
+        SmtpOptions {
+            without: self.without,
+            implicit_tls: self.implicit_tls,
+            recipients_max: self.recipients_max,
+            xclient: self.xclient,
+            proxy_protocol: self.proxy_protocol,
+            client_certificate: self.client_certificate,
+        }
     }
 }
 

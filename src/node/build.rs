@@ -410,6 +410,7 @@ fn own(config: &Config) -> HostIdentity {
         listeners: config.smtp.listen.clone(),
         allow_loopback: config.delivery.allow_loopback_routes,
         allowed: allowed_addresses(config),
+        protocols: config.delivery.inet_protocols,
         aliases: Aliases::default(),
     }
 }

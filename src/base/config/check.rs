@@ -7,8 +7,8 @@ use ipnet::IpNet;
 
 use super::read::{Problem, Section, Source};
 use super::{
-    Certificate, Cluster, Config, Console, ConsoleAccess, Delivery, Limits, Log, LogFormat, Node,
-    Service, SmarthostLogin, Smtp,
+    Certificate, Cluster, Config, Console, ConsoleAccess, Delivery, InetProtocols, Limits, Log,
+    LogFormat, Node, Service, SmarthostLogin, Smtp,
 };
 use crate::smtp::address::domain_to_ascii;
 
@@ -221,6 +221,7 @@ fn delivery(section: &Section<'_>) -> Delivery {
     section.only(&[
         "allow_loopback_routes",
         "allowed_networks",
+        "inet_protocols",
         "verify_domains",
         "paused",
         "mx_port",
@@ -230,7 +231,14 @@ fn delivery(section: &Section<'_>) -> Delivery {
     if mx_port == 0 {
         section.problem("mx_port", "must be a port, 1 to 65535");
     }
+    let inet_protocols = section.text("inet_protocols", |text| match text {
+        "all" => Ok(InetProtocols::All),
+        "ipv4" => Ok(InetProtocols::Ipv4),
+        "ipv6" => Ok(InetProtocols::Ipv6),
+        _ => Err("must be all, ipv4 or ipv6".into()),
+    });
     Delivery {
+        inet_protocols: inet_protocols.unwrap_or_default(),
         allow_loopback_routes: section.flag("allow_loopback_routes").unwrap_or(false),
         allowed_networks: section.texts("allowed_networks", network).unwrap_or_default(),
         verify_domains: section.flag("verify_domains").unwrap_or(true),

@@ -8,7 +8,7 @@ pub mod reload;
 #[cfg(test)]
 mod tests;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use ipnet::IpNet;
@@ -163,6 +163,8 @@ pub struct Delivery {
     pub allow_loopback_routes: bool,
     /// Networks besides the public Internet that names in DNS may lead to.
     pub allowed_networks: Vec<IpNet>,
+    /// The versions of IP that lead to servers.
+    pub inet_protocols: InetProtocols,
     /// Generated mail uses the route of a domain only while the domain is verified.
     pub verify_domains: bool,
     /// Mail is accepted and queued, but not processed.
@@ -171,6 +173,26 @@ pub struct Delivery {
     pub mx_port: u16,
     /// Root certificates for customers' servers; `None` means the system's.
     pub ca_file: Option<PathBuf>,
+}
+
+/// Versions of IP, with the names that Postfix has for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum InetProtocols {
+    #[default]
+    All,
+    Ipv4,
+    Ipv6,
+}
+
+impl InetProtocols {
+    /// Whether an address is of one of these versions.
+    pub fn contains(self, ip: IpAddr) -> bool {
+        match self {
+            Self::All => true,
+            Self::Ipv4 => ip.to_canonical().is_ipv4(),
+            Self::Ipv6 => ip.to_canonical().is_ipv6(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

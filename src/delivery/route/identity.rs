@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Instant;
 
+use mxfleet_base::config::InetProtocols;
 use mxfleet_base::smtp::GREETING;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::system::source_address::routed_from;
@@ -24,6 +25,8 @@ pub struct HostIdentity {
     pub allow_loopback: bool,
     /// Where names in DNS may lead.
     pub allowed: AllowedAddresses,
+    /// The versions of IP over which it delivers.
+    pub protocols: InetProtocols,
     /// Other addresses that have turned out to lead to the fleet.
     pub aliases: Aliases,
 }

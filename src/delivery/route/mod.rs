@@ -83,6 +83,9 @@ pub enum RouteFailure {
          delivery.allowed_networks"
     )]
     NotPublic(String),
+    /// The host is limited to one version of IP, and the server has only the other.
+    #[error("{0} has no address of the IP version in this relay's delivery.inet_protocols")]
+    OtherProtocol(String),
 }
 
 impl RouteFailure {
@@ -97,6 +100,7 @@ impl RouteFailure {
             Self::NotServed(_)
             | Self::EarlierOwner(_)
             | Self::NoAddress(_)
+            | Self::OtherProtocol(_)
             | Self::NotPublic(_) => Enhanced(4, 4, 4),
         }
     }
@@ -402,11 +406,19 @@ impl Router {
             Lookup::Dns => None,
             Lookup::Configured => self.dns.written_addresses(&of.host),
         };
-        if let Some(addresses) = configured {
-            return Ok(addresses);
+        let mut addresses = match configured {
+            Some(addresses) => addresses,
+            None => {
+                let found = self.dns.addresses(&of.host).await?;
+                plan::allowed(of, found, self.us(&self.cluster.view()))?
+            }
+        };
+        let had_any = !addresses.is_empty();
+        addresses.retain(|ip| self.own.protocols.contains(*ip));
+        if had_any && addresses.is_empty() {
+            return Err(RouteFailure::OtherProtocol(of.host.clone()));
         }
-        let found = self.dns.addresses(&of.host).await?;
-        plan::allowed(of, found, self.us(&self.cluster.view()))
+        Ok(addresses)
     }
 }
 

@@ -307,3 +307,17 @@ async fn a_domain_without_records_is_not_verified_if_it_could_be_somebody_elses(
         assert_eq!(router.ownership(&row).await, Ok(Ownership::Unverified));
     }
 }
+
+#[tokio::test]
+async fn a_host_can_be_limited_to_one_version_of_ip() {
+    let zones = [("mail.acme.test", Zone::Has(vec![a("192.0.2.7"), aaaa("2001:db8::7")]))];
+    for (route, expected) in [
+        ("mail.acme.test:25", Ok(vec!["192.0.2.7:25".parse().unwrap()])),
+        ("[2001:db8::7]:25", Err(RouteFailure::OtherProtocol("2001:db8::7".into()))),
+    ] {
+        let (mut router, ..) = router(route, &zones).await;
+        Arc::make_mut(&mut router.own).protocols = mxfleet_base::config::InetProtocols::Ipv4;
+        let hops = router.hops(&Destination::of(&router.cluster.view(), "acme.test")).await;
+        assert_eq!(hops.map(|hops| Vec::from_iter(hops.iter().map(|hop| hop.address))), expected);
+    }
+}

@@ -112,7 +112,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) session: Session,
     /// A message of which more chunks follow.
     pub(super) message: Option<Message<I::Draft>>,
-    link: Link,
+    pub(super) link: Link,
     /// What filters know about the current transaction.
     pub(super) screening: Screening,
     pub(super) deadline: Deadline<'p, 't>,
@@ -310,42 +310,6 @@ where
         self.out.rejections.recipient();
         self.inbound.log_recipient(&self.session, Some(&to), check, &reply);
         Err(reply)
-    }
-
-    /// Upgrade to TLS. The buffer is empty: the session has rejected clients that pipelined
-    /// commands after STARTTLS (CVE-2011-0411).
-    async fn start_tls(&mut self) -> Result<(), End> {
-        self.send().await?;
-        self.input.clear();
-        let Some(identity) = &self.inbound.tls else { return Err(End::Gone) };
-        let Wire::Clear(stream) = std::mem::replace(&mut self.wire, Wire::Gone) else {
-            return Err(End::Gone);
-        };
-        let timeout = self.inbound.limits().tls_handshake_timeout;
-        let now = Instant::now();
-        self.deadline.set(now, now + timeout);
-        // The handshake needs more memory than the rest of the session.
-        match self.deadline.or_late(Box::pin(identity.accept(stream))).await {
-            Some(Ok(stream)) => {
-                let version = stream.get_ref().1.protocol_version();
-                COUNTERS.tls_ok(version);
-                let name = stream.get_ref().1.server_name().map(str::to_ascii_lowercase);
-                let is_newest = version == Some(rustls::ProtocolVersion::TLSv1_3);
-                let version = if is_newest { "TLSv1.3" } else { "TLSv1.2" };
-                let suite = stream.get_ref().1.negotiated_cipher_suite();
-                let cipher = suite.and_then(|suite| suite.suite().as_str());
-                self.link.tls = Some((version, cipher.unwrap_or_default()));
-                self.session.secured(version, name.filter(|name| identity.has_name(name)));
-                self.wire = Wire::Tls(Box::new(stream));
-                self.start_command_timeout();
-                Ok(())
-            }
-            // After a failed handshake nothing may be sent in clear text.
-            _ => {
-                COUNTERS.tls_failed.inc();
-                Err(End::Gone)
-            }
-        }
     }
 
     /// Read more of a command line.

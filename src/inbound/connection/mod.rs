@@ -15,6 +15,7 @@ mod receive;
 mod recipient_limits;
 mod role_quota;
 mod serving;
+mod starttls;
 mod tls;
 mod turn;
 mod wire;

@@ -13,6 +13,12 @@ pub struct RejectionKind {
     pub is_error: bool,
 }
 
+impl RejectionKind {
+    /// The TLS handshake after STARTTLS has failed.
+    pub const TLS_HANDSHAKE: Self =
+        Self { name: "tls_handshake", command: "CONNECT", is_error: false };
+}
+
 /// Remembers the first rejection of each kind. There are few kinds, so it stays small.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RejectionLog {

@@ -77,6 +77,7 @@ pub(super) async fn converse<S, I>(
         wire: Wire::Clear(stream),
         input: BytesMut::with_capacity(INPUT_BYTES_MIN),
         input_bytes: INPUT_BYTES_MIN,
+        is_tls_offered: inbound.offers_tls(client),
         lines: LineReader::default(),
         out: Outbox::default(),
         session: Session::new(Arc::clone(&inbound.server), client),
@@ -107,6 +108,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) input: BytesMut,
     /// Size of the next read.
     input_bytes: usize,
+    is_tls_offered: bool,
     lines: LineReader,
     pub(super) out: Outbox,
     pub(super) session: Session,
@@ -200,7 +202,7 @@ where
             buffered: self.input.len() > bytes,
             writable: self.inbound.intake.is_writable(),
             stopping: self.deadline.is_stopping() || !self.inbound.serving.is_serving(),
-            tls: self.inbound.tls.as_ref().is_some_and(|tls| tls.is_ready()),
+            tls: self.is_tls_offered,
         };
         let line = &self.input[..bytes - 1];
         let line = line.strip_suffix(b"\r").unwrap_or(line);

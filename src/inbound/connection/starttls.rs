@@ -1,8 +1,14 @@
 //! The TLS handshake after STARTTLS (RFC 3207).
 
+use std::net::IpAddr;
+
+use mxfleet_base::smtp::rejections::RejectionKind;
+use mxfleet_base::telemetry::delivery_log::Rejection;
+use mxfleet_cluster::settings;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
+use super::Inbound;
 use super::conversation::{Conversation, End};
 use super::counters::COUNTERS;
 use super::intake::Intake;
@@ -41,11 +47,39 @@ where
                 self.start_command_timeout();
                 Ok(())
             }
-            // After a failed handshake nothing may be sent in clear text.
-            _ => {
-                COUNTERS.tls_failed.inc();
-                Err(End::Gone)
-            }
+            Some(Err(error)) => self.fail_handshake(&error.to_string()),
+            None => self.fail_handshake("timed out"),
         }
+    }
+
+    /// Nothing may be sent in clear text now. Support needs the record: some clients never fall
+    /// back, and their mail leaves no other sign.
+    fn fail_handshake(&self, why: &str) -> Result<(), End> {
+        COUNTERS.tls_failed.inc();
+        if let Some(log) = &self.inbound.log {
+            log.rejected(&Rejection {
+                id: None,
+                client: self.session.ip(),
+                helo: self.session.helo(),
+                tls: false,
+                kind: RejectionKind::TLS_HANDSHAKE,
+                addresses: None,
+                owner: None,
+                reply: &format!("454 4.7.0 TLS handshake failed: {why}"),
+            });
+        }
+        Err(End::Gone)
+    }
+}
+
+impl<I: Intake> Inbound<I> {
+    /// Whether a client is offered STARTTLS.
+    pub(super) fn offers_tls(&self, client: IpAddr) -> bool {
+        let is_hidden = || {
+            let view = self.policy.view();
+            let networks = view.settings().get(settings::smtp::NO_STARTTLS_NETWORKS);
+            networks.iter().any(|network| network.contains(&client))
+        };
+        self.tls.as_ref().is_some_and(|tls| tls.is_ready()) && !is_hidden()
     }
 }

@@ -41,7 +41,7 @@ pub struct LineContext {
     pub writable: bool,
     /// The node is stopping.
     pub stopping: bool,
-    /// There is a certificate, so STARTTLS can be offered.
+    /// STARTTLS is offered to this client.
     pub tls: bool,
 }
 

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use mxfleet_base::smtp::rejections::RejectionKind;
 use mxfleet_base::telemetry::delivery_log::Rejection;
 use mxfleet_cluster::OwnerId;
 use parking_lot::Mutex;
@@ -17,6 +18,8 @@ use super::value;
 const PER_CLIENT_MAX: usize = 8;
 /// Clients whose rejections are recorded, in one interval.
 const CLIENTS_MAX: usize = 500;
+/// Takes the place of the addresses of a session that has ended before the client sent any.
+const NOT_SENT: &str = "(unknown)";
 
 /// Rejections with the same client, sender domain, recipient and reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,9 +48,12 @@ pub(super) struct Rejections {
 }
 
 impl Rejections {
-    /// Count a rejected recipient. Other rejections are in the delivery log only.
+    /// Count a rejected recipient or a failed handshake. Other rejections are in the delivery log
+    /// only.
     pub(super) fn record(&self, rejection: &Rejection<'_>, at_us: u64) {
-        let Some((from, to)) = rejection.addresses else { return };
+        let is_handshake = rejection.kind == RejectionKind::TLS_HANDSHAKE;
+        let addresses = rejection.addresses.or(is_handshake.then_some((NOT_SENT, NOT_SENT)));
+        let Some((from, to)) = addresses else { return };
 
         let mut clients = self.clients.lock();
         let client = Some(rejection.client);

@@ -46,6 +46,22 @@ const HANDSHAKE_FAILURE: u8 = 40;
 const PROTOCOL_VERSION: u8 = 70;
 
 #[test]
+fn an_operator_finds_a_failed_handshake_and_hides_starttls_from_that_client() {
+    let (_folder, _ca, node, _sink) = relay();
+    answer_in_handshake(&node, &client_hello([3, 1]));
+    eventually("the record", SOON, || {
+        let found = node.try_admin(&["trace", "--client", "127.0.0.1"]).stdout;
+        String::from_utf8_lossy(&found).contains("TLS handshake failed")
+    });
+    let is_offered =
+        || Smtp::connect(node.smtp()).command("EHLO old.test").text.contains("STARTTLS");
+    assert!(is_offered(), "it is never hidden automatically");
+    node.admin(&["settings", "set", "smtp.no_starttls_networks", "192.0.2.7,127.0.0.0/8"]);
+    assert!(!is_offered());
+    assert_eq!(node.client().deliver("s@client.test", &[USER], TEXT).code, 250);
+}
+
+#[test]
 fn old_tls_versions_get_an_alert() {
     let (_folder, _ca, node, _sink) = relay();
     let failed =

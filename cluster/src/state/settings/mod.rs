@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 pub use catalog::{
     SETTINGS, blacklist, bounce, callout, cluster, console, customer, delivery, filter, host,
-    incident, mta_sts, mx, outage, queue, recipient, return_path, sender, service, site, spool,
-    trace,
+    incident, mta_sts, mx, outage, queue, recipient, return_path, sender, service, site, smtp,
+    spool, trace,
 };
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};

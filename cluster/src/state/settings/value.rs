@@ -1,8 +1,10 @@
 //! The values of settings: which texts are valid, and what they mean.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
+
+use ipnet::IpNet;
 
 use super::dns_lists::{DnsList, parse_dns_lists};
 use crate::duration::{parse_duration, render_duration};
@@ -54,6 +56,8 @@ pub enum SettingKind {
         /// Maximum number.
         max: usize,
     },
+    /// IP addresses or networks, separated by commas, or empty.
+    Networks,
     /// Mail addresses, separated by commas, or empty.
     MailAddresses {
         /// Maximum number.
@@ -111,6 +115,7 @@ impl SettingKind {
             Self::MailAddresses { max } => {
                 text.split(',').count() <= max && text.split(',').all(is_mail_address)
             }
+            Self::Networks => Vec::<IpNet>::read(text).is_some(),
             Self::Delimiters => text.chars().all(|c| DELIMITERS.contains(c)),
             Self::Url => text
                 .strip_prefix("https://")
@@ -156,6 +161,9 @@ impl fmt::Display for SettingKind {
             }
             Self::MailAddresses { max } => {
                 write!(f, "at most {max} mail addresses, separated by commas")
+            }
+            Self::Networks => {
+                write!(f, "addresses or networks, such as 192.0.2.0/24, separated by commas")
             }
             Self::Route => write!(f, "host:port, such as smtp.example:587; several with commas"),
             Self::Delimiters => write!(f, "some of the characters {DELIMITERS}, such as + or +-"),
@@ -238,6 +246,14 @@ impl Value for Vec<SocketAddr> {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
         parse_servers(text)
+    }
+}
+
+impl Value for Vec<IpNet> {
+    type Out<'a> = Self;
+    fn read(text: &str) -> Option<Self> {
+        let network = |text: &str| text.parse().or(text.parse::<IpAddr>().map(IpNet::from)).ok();
+        text.split_terminator(',').map(str::trim).map(network).collect()
     }
 }
 

@@ -159,4 +159,14 @@ super::settings! {
                       no mail is while the name servers fail",
         }
     }
+
+    /// Sessions of senders.
+    smtp {
+        NO_STARTTLS_NETWORKS: Vec<IpNet> {
+            name: "smtp.no_starttls_networks", default: "", kind: SettingKind::Networks,
+            about: "clients that are not offered STARTTLS, because their handshakes fail and they \
+                    do not fall back to plaintext",
+            caution: "their mail is not encrypted, and those that require TLS cannot deliver",
+        }
+    }
 }

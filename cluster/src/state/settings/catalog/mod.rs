@@ -13,7 +13,9 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-pub use accepting::{blacklist, callout, filter, outage, recipient, sender};
+use ipnet::IpNet;
+
+pub use accepting::{blacklist, callout, filter, outage, recipient, sender, smtp};
 pub use delivering::{bounce, delivery, queue, return_path, spool};
 pub use hosts::{cluster, host, mta_sts, mx, trace};
 pub use people::{console, customer, incident, service, site};

@@ -92,9 +92,10 @@ pub use state::{
     RecipientAnswer, RecipientEvent, RecipientList, RecipientObservation, RecipientsCommand,
     RecipientsView, RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey, ReturnPath,
     ReturnPathCommand, ReturnPaths, Route, RouteError, Score, SealedSecret, SenderRule,
-    SenderRules, Server, ServerProblem, ServerReport, SettingCommand, Settings, SmtpOptions, State,
-    Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification, Verify,
-    WaitedMail, address_of_key, domain_of, recipient_key, settings, some_of, wildcard_parent,
+    SenderRules, Server, ServerProblem, ServerReport, SettingCommand, Settings, Size, SmtpOptions,
+    State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification,
+    Verify, WaitedMail, address_of_key, domain_of, parse_size, recipient_key, settings, some_of,
+    wildcard_parent,
 };
 pub use state::{Availability, Downtime};
 pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};

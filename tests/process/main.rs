@@ -91,6 +91,7 @@ mod smtp {
     mod recipient_list;
     mod results;
     mod senders;
+    mod size_limit;
     mod tls;
 }
 

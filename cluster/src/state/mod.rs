@@ -70,7 +70,7 @@ pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
 pub use domains::{
     Claim, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Extension, Extensions,
     MtaStsMode, NoExtension, OptionValue, OutageRecipients, Proof, ReturnPath, Score, SenderRules,
-    SmtpOptions, Verify, address_of_key, recipient_key, wildcard_parent,
+    Size, SmtpOptions, Verify, address_of_key, parse_size, recipient_key, wildcard_parent,
 };
 pub use error::{CommandError, Outcome};
 pub use failover::{FailoverCommand, FailoverWait, FailoversView, Health};

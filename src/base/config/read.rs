@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::time::Duration;
 
+use mxfleet_cluster::parse_size;
 use toml_edit::{Document, Item, TableLike};
 
 /// A problem in a configuration file.
@@ -231,19 +232,6 @@ impl<'s> Section<'s> {
         let key_span = self.table.and_then(|table| table.key(key)).and_then(|key| key.span());
         key_span.or_else(|| item.span()).map_or(0, |span| line_of(self.source.text, span.start))
     }
-}
-
-fn parse_size(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit {
-        "" | "B" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit)
 }
 
 fn join(path: &str, key: &str) -> String {

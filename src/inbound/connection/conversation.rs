@@ -283,7 +283,9 @@ where
                             .await
                     }
                 };
-                let rejection = rejection.or_else(|| self.inbound.check_share(address));
+                let rejection = rejection
+                    .or_else(|| self.inbound.check_size(&self.session, &to))
+                    .or_else(|| self.inbound.check_share(address));
                 let (notify, orcpt) = (parameters.notify, parameters.orcpt);
                 self.ask_milters(Recipient { notify, orcpt, ..to }, rejection).await
             }

@@ -40,6 +40,12 @@ impl Text {
         }
     }
 
+    /// The same with the size limit of its recipients, if they have one.
+    #[must_use]
+    pub(crate) fn limited(self, bytes_max: Option<u64>) -> Self {
+        Self { bytes_max: self.bytes_max.min(bytes_max.unwrap_or(u64::MAX)), ..self }
+    }
+
     /// Scan input for the text and its end.
     pub fn scan<'a>(&mut self, input: &'a [u8]) -> Scan<'a> {
         self.scanner.scan(input)

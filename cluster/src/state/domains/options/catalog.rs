@@ -39,6 +39,11 @@ macro_rules! domain_options {
             [value_name = "COUNT"]
             recipients_max: Option<u32> = None;
 
+            /// Largest message that the domain's servers accept, such as 10240000 or 25MiB. Larger
+            /// ones are rejected during the session; 0 leaves only the limit of the host
+            [value_name = "SIZE"]
+            message_size_max: Option<$crate::Size> = None, check: message_size;
+
             /// Envelope sender of relayed mail: `plain` is the original one. `verp` is an address
             /// of the fleet, which then receives the server's bounces and blacklists unknown
             /// recipients

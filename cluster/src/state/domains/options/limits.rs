@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::OptionValue;
+use super::{OptionValue, Size};
 use crate::state::route::SERVERS_MAX;
 use crate::state::settings::Key;
 use crate::state::{CommandError, TlsPolicy, is_host_name};
@@ -33,6 +33,11 @@ pub(super) fn connections(count: &Option<u32>) -> Checked {
 pub(super) fn lifetime(lifetime: &Option<Duration>) -> Checked {
     let holds = lifetime.is_none_or(|lifetime| LIFETIME.contains(&lifetime));
     require(holds, "the queue lifetime is 1 hour to 30 days")
+}
+
+/// RFC 5321 section 4.5.3.1.7. A smaller number probably lacks its unit.
+pub(super) fn message_size(size: &Option<Size>) -> Checked {
+    require(size.is_none_or(|Size(bytes)| bytes >= 64 << 10), "the size limit is at least 64KiB")
 }
 
 /// The limits of the setting that the option overrides.

@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub use value::{MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Verify};
+pub use value::{
+    MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Size, Verify, parse_size,
+};
 
-use self::limits::{connections, lifetime, like, pinned_names};
+use self::limits::{connections, lifetime, like, message_size, pinned_names};
 use super::{Extensions, SmtpOptions};
 use crate::state::settings::blacklist;
 use crate::state::{CommandError, TlsPolicy};
@@ -153,6 +155,7 @@ mod tests {
             ("queue_lifetime", "1h", "59m"),
             ("blacklist_threshold", "3", "100000"),
             ("blacklist_hold", "1h", "1000d"),
+            ("message_size_max", "64KiB", "10"),
             ("tag_score", "1000", "1000.1"),
         ] {
             let mut options = DomainOptions::default();

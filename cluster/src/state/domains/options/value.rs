@@ -86,6 +86,29 @@ impl Score {
     }
 }
 
+/// A number of bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Size(pub u64);
+
+impl Size {
+    fn text(self) -> String {
+        let fits = |(_, unit): &&(&str, u64)| self.0.is_multiple_of(*unit);
+        let (name, unit) = UNITS.iter().rfind(fits).unwrap_or(&UNITS[0]);
+        format!("{}{name}", self.0 / unit)
+    }
+}
+
+const UNITS: [(&str, u64); 5] =
+    [("B", 1), ("", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
+
+/// Read a size in bytes, such as `10240000` or `25MiB`.
+pub fn parse_size(text: &str) -> Option<u64> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, name) = text.split_at(digits);
+    let (_, unit) = UNITS.iter().find(|(known, _)| *known == name)?;
+    number.parse::<u64>().ok()?.checked_mul(*unit)
+}
+
 fn is_not(text: &str, expected: &str) -> String {
     format!("`{}` is not {expected}", text.escape_debug())
 }
@@ -128,15 +151,21 @@ option_values! {
     Option<Duration> => String,
         duration,
         |value: &Self| value.map(render_duration);
+    Option<Size> => String, size, |value: &Self| value.map(Size::text);
     Option<Score> => String,
         score,
         |value: &Self| value.map(|Score(tenths)| format!("{}.{}", tenths / 10, tenths % 10));
 }
 
-/// For this and the next two, 0 stands for the default.
+/// For this and the next three, 0 stands for the default.
 fn count<T: std::str::FromStr + Default + PartialEq>(text: &str) -> Result<Option<T>, String> {
     let count: T = text.parse().map_err(|_| is_not(text, "a number"))?;
     Ok((count != T::default()).then_some(count))
+}
+
+fn size(text: &str) -> Result<Option<Size>, String> {
+    let bytes = parse_size(text).ok_or_else(|| is_not(text, "a size such as 10240000 or 25MiB"))?;
+    Ok((bytes != 0).then_some(Size(bytes)))
 }
 
 fn duration(text: &str) -> Result<Option<Duration>, String> {

@@ -271,7 +271,7 @@ limits! {
     rejections_window: Duration = 5 * MINUTE, MILLISECOND..;
 
     // Callouts.
-    /// Time for a callout, connection included. Then the server counts as unreachable.
+    /// How long a client waits for a callout. A later answer counts for its next attempt.
     callout_timeout: Duration = 5 * SECOND, MILLISECOND..;
     /// Concurrent connections for callouts to the servers of one domain. More means more load
     /// there during a dictionary attack.

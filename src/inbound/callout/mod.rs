@@ -1,5 +1,5 @@
 //! Callout verification, for domains that want it. The customer's server is asked whether
-//! a recipient exists while the client waits.
+//! a recipient exists while the client waits. If it answers late, that counts for the next client.
 //!
 //! A callout is MAIL FROM:<> and RCPT TO, by the route and TLS policy of the domain, on connections
 //! that are kept for the next one. The fleet caches the results for a while. They are no rejections
@@ -21,7 +21,7 @@ mod tests;
 mod verifier;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Destination, Recipient};
@@ -94,8 +94,10 @@ enum Finding {
     Unknown,
     /// The reply means neither.
     Unclear,
-    /// The server could not be asked.
+    /// No server has greeted.
     Unreachable,
+    /// The server has greeted, and then refused the callout or hung up.
+    Refused,
     /// Too many callouts are waiting for the server.
     Busy,
     /// The server did not reply in time.
@@ -108,7 +110,7 @@ impl Finding {
         match self {
             Self::Valid => Some(true),
             Self::Unknown => Some(false),
-            Self::Unclear | Self::Unreachable | Self::Busy | Self::Timeout => None,
+            Self::Unclear | Self::Unreachable | Self::Refused | Self::Busy | Self::Timeout => None,
         }
     }
 
@@ -117,7 +119,7 @@ impl Finding {
         match self {
             Self::Valid => "valid",
             Self::Unknown => "unknown",
-            Self::Unclear => "unclear",
+            Self::Unclear | Self::Refused => "unclear",
             Self::Unreachable => "unreachable",
             Self::Busy => "busy",
             Self::Timeout => "timeout",
@@ -169,7 +171,7 @@ impl Callout {
             Some(true) => ("cached", Finding::Valid),
             Some(false) => ("cached", Finding::Unknown),
             None => {
-                let finding = self.verify(recipient, key).await;
+                let finding = self.verify_briefly(recipient, key).await;
                 if finding == Finding::Valid {
                     self.try_any_extension(recipient);
                 }
@@ -208,7 +210,7 @@ impl Callout {
             return Some(is_catch_all);
         }
         let random = valid.with_local_part(&format!("{:016x}-nobody", random_u64()))?;
-        self.verify(&random, row.to_owned()).await.is_known()
+        self.verify_briefly(&random, row.to_owned()).await.is_known()
     }
 
     /// If a mailbox accepts any extension, its other ones need no callouts.
@@ -234,6 +236,15 @@ impl Callout {
         }
     }
 
+    /// [`Self::verify`] for a client. The callout goes on when the client stops waiting.
+    async fn verify_briefly(&self, recipient: &Recipient, key: String) -> Finding {
+        let (wait, domain) = (self.inner.parts.limits.callout_timeout, recipient.destination());
+        let is_stalled =
+            self.inner.queue.lock().is_stalled(&domain.to_string(), wait, Instant::now());
+        let wait = if is_stalled { Duration::ZERO } else { wait };
+        tokio::time::timeout(wait, self.verify(recipient, key)).await.unwrap_or(Finding::Timeout)
+    }
+
     /// `key`: that of the recipient, or the name of its row if the recipient is a random one.
     async fn verify(&self, recipient: &Recipient, key: String) -> Finding {
         let inner = &self.inner;
@@ -248,13 +259,9 @@ impl Callout {
                 }
                 finding
             }
-            Queued::Unreachable => return Finding::Unreachable,
+            Queued::Paused(why) => return why,
             Queued::Full => return Finding::Busy,
         };
-        let timeout = inner.parts.limits.callout_timeout;
-        match tokio::time::timeout(timeout, finding).await {
-            Ok(finding) => finding.unwrap_or(Finding::Unreachable),
-            Err(_) => Finding::Timeout,
-        }
+        finding.await.unwrap_or(Finding::Unreachable)
     }
 }

@@ -2,14 +2,14 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Recipient;
 use tokio::sync::{Notify, oneshot};
 
 use super::Finding;
 
-/// All domains with callouts, verifiers, or a server that was unreachable recently.
+/// All domains with callouts, verifiers, or a pause.
 #[derive(Debug)]
 pub(super) struct Queue {
     domains: HashMap<String, DomainQueue>,
@@ -28,8 +28,8 @@ pub(super) enum Queued {
         /// The caller must start another verifier for the domain.
         needs_verifier: bool,
     },
-    /// The server was unreachable recently.
-    Unreachable,
+    /// The server was unreachable recently, or has refused a callout.
+    Paused(Finding),
     /// Too many callouts are waiting for this server.
     Full,
 }
@@ -43,13 +43,21 @@ struct DomainQueue {
     verifiers: usize,
     idle: usize,
     added: Arc<Notify>,
-    unreachable_until: Option<Instant>,
+    /// Why no callouts are made, and until when.
+    pause: Option<(Finding, Instant)>,
+}
+
+impl DomainQueue {
+    fn pause_at(&self, now: Instant) -> Option<Finding> {
+        self.pause.filter(|(_, until)| now < *until).map(|(why, _)| why)
+    }
 }
 
 /// A callout for one recipient, and all sessions that wait for its result.
 #[derive(Debug)]
 struct PendingCallout {
     recipient: Recipient,
+    since: Instant,
     receivers: Vec<oneshot::Sender<Finding>>,
 }
 
@@ -69,19 +77,21 @@ impl Queue {
     /// Add a callout, or join the one that is pending for the same recipient.
     pub(super) fn push(&mut self, recipient: &Recipient, key: String, now: Instant) -> Queued {
         let queue = self.domains.entry(recipient.destination().to_string()).or_default();
-        if queue.unreachable_until.is_some_and(|until| now < until) {
-            return Queued::Unreachable;
+        if let Some(why) = queue.pause_at(now) {
+            return Queued::Paused(why);
         }
         let (sender, finding) = oneshot::channel();
         if let Some(callout) = queue.callouts.get_mut(&key) {
-            // Bounded by the number of sessions.
+            // This bounds them by the number of sessions.
+            callout.receivers.retain(|receiver| !receiver.is_closed());
             callout.receivers.push(sender);
             return Queued::Waiting { finding, needs_verifier: false };
         }
         if queue.callouts.len() >= self.callouts_max {
             return Queued::Full;
         }
-        let callout = PendingCallout { recipient: recipient.clone(), receivers: vec![sender] };
+        let callout =
+            PendingCallout { recipient: recipient.clone(), since: now, receivers: vec![sender] };
         queue.callouts.insert(key.clone(), callout);
         queue.waiting.push_back(key);
         let needs_verifier = queue.idle == 0 && queue.verifiers < self.verifiers_max;
@@ -93,18 +103,16 @@ impl Queue {
         Queued::Waiting { finding, needs_verifier }
     }
 
-    /// The next callout that somebody still waits for.
+    /// The next callout. Those that a session waits for come first. The others are made, too, since
+    /// their senders will try again.
     pub(super) fn next(&mut self, domain: &str) -> Option<(String, Recipient)> {
-        let queue = self.domains.get_mut(domain)?;
-        while let Some(key) = queue.waiting.pop_front() {
-            if let Some(callout) = queue.callouts.get(&key) {
-                if callout.receivers.iter().any(|receiver| !receiver.is_closed()) {
-                    return Some((key, callout.recipient.clone()));
-                }
-                queue.callouts.remove(&key);
-            }
-        }
-        None
+        let DomainQueue { waiting, callouts, .. } = self.domains.get_mut(domain)?;
+        let is_awaited = |key: &String| {
+            callouts.get(key).is_some_and(|one| one.receivers.iter().any(|to| !to.is_closed()))
+        };
+        let key = waiting.remove(waiting.iter().position(is_awaited).unwrap_or(0))?;
+        let recipient = callouts.get(&key)?.recipient.clone();
+        Some((key, recipient))
     }
 
     /// Send the result to all that wait for it.
@@ -115,13 +123,13 @@ impl Queue {
         }
     }
 
-    /// The server is unreachable: end all callouts, and accept no others before `until`.
-    pub(super) fn set_unreachable(&mut self, domain: &str, until: Instant) {
+    /// End all callouts with the finding `why`, and accept no others before `until`.
+    pub(super) fn pause(&mut self, domain: &str, why: Finding, until: Instant) {
         let Some(queue) = self.domains.get_mut(domain) else { return };
-        queue.unreachable_until = Some(until);
+        queue.pause = Some((why, until));
         queue.waiting.clear();
         for callout in std::mem::take(&mut queue.callouts).into_values() {
-            callout.finish(Finding::Unreachable);
+            callout.finish(why);
         }
     }
 
@@ -139,9 +147,16 @@ impl Queue {
         }
     }
 
+    /// Whether callouts for all verifiers have been pending for this `time`, so that another client
+    /// would get no answer in time.
+    pub(super) fn is_stalled(&self, domain: &str, time: Duration, now: Instant) -> bool {
+        let callouts = self.domains.get(domain).into_iter().flat_map(|of| of.callouts.values());
+        callouts.filter(|callout| now >= callout.since + time).count() >= self.verifiers_max
+    }
+
     /// Whether the server was unreachable recently.
     pub(super) fn is_unreachable(&self, domain: &str, now: Instant) -> bool {
-        self.domains.get(domain).and_then(|queue| queue.unreachable_until) > Some(now)
+        self.domains.get(domain).and_then(|queue| queue.pause_at(now)) == Some(Finding::Unreachable)
     }
 
     /// Unregister a verifier; `false` if a callout was added meanwhile, so that it must continue.
@@ -152,9 +167,7 @@ impl Queue {
         }
         queue.verifiers -= 1;
         self.domains.retain(|_, queue| {
-            queue.verifiers > 0
-                || !queue.callouts.is_empty()
-                || queue.unreachable_until.is_some_and(|until| now < until)
+            queue.verifiers > 0 || !queue.callouts.is_empty() || queue.pause_at(now).is_some()
         });
         true
     }

@@ -46,7 +46,17 @@ fn a_domain_has_few_verifiers_and_a_bounded_queue() {
     // The sessions of the first three are gone.
     let mut queued = queued;
     queued.drain(..3);
-    assert_eq!(queue.next("acme.test").unwrap().0, "u3@acme.test");
+    let order = [(); 3].map(|()| queue.next("acme.test").unwrap().0);
+    assert_eq!(order, ["u3@acme.test", "u4@acme.test", "u0@acme.test"]);
+}
+
+#[test]
+fn clients_stop_waiting_once_all_verifiers_are_late() {
+    let (mut queue, now, wait) = (Queue::new(2, 5), Instant::now(), Duration::from_secs(5));
+    ask(&mut queue, 0, now);
+    ask(&mut queue, 1, now + wait);
+    assert!(!queue.is_stalled("acme.test", wait, now + wait));
+    assert!(queue.is_stalled("acme.test", wait, now + 2 * wait));
 }
 
 #[test]
@@ -65,10 +75,10 @@ fn an_idle_verifier_is_woken_before_another_is_started() {
 fn an_unreachable_server_is_not_asked_for_a_while() {
     let (mut queue, now) = (Queue::new(2, 5), Instant::now());
     let Queued::Waiting { mut finding, .. } = ask(&mut queue, 0, now) else { panic!() };
-    queue.set_unreachable("acme.test", now + Duration::from_secs(9));
+    queue.pause("acme.test", Finding::Unreachable, now + Duration::from_secs(9));
     assert_eq!(finding.try_recv(), Ok(Finding::Unreachable));
     assert!(queue.remove_verifier("acme.test", now));
-    assert!(matches!(ask(&mut queue, 1, now + Duration::from_secs(8)), Queued::Unreachable));
+    assert!(matches!(ask(&mut queue, 1, now + Duration::from_secs(8)), Queued::Paused(_)));
     let later = ask(&mut queue, 1, now + Duration::from_secs(9));
     assert!(matches!(later, Queued::Waiting { needs_verifier: true, .. }));
 }
@@ -86,8 +96,8 @@ fn only_unknown_user_replies_reject_a_recipient() {
     assert_eq!(finding(rcpt, 550, Some(Enhanced(5, 7, 1)), "blocked"), Finding::Unclear);
     assert_eq!(finding(rcpt, 550, None, "no bounces for this user"), Finding::Unclear);
     assert_eq!(finding(rcpt, 450, Some(Enhanced(4, 2, 0)), "greylisted"), Finding::Unclear);
-    assert_eq!(finding(rcpt, 421, None, "bye"), Finding::Unreachable);
-    assert_eq!(finding(Stage::Mail, 550, unknown, "User unknown"), Finding::Unreachable);
+    assert_eq!(finding(rcpt, 421, None, "bye"), Finding::Refused);
+    assert_eq!(finding(Stage::Mail, 550, unknown, "User unknown"), Finding::Refused);
     let unsupported = Response::Failed(Failure::new(
         Stage::Mail,
         Cause::Unsupported,
@@ -97,6 +107,6 @@ fn only_unknown_user_replies_reject_a_recipient() {
     assert_eq!(verifier::interpret(&unsupported), Finding::Unclear);
     assert_eq!(
         verifier::interpret(&Response::Failed(Failure::broken(rcpt, Cause::Closed, "lost"))),
-        Finding::Unreachable
+        Finding::Refused
     );
 }

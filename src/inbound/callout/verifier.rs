@@ -1,7 +1,7 @@
 //! A verifier: a task that makes callouts to the server of one domain, one after the other.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Cause, Destination, Recipient, Response, Stage};
 use mxfleet_base::system::clock;
@@ -11,8 +11,14 @@ use mxfleet_delivery::client::Connection;
 use mxfleet_delivery::route::RouteInUse;
 use mxfleet_delivery::verdict::{Class, classify};
 use mxfleet_reports::blacklist::excerpt;
+use tokio::time::timeout;
 
 use super::{Finding, Inner};
+
+/// Time for a server's greeting, and again for its reply about a recipient. Clients wait only for
+/// `callout_timeout`, but a late answer is remembered. Exchange delays each rejection by 5 seconds,
+/// and tarpits by up to a minute.
+const STEP_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Make callouts until there have been none for a while, or the server is unreachable.
 pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
@@ -76,63 +82,53 @@ impl Verifier {
             self.inner.parts.observations.report(observation);
         }
         match finding {
-            Finding::Unreachable => self.give_up().await,
-            Finding::Valid
-            | Finding::Unknown
-            | Finding::Unclear
-            | Finding::Busy
-            | Finding::Timeout => {
+            Finding::Unreachable | Finding::Refused | Finding::Timeout => {
+                self.give_up(finding).await
+            }
+            Finding::Valid | Finding::Unknown | Finding::Unclear | Finding::Busy => {
                 self.inner.queue.lock().finish(&self.domain, key, finding);
             }
         }
     }
 
-    /// Ask the server within the time limit, and return its reply too. If a kept connection was
-    /// closed meanwhile, connect again.
+    /// Ask the server, and return its reply too. If a kept connection was closed meanwhile, connect
+    /// again.
     async fn ask(&mut self, recipient: &Address) -> (Finding, String) {
-        let timeout = self.inner.parts.limits.callout_timeout;
-        let asked = tokio::time::timeout(timeout, async {
-            loop {
-                let was_kept = self.connection.is_some();
-                let Some(response) = self.send(recipient).await else {
-                    return (Finding::Unreachable, String::new());
-                };
-                if response != Response::NotTried || !was_kept {
-                    return (interpret(&response), reply_text(&response));
-                }
-                self.connection = None;
+        loop {
+            let was_kept = self.connection.is_some();
+            let Some(connection) = self.usable_connection().await else {
+                return (Finding::Unreachable, String::new());
+            };
+            let Ok(response) = timeout(STEP_TIMEOUT, connection.verify(recipient)).await else {
+                self.connection = None; // it is in the middle of a command
+                return (Finding::Timeout, String::new());
+            };
+            if response != Response::NotTried || !was_kept {
+                return (interpret(&response), reply_text(&response));
             }
-        });
-        match asked.await {
-            Ok(finding) => finding,
-            Err(_) => {
-                // The connection may be in the middle of a command.
-                self.connection = None;
-                (Finding::Unreachable, String::new())
-            }
+            self.connection = None;
         }
     }
 
-    /// Send the commands on the connection, or on a new one; `None` if no server can be reached.
-    async fn send(&mut self, recipient: &Address) -> Option<Response> {
+    /// The kept connection, or a new one; `None` if no server greets.
+    async fn usable_connection(&mut self) -> Option<&mut Connection> {
         let view = self.inner.parts.cluster.view();
         let is_current = self.route.is_current(&self.destination, Arc::clone(&view));
         if !is_current || !self.connection.as_mut().is_some_and(Connection::is_usable) {
             (self.connection, self.route) = (None, RouteInUse::new(view));
             self.connection = self.connect().await;
         }
-        Some(self.connection.as_mut()?.verify(recipient).await)
+        self.connection.as_mut()
     }
 
     /// Connect to the first server that answers, as for a delivery.
     async fn connect(&self) -> Option<Connection> {
         let parts = &self.inner.parts;
         for hop in parts.router.hops(&self.destination).await.ok()? {
-            match parts.client.connect(&hop).await {
-                Ok(connection) => return Some(connection),
-                Err(response) => {
-                    tracing::debug!(relay = hop.relay(), ?response, "no callout to this server");
-                }
+            match timeout(STEP_TIMEOUT, parts.client.connect(&hop)).await {
+                Ok(Ok(connection)) => return Some(connection),
+                Ok(Err(failure)) => tracing::debug!(relay = hop.relay(), "no callout: {failure}"),
+                Err(_) => tracing::debug!(relay = hop.relay(), "no callout: no greeting"),
             }
         }
         None
@@ -141,8 +137,8 @@ impl Verifier {
     /// Wait for a callout until the connection has been idle for too long, then close it.
     async fn wait(&mut self) {
         let Some(added) = self.inner.queue.lock().begin_idle(&self.domain) else { return };
-        let timeout = self.inner.parts.limits.connection_idle_timeout;
-        let woken = tokio::time::timeout(timeout, added.notified()).await;
+        let idle_timeout = self.inner.parts.limits.connection_idle_timeout;
+        let woken = timeout(idle_timeout, added.notified()).await;
         self.inner.queue.lock().end_idle(&self.domain);
         if woken.is_err()
             && let Some(connection) = self.connection.take()
@@ -152,9 +148,9 @@ impl Verifier {
     }
 
     /// End all callouts to this server, and make none for a while.
-    async fn give_up(&mut self) {
+    async fn give_up(&mut self, why: Finding) {
         let pause = self.inner.parts.limits.callout_pause;
-        self.inner.queue.lock().set_unreachable(&self.domain, Instant::now() + pause);
+        self.inner.queue.lock().pause(&self.domain, why, Instant::now() + pause);
         if let Some(connection) = self.connection.take() {
             connection.quit().await;
         }
@@ -176,7 +172,7 @@ pub(super) fn interpret(response: &Response) -> Finding {
     let failure = match response {
         Response::Accepted { .. } => return Finding::Valid,
         Response::Failed(failure) => failure,
-        Response::NotTried => return Finding::Unreachable,
+        Response::NotTried => return Finding::Refused,
     };
     match (&failure.reply, failure.cause) {
         (Some(reply), _) if failure.stage == Stage::Rcpt && reply.code != 421 => {
@@ -188,6 +184,6 @@ pub(super) fn interpret(response: &Response) -> Finding {
         // The server cannot accept this address at all, for example without SMTPUTF8.
         (None, Cause::Unsupported | Cause::Tls) => Finding::Unclear,
         // Before RCPT, or without a reply, it is a problem of the server.
-        _ => Finding::Unreachable,
+        _ => Finding::Refused,
     }
 }

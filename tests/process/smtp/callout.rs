@@ -2,7 +2,7 @@
 //! accepted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::support::fixtures::callout::{callout, rcpt, server, times};
@@ -38,17 +38,10 @@ fn only_a_clear_rejection_rejects_a_recipient() {
             Action::Reply("550 5.7.1 we know you, spammer".into())
         }
         Step::Rcpt(to) if to.contains("drop") => Action::Drop,
-        Step::Rcpt(to) if to.contains("slow") => {
-            std::thread::sleep(Duration::from_secs(8));
-            Action::Default
-        }
         _ => Action::Default,
     });
-    let limits = vec![
-        ("callout_timeout", "\"2000ms\"".to_owned()),
-        ("callout_pause", "\"1000ms\"".to_owned()),
-    ];
-    let node = Node::with(&Setup { limits, ..Setup::default() });
+    let limits = ["callout_timeout", "callout_pause"].map(|name| (name, "\"5m\"".to_owned()));
+    let node = Node::with(&Setup { limits: limits.into(), ..Setup::default() });
     callout(&node, &sink);
     let passes = |to: &str| assert!(rcpt(&node, to).starts_with("250 "), "{to}");
     let count =
@@ -56,25 +49,30 @@ fn only_a_clear_rejection_rejects_a_recipient() {
     passes("grey@acme.test");
     passes("spam@acme.test");
     assert_eq!(count("unclear"), 2.0);
-    let start = Instant::now();
-    passes("slow@acme.test");
-    assert!(start.elapsed() >= Duration::from_secs(2));
-    assert_eq!(
-        count("timeout") + count("unreachable"),
-        1.0,
-        "session and verifier time out together"
-    );
-    eventually("the server is left alone for a while", SOON, || {
-        let expected = (sink.connections(), count("unreachable") + 2.0);
-        passes("slow@acme.test");
-        passes("slow@acme.test");
-        (sink.connections(), count("unreachable")) == expected
-    });
+    passes("drop@acme.test");
     let before = sink.connections();
-    eventually("another question", SOON, || {
-        passes("drop@acme.test");
-        sink.connections() > before
+    passes("other@acme.test");
+    assert_eq!(sink.connections(), before, "the server is left alone for a while");
+    assert_eq!(count("unreachable"), 0.0, "it has greeted");
+}
+
+#[test]
+fn an_answer_that_is_too_late_for_one_client_counts_for_the_next() {
+    let is_late = Arc::new(AtomicBool::new(true));
+    let delays = Arc::clone(&is_late);
+    let (sink, asked) = server(move |_| {
+        while delays.load(Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        false
     });
+    let limits = vec![("callout_timeout", "\"100ms\"".to_owned())];
+    let node = Node::with(&Setup { limits, ..Setup::default() });
+    callout(&node, &sink);
+    assert!(rcpt(&node, "ghost@acme.test").starts_with("250 "));
+    is_late.store(false, Ordering::Relaxed);
+    eventually("the rejection", SOON, || rcpt(&node, "ghost@acme.test").starts_with("550 "));
+    assert_eq!(times(&asked, "ghost"), 1);
 }
 
 #[test]

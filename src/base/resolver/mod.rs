@@ -2,6 +2,7 @@
 //! several, or a new `/etc/resolv.conf`, needs no attention.
 
 mod answer;
+mod background;
 mod cache;
 mod exchange;
 pub mod fuzzing;
@@ -295,13 +296,21 @@ impl Dns {
                 Err(LookupError { name, why, is_silence: true, is_slow_name: false })
             }
             Some(Cached::Expired(Err(error))) if error.is_slow_name => {
-                let (dns, name) = (self.clone(), name.to_owned());
-                let lookup = Box::pin(async move { dns.look_up(&name, key).await });
-                self.within(RETRY_TIMEOUT, lookup).await.unwrap_or(Err(error))
+                let lookup = self.look_up_to_end(name, key);
+                tokio::time::timeout(RETRY_TIMEOUT, lookup).await.unwrap_or(Err(error))
             }
-            // In a box, because this large future would be copied for each cached answer, too.
-            Some(Cached::Expired(_)) | None => Box::pin(self.look_up(name, key)).await,
+            Some(Cached::Expired(_)) | None => self.look_up_to_end(name, key).await,
         }
+    }
+
+    /// [`Self::look_up`], which goes on for the cache if the caller stops waiting. Otherwise a name
+    /// whose server is slower than the caller's deadline would never be found.
+    async fn look_up_to_end(&self, name: &str, key: Key) -> Outcome {
+        let (dns, name) = (self.clone(), name.to_owned());
+        // In a box, because this large future would be copied for each cached answer, too.
+        let lookup = Box::pin(async move { dns.look_up(&name, key).await });
+        let background = self.cache.is_some().then_some(&self.background);
+        background::finish(lookup, background).await
     }
 
     /// Ask the name servers, and cache the result.

@@ -131,6 +131,8 @@ fn setting(name: &str) -> Permission {
         | SettingKind::Rate { .. }
         | SettingKind::DomainName
         | SettingKind::Delimiters
+        | SettingKind::Networks
+        | SettingKind::Phrases
         | SettingKind::MailAddresses { .. }
         | SettingKind::Line { .. } => Permission::Admin,
     }

@@ -116,6 +116,8 @@ pub struct Admin {
     pub blacklist: EventRecorder,
     /// Reports the load of every node.
     pub loads: QueryAll<LoadHandler>,
+    /// Asks every node for rejections that do not count.
+    pub uncounted: QueryAll<domains::UncountedHandler>,
     /// Operates on the queue of every node.
     pub queues: QueryAll<QueueHandler>,
     /// Searches the mail of every node.

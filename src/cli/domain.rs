@@ -4,7 +4,7 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::domains::{
     DEFAULTS, DomainCall, DomainFilter, DomainRow, DomainValues, Observed, RecipientFile,
-    WorkaroundRow,
+    UncountedRow, WorkaroundRow,
 };
 use mxfleet_admin::own::own;
 use mxfleet_admin::protocol::Changed;
@@ -91,7 +91,9 @@ fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Resul
 }
 
 fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
-    let Observed { workarounds, ownership, mta_sts_check, .. } = domain.observed.clone();
+    let Observed { workarounds, ownership, mta_sts_check, uncounted_rejection, .. } =
+        domain.observed.clone();
+    let uncounted = uncounted_rejection.map(|row| uncounted(&domain.name, &row));
     print_one(domain, output, list)?;
     if output == Output::Json {
         return Ok(());
@@ -111,7 +113,20 @@ fn show(domain: DomainRow, output: Output) -> anyhow::Result<()> {
             "\n{server} does not work as it announces. For another {hours} h: {workaround}"
         ))?;
     }
-    Ok(())
+    uncounted.map_or(Ok(()), |text| write_out(&text))
+}
+
+fn uncounted(name: &str, UncountedRow { reply, count, silent_hosts }: &UncountedRow) -> String {
+    let without = match &silent_hosts[..] {
+        [] => String::new(),
+        hosts => format!(", without {}, which did not answer", hosts.join(", ")),
+    };
+    format!(
+        "\nThe most frequent rejection that does not count for the blacklist ({}{without}):\n\n    \
+         {reply}\n\nIf it always means that the recipient does not exist, declare a part of it:\n\n    \
+         mxfleet domain set {name} --unknown-replies 'PHRASE'",
+        counted(*count, "time"),
+    )
 }
 
 fn mta_sts(MtaStsRow { records, problems, waits_for }: &MtaStsRow) -> String {

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use mxfleet_admin::Admin;
 use mxfleet_admin::audit::Recorder;
 use mxfleet_admin::desired::Drafts;
+use mxfleet_admin::domains::UncountedHandler;
 use mxfleet_admin::queue::{QueueHandler, retry_for_clients};
 use mxfleet_admin::quotas::Quotas;
 use mxfleet_admin::top::LoadHandler;
@@ -270,6 +271,7 @@ impl Node {
             node: name.clone(),
             console: config.console.as_ref().map(|console| console.url(&config.node.hostname)),
             loads: QueryAll::new(cluster.clone(), name, LoadHandler { queue: queue.clone() }),
+            uncounted: QueryAll::new(cluster.clone(), name, UncountedHandler(client.clone())),
             queues,
             trace: traces.clone(),
             stats: stats.clone(),

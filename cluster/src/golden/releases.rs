@@ -136,7 +136,8 @@ fn option(name: &str) -> String {
         Some(format!("{sample}={:?}", row.options.own().get(name)))
     };
     let stored: Vec<String> = SAMPLES.split('|').filter_map(stored).collect();
-    let words = DomainOptions::default().set(name, "").unwrap_err();
+    let refusal = DomainOptions::default().set(name, "").err();
+    let words = refusal.map_or("any text".to_owned(), |why| why.to_string());
     format!("domain option {name}: {words}: {}", stored.join(" "))
 }
 

@@ -49,6 +49,8 @@ impl Topic {
     pub const TRACE_LOG: Self = Self(9);
     /// The statistics of mail.
     pub const STATS: Self = Self(12);
+    /// The rejections on a node that do not count for the blacklist.
+    pub const UNCOUNTED: Self = Self(13);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

@@ -8,6 +8,7 @@ mod parse;
 mod plan;
 mod recipients;
 mod rows;
+mod uncounted;
 mod values;
 
 use std::path::PathBuf;
@@ -26,6 +27,7 @@ pub(super) use self::plan::plan;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
 pub use self::rows::{DomainRow, Observed, WorkaroundRow};
+pub use self::uncounted::{UncountedHandler, UncountedRow};
 pub use self::values::{DEFAULTS, DomainValues};
 use mxfleet_base::smtp::Destination;
 use mxfleet_delivery::client::Hop;
@@ -357,10 +359,16 @@ async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
     let row = domain_row(&state, domain, admin.now());
     let ownership = OwnershipRow::look_up(&admin.router, domain);
     let mta_sts = admin.mta_sts.check(admin.probes.local(), &state, domain);
-    let (workarounds, ownership, mta_sts_check) =
-        tokio::join!(workarounds(admin, name), ownership, mta_sts);
-    let observed =
-        Observed { workarounds, ownership: Some(ownership), mta_sts_check, ..row.observed };
+    let uncounted = uncounted::most_frequent(admin, name);
+    let (workarounds, ownership, mta_sts_check, uncounted_rejection) =
+        tokio::join!(workarounds(admin, name), ownership, mta_sts, uncounted);
+    let observed = Observed {
+        workarounds,
+        ownership: Some(ownership),
+        mta_sts_check,
+        uncounted_rejection,
+        ..row.observed
+    };
     Ok(DomainRow { name: row.name, values: DomainValues::with_list(&state, domain), observed })
 }
 

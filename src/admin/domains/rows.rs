@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::Answer;
 use super::recipients::{self, RecipientListRow};
-use super::{DomainFilter, DomainValues, IncidentRow, MaintenanceRow, OwnershipRow};
+use super::{DomainFilter, DomainValues, IncidentRow, MaintenanceRow, OwnershipRow, UncountedRow};
 
 /// A domain. It can be sent back to `domain/set`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -30,6 +30,9 @@ pub struct Observed {
     pub recipient_list: Option<RecipientListRow>,
     /// What this host has learned about the domain's servers. Read-only, and not in lists.
     pub workarounds: Vec<WorkaroundRow>,
+    /// The most frequent rejection of its recipients that does not count for the blacklist.
+    /// Read-only, and not in lists.
+    pub uncounted_rejection: Option<UncountedRow>,
     /// Whether it is verified. Read-only, and not in lists.
     pub ownership: Option<OwnershipRow>,
     /// The state of its MTA-STS policy, unless that is `off`. Read-only, and not in lists.
@@ -73,6 +76,7 @@ pub(super) fn domain_row(state: &State, domain: &Domain, now: AgreedTime) -> Dom
     let observed = Observed {
         recipient_list: state.recipients().list(name).map(recipients::row),
         workarounds: Vec::new(),
+        uncounted_rejection: None,
         ownership: None,
         mta_sts_check: None,
         incident: state.incidents().of_domain(name, now).as_ref().map(IncidentRow::new),

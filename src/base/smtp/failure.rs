@@ -138,6 +138,12 @@ impl Failure {
         FailureKind { stage: self.stage, cause: self.cause }
     }
 
+    /// The reply in one line, if it is a permanent rejection at RCPT.
+    pub fn rejection_of_recipient(&self) -> Option<&str> {
+        let is_permanent = self.reply.as_ref().is_some_and(Reply::is_permanent);
+        (self.stage == Stage::Rcpt && is_permanent).then_some(&self.text)
+    }
+
     /// Whether the server closed the connection, announced that with `421`, or stopped replying.
     pub fn ends_connection(&self) -> bool {
         self.cause.is_broken() || self.reply.as_ref().is_some_and(|reply| reply.code == 421)

@@ -5,6 +5,7 @@
 //! | --- | --- | --- | --- |
 //! | `senders.rs` | domain | Senders that were turned away | Rule 11, a suspension, an incident |
 //! | `recipients.rs` | domain | Refused recipients, slow messages | An incident |
+//! | `uncounted.rs` | domain | Rejections that do not count | A line in `domain show` |
 //! | `addresses.rs` | address | Failed connections | Another address is tried first |
 //! | `workarounds.rs` | name and address | What helped | The next dialog begins with it |
 //!
@@ -16,6 +17,7 @@ mod recipients;
 mod saved;
 mod senders;
 mod streak;
+mod uncounted;
 mod workarounds;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -31,12 +33,14 @@ use self::addresses::FailedAddresses;
 use self::recipients::RecipientHistory;
 use self::saved::Saved;
 use self::senders::SenderHistory;
+use self::uncounted::Uncounted;
 use self::workarounds::Known;
-use crate::verdict::Verdict;
+use crate::verdict::{Reason, Verdict};
 
 pub use recipients::Observation;
 pub(crate) use recipients::problem_kind;
 pub use senders::Effect;
+pub use uncounted::Wording;
 pub use workarounds::{ServerName, Workarounds};
 
 /// What a server did is forgotten after this time.
@@ -59,6 +63,7 @@ struct DomainHistory {
     last_at: UnixTime,
     senders: SenderHistory,
     recipients: RecipientHistory,
+    uncounted: Uncounted,
 }
 
 impl ServerHealth {
@@ -93,7 +98,19 @@ impl ServerHealth {
 
     /// Record how an attempt ended for a recipient, after all servers were tried.
     pub fn observe(&self, domain: &str, seen: &Observation<'_>, now: UnixTime) {
-        self.change(domain, now, |row| row.recipients.record(seen, now));
+        let is_counted = matches!(seen.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
+        let rejection = seen.verdict.failure().and_then(Failure::rejection_of_recipient);
+        self.change(domain, now, |row| {
+            row.recipients.record(seen, now);
+            if let Some(reply) = rejection.filter(|_| !is_counted) {
+                row.uncounted.record(reply, now);
+            }
+        });
+    }
+
+    /// The most frequent rejections of a domain's recipients that do not count for the blacklist.
+    pub fn uncounted(&self, domain: &str) -> Vec<Wording> {
+        self.domains.lock().get(domain).map(|row| row.uncounted.0.clone()).unwrap_or_default()
     }
 
     /// When the server of a domain last replied to anything; the epoch if that is not known.
@@ -135,6 +152,7 @@ impl ServerHealth {
         let oldest = now - FORGET_AFTER;
         self.domains.lock().retain(|_, row| {
             row.senders.forget_before(oldest);
+            row.uncounted.forget_before(oldest);
             row.last_at > oldest
         });
     }

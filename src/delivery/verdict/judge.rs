@@ -60,6 +60,8 @@ pub struct FailureContext {
     pub sees_client: bool,
     /// The server is the smarthost, whose policy concerns our account and not a recipient.
     pub is_smarthost: bool,
+    /// An operator has declared that this rejection means an unknown recipient.
+    pub is_declared_unknown: bool,
 }
 
 impl FailureContext {
@@ -73,6 +75,7 @@ impl FailureContext {
         has_other_server: false,
         sees_client: false,
         is_smarthost: false,
+        is_declared_unknown: false,
     };
 }
 
@@ -90,7 +93,10 @@ pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
             false => Ruling::Fail(Reason::Unsupported),
         },
         Some(reply) if reply.is_permanent() && failure.stage >= Stage::Mail => {
-            let found = classify(failure.stage, reply);
+            let found = match facts.is_declared_unknown {
+                true => Classification::new(Class::UnknownUser, "an operator has declared it"),
+                false => classify(failure.stage, reply),
+            };
             // RFC 3463 sections 3.2 and 3.8, for a reply that has no code of its own.
             failure.status = match (reply.enhanced, found.class, failure.status) {
                 (None, Class::UnknownUser, _) => Enhanced(5, 1, 1),

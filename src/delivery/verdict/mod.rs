@@ -21,6 +21,7 @@ pub use dsn::{DsnRecipient, classify_dsn};
 pub use grounds::Grounds;
 pub use judge::{FailureContext, Later, judge};
 pub(crate) use judge::{is_server_down, pause_after_unconfirmed, revise};
+pub(crate) use normalize::normalize;
 
 /// What an attempt means for one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]

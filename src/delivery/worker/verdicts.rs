@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Response};
+use mxfleet_base::smtp::{Address, Failure, Response};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{State, UnixTime, domain_of};
 use mxfleet_spool::Queued;
@@ -31,6 +31,13 @@ impl Engine {
             || responses.iter().any(|(_, one)| matches!(one, Response::Accepted { .. }));
         let watched_since = domain.and_then(|to| health.watched_since(to));
         let last_us = |recipient| message.state(recipient)?.at_us;
+        let is_declared = |response: &Response| {
+            let rejection = response.failure().and_then(Failure::rejection_of_recipient);
+            let view = || self.parts.cluster.view();
+            domain.zip(rejection).is_some_and(|(row, reply)| view().is_unknown_reply(row, reply))
+        };
+        let declared: Vec<u32> =
+            responses.iter().filter(|(_, one)| is_declared(one)).map(|(to, _)| *to).collect();
         let mut judged = AttemptResults::judge(responses, |recipient| FailureContext {
             attempt: message.attempts(recipient).saturating_add(1),
             last: message.last_failure(recipient),
@@ -42,6 +49,7 @@ impl Engine {
             has_other_server: has_other_server(recipient),
             sees_client,
             is_smarthost: attempt.is_smarthost,
+            is_declared_unknown: declared.contains(&recipient),
         });
         let verdicts: Vec<&Verdict> = judged.results.iter().map(|result| &result.verdict).collect();
         judged.effect = match domain {

@@ -56,6 +56,9 @@ impl Verifier {
         let view = self.inner.parts.cluster.view();
         let version = view.domains().version(recipient.row());
         let (finding, reply) = self.ask(&recipient.address).await;
+        let is_declared = reply.starts_with('5') && view.is_unknown_reply(recipient.row(), &reply);
+        let finding =
+            if finding == Finding::Unclear && is_declared { Finding::Unknown } else { finding };
         let (is_known, at) = (finding.is_known(), clock::wall_time());
         // An unclear reply explains to operators why a recipient is still listed.
         let explains = || finding == Finding::Unclear && view.blacklist().is_listed(key, at);

@@ -14,8 +14,15 @@ fn the_file_has_every_field_of_domains_and_customers() {
     let node = Node::start();
     changed(&node, EVERYTHING);
     let exported = node.admin(&["export"]);
-    let observed =
-        ["recipient_list", "workarounds", "ownership", "mta_sts_check", "incident", "maintenance"];
+    let observed = [
+        "recipient_list",
+        "workarounds",
+        "ownership",
+        "mta_sts_check",
+        "incident",
+        "maintenance",
+        "uncounted_rejection",
+    ];
     for (subject, name, others) in [
         ("domain", "acme.test", [&["name", "version"], &observed[..]].concat()),
         // The fleet assigns MX names.

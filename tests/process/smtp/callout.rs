@@ -76,6 +76,31 @@ fn an_answer_that_is_too_late_for_one_client_counts_for_the_next() {
 }
 
 #[test]
+fn an_operator_finds_a_new_wording_and_declares_that_it_means_an_unknown_recipient() {
+    let sink = Sink::scripted(|step| match step {
+        Step::Rcpt(to) if to.contains("ghost") => {
+            Action::Reply(format!("550 5.9.9 {to} has left the building"))
+        }
+        _ => Action::Default,
+    });
+    let node = Node::start();
+    callout(&node, &sink);
+    let send = |to| node.client().deliver("a@sender.test", &[to], b"Subject: x\r\n").code;
+    assert_eq!([send("ghost1@acme.test"), send("ghost2@acme.test")], [250; 2]);
+    let shown = || node.admin(&["domain", "show", "acme.test"]);
+    eventually("the wording", SOON, || shown().contains("(2 times)"));
+    assert!(shown().contains("550 5.9.9 <...> has left the building"), "{}", shown());
+
+    node.admin(&["domain", "set", "acme.test", "--unknown-replies", "Left the building"]);
+    assert!(!shown().contains("5.9.9"));
+    assert!(rcpt(&node, "ghost3@acme.test").starts_with("550 "));
+    node.deliver_all(SOON);
+    eventually("a rejection that counts", SOON, || {
+        node.json(&["blacklist", "show", "ghost1@acme.test"])["rejections"][0].is_object()
+    });
+}
+
+#[test]
 fn an_attack_on_listed_recipients_causes_one_callout_each() {
     let (sink, asked) = server(|_| false);
     let limits = ["blacklist_check_pause", "blacklist_check_delay"];

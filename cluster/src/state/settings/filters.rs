@@ -2,7 +2,9 @@
 
 use strum::{Display, EnumString, IntoStaticStr, VariantArray};
 
-use super::{AuthenticatedMail, FilterMode, Setting, Settings, UnknownDomain, filter, sender};
+use super::{
+    AuthenticatedMail, FilterMode, Setting, Settings, UnknownDomain, blacklist, filter, sender,
+};
 use crate::state::State;
 
 /// What can refuse mail because of its client, its sender or its text, in the order in which each
@@ -91,5 +93,13 @@ impl State {
         let fleet_mode = || self.settings().get(filter::MODE);
         let mode = || Some(self.target_of(domain)?.options.filter.unwrap_or_else(fleet_mode));
         (text || dns_lists) && mode().is_some_and(|mode| mode != FilterMode::Off)
+    }
+
+    /// Whether a permanent `reply` to RCPT, with its codes, was declared to mean an unknown
+    /// recipient, for the fleet or for the `row` of a domain.
+    pub fn is_unknown_reply(&self, row: &str, reply: &str) -> bool {
+        let own = self.domains().get(row).map(|row| &self.domains().target(row).options);
+        own.is_some_and(|own| own.unknown_replies.is_in(reply))
+            || self.settings().get(blacklist::UNKNOWN_REPLIES).is_in(reply)
     }
 }

@@ -6,6 +6,7 @@ mod declare;
 mod dns_lists;
 mod filters;
 mod operators;
+mod phrases;
 mod unknown_domain;
 mod value;
 mod words;
@@ -26,6 +27,7 @@ pub use catalog::{
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};
 pub use filters::{ConfiguredFilters, FilterKind};
+pub use phrases::Phrases;
 pub use unknown_domain::UnknownDomain;
 pub use value::{Rate, SettingKind, Value};
 pub use words::{AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Tlsa};

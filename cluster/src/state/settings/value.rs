@@ -7,6 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::dns_lists::{DnsList, parse_dns_lists};
+use super::phrases::{NoPhrases, Phrases};
 use crate::duration::{parse_duration, render_duration};
 use crate::state::Route;
 use crate::state::text::is_host_name;
@@ -58,6 +59,8 @@ pub enum SettingKind {
     },
     /// IP addresses or networks, separated by commas, or empty.
     Networks,
+    /// Parts of replies, separated by `|`, or empty.
+    Phrases,
     /// Mail addresses, separated by commas, or empty.
     MailAddresses {
         /// Maximum number.
@@ -116,6 +119,7 @@ impl SettingKind {
                 text.split(',').count() <= max && text.split(',').all(is_mail_address)
             }
             Self::Networks => Vec::<IpNet>::read(text).is_some(),
+            Self::Phrases => Phrases::read(text).is_some(),
             Self::Delimiters => text.chars().all(|c| DELIMITERS.contains(c)),
             Self::Url => text
                 .strip_prefix("https://")
@@ -165,6 +169,7 @@ impl fmt::Display for SettingKind {
             Self::Networks => {
                 write!(f, "addresses or networks, such as 192.0.2.0/24, separated by commas")
             }
+            Self::Phrases => NoPhrases.fmt(f),
             Self::Route => write!(f, "host:port, such as smtp.example:587; several with commas"),
             Self::Delimiters => write!(f, "some of the characters {DELIMITERS}, such as + or +-"),
             Self::Url => write!(f, "a URL that begins with https://"),
@@ -254,6 +259,13 @@ impl Value for Vec<IpNet> {
     fn read(text: &str) -> Option<Self> {
         let network = |text: &str| text.parse().or(text.parse::<IpAddr>().map(IpNet::from)).ok();
         text.split_terminator(',').map(str::trim).map(network).collect()
+    }
+}
+
+impl Value for Phrases {
+    type Out<'a> = Self;
+    fn read(text: &str) -> Option<Self> {
+        text.parse().ok()
     }
 }
 

@@ -116,11 +116,17 @@ impl VerpReceiver {
         };
         let is_report = !reports.is_empty();
         let found = reports.into_iter().find_map(|report| Some((address(&report)?, report)));
-        let Some((address, report)) = found else {
+        let Some((address, mut report)) = found else {
             return Err(ignored(if is_report { "other_recipient" } else { "not_a_report" }));
         };
         if !report.is_failure {
             return Err(Processed::Done("no_failure", format!("{address}: {}", report.why)));
+        }
+        let view = self.notifier.cluster.view();
+        let rejection = report.reply.as_deref().filter(|reply| reply.starts_with('5'));
+        let found = view.row_of(address.domain()).zip(rejection);
+        if found.is_some_and(|(row, reply)| view.is_unknown_reply(&row.name, reply)) {
+            report.class = Class::UnknownUser;
         }
         Ok(Bounce { id, token, report, address })
     }

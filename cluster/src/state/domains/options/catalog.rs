@@ -89,6 +89,11 @@ macro_rules! domain_options {
             [value_name = "DURATION", help_heading = "Recipients"]
             blacklist_hold: Option<Duration> = None, check: like(blacklist::HOLD);
 
+            /// Parts of 5xx replies to RCPT that mean an unknown recipient, separated by `|`. They
+            /// add to the setting blacklist.unknown_replies
+            [value_name = "PHRASES", help_heading = "Recipients"]
+            unknown_replies: $crate::settings::Phrases = Phrases::default();
+
             /// `callout` asks the domain's servers whether a recipient exists before mail is
             /// accepted; `off` does not. With a recipient list, they are asked only about those
             /// that it lacks

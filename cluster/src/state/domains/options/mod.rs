@@ -17,7 +17,7 @@ pub use value::{
 
 use self::limits::{connections, lifetime, like, message_size, pinned_names};
 use super::{Extensions, SmtpOptions};
-use crate::state::settings::blacklist;
+use crate::state::settings::{Phrases, blacklist};
 use crate::state::{CommandError, TlsPolicy};
 
 /// Values of options as text, by their names.

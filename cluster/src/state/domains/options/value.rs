@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use strum::{Display, VariantArray};
 
 use crate::duration::{parse_duration, render_duration};
-use crate::state::settings::{CopyRule, FilterFailure, FilterMode};
+use crate::state::settings::{CopyRule, FilterFailure, FilterMode, Phrases};
 use crate::state::{Extensions, TlsPolicy};
 
 /// The type of an option.
@@ -137,7 +137,7 @@ macro_rules! option_values {
 }
 
 option_values! {
-    TlsPolicy, Extensions => String,
+    TlsPolicy, Extensions, Phrases => String,
         |text: &str| text.parse::<Self>().map_err(|error| error.to_string()),
         |value: &Self| Some(value.to_string());
     Verify, OutageRecipients, MtaStsMode, ReturnPath => String,

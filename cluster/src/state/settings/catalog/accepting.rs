@@ -24,6 +24,13 @@ super::settings! {
                       high: after an outage, dictionary attacks reach the customer's server for \
                       longer",
         }
+        UNKNOWN_REPLIES: Phrases {
+            name: "blacklist.unknown_replies", default: "", kind: SettingKind::Phrases,
+            about: "parts of 5xx replies to RCPT that mean an unknown recipient, besides those \
+                    that mxfleet recognizes; `domain show` names candidates",
+            caution: "one that servers also use for other reasons: that mail fails at once, and \
+                      valid recipients are blacklisted",
+        }
         WINDOW: Duration {
             name: "blacklist.window", default: "5d", kind: UP_TO_60_DAYS,
             about: "how long a rejection counts towards blacklist.threshold",

@@ -1,0 +1,60 @@
+//! Replies that an operator has declared to mean an unknown recipient.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A shorter phrase, such as `550`, would match replies about anything.
+const PHRASE_BYTES_MIN: usize = 5;
+/// Each rejection is searched for all of them.
+const BYTES_MAX: usize = 1024;
+
+/// Parts of replies, separated by `|`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Phrases(String);
+
+/// The text is no list of phrases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("phrases of at least 5 characters, separated by `|`, and at most 1024 bytes in all")]
+pub struct NoPhrases;
+
+impl Phrases {
+    /// Whether a text contains one of them, whatever its case is.
+    pub(super) fn is_in(&self, text: &str) -> bool {
+        let contains = |phrase: &str| text.to_lowercase().contains(&phrase.trim().to_lowercase());
+        self.0.split_terminator('|').any(contains)
+    }
+}
+
+impl FromStr for Phrases {
+    type Err = NoPhrases;
+
+    fn from_str(text: &str) -> Result<Self, NoPhrases> {
+        let is_valid = text.len() <= BYTES_MAX
+            && !text.contains(char::is_control)
+            && text.split_terminator('|').all(|phrase| phrase.trim().len() >= PHRASE_BYTES_MIN);
+        is_valid.then(|| Self(text.to_owned())).ok_or(NoPhrases)
+    }
+}
+
+impl fmt::Display for Phrases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_valid_list_matches_every_reply() {
+        let phrases: Phrases = "5.4.1 recipient | Kein Postfach|".parse().unwrap();
+        assert!(
+            phrases.is_in("550 5.4.1 Recipient rejected") && phrases.is_in("550 kein postfach")
+        );
+        assert!(!phrases.is_in("550 5.7.1 spam") && !Phrases::default().is_in("550 5.7.1 spam"));
+        for invalid in ["550", "|", "no such user||gone away", "      "] {
+            assert_eq!(invalid.parse::<Phrases>(), Err(NoPhrases), "{invalid}");
+        }
+    }
+}

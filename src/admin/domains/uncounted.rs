@@ -1,0 +1,54 @@
+//! The most frequent rejection of a domain's recipients that does not count for the blacklist.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mxfleet_cluster::Topic;
+use mxfleet_delivery::client::Client;
+use mxfleet_delivery::health::Wording;
+use mxfleet_fleet::peers::{NodeAnswer, QueryHandler};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Admin;
+
+/// Hosts answer from memory, and `domain show` must not wait long for one that hangs.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A permanent reply to RCPT that is not taken for an unknown recipient.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UncountedRow {
+    /// An example, without addresses.
+    pub reply: String,
+    /// How often the hosts have received it since their start. A day without it resets that.
+    pub count: u64,
+    /// The hosts that did not answer, and are missing from the count.
+    pub silent_hosts: Vec<String>,
+}
+
+/// Answers with what the deliveries of this host have shown about a domain.
+pub struct UncountedHandler(pub Client);
+
+impl QueryHandler for UncountedHandler {
+    const TOPIC: Topic = Topic::UNCOUNTED;
+    type Query = String;
+    type Answer = Vec<Wording>;
+
+    async fn answer(&self, domain: String) -> Result<Vec<Wording>, String> {
+        Ok(self.0.health().uncounted(&domain))
+    }
+}
+
+pub(super) async fn most_frequent(admin: &Admin, domain: &str) -> Option<UncountedRow> {
+    let mut answers = admin.uncounted.ask(&domain.to_owned(), TIMEOUT);
+    let (mut sums, mut silent_hosts) = (BTreeMap::new(), Vec::new());
+    while let Some(NodeAnswer { node, answer }) = answers.receiver.recv().await {
+        silent_hosts.extend(answer.is_err().then_some(node));
+        for Wording { key, reply, count, .. } in answer.unwrap_or_default() {
+            sums.entry(key).or_insert((0, reply)).0 += count;
+        }
+    }
+    let view = admin.view();
+    let open = sums.into_values().filter(|(_, reply)| !view.is_unknown_reply(domain, reply));
+    open.max().map(|(count, reply)| UncountedRow { reply, count, silent_hosts })
+}

@@ -1,0 +1,78 @@
+//! Rejections of recipients that do not count for the blacklist, by their wording. Pure.
+//!
+//! Providers change their replies. Then nothing fails visibly: recipients are just never listed.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use mxfleet_cluster::UnixTime;
+use serde::{Deserialize, Serialize};
+
+use crate::verdict::normalize;
+
+/// Wordings for each domain. Only the most frequent one is shown.
+const WORDINGS_MAX: usize = 4;
+/// Enough to recognize a reply.
+const REPLY_BYTES_MAX: usize = 200;
+
+/// Replies that differ only in addresses, names and numbers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wording {
+    /// A hash of their words.
+    pub key: u64,
+    /// The first of them, without addresses.
+    pub reply: String,
+    /// How many there were at least.
+    pub count: u64,
+    last_at: UnixTime,
+}
+
+/// The most frequent wordings of one domain.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Uncounted(pub(super) Vec<Wording>);
+
+impl Uncounted {
+    pub(super) fn record(&mut self, reply: &str, now: UnixTime) {
+        let mut hasher = DefaultHasher::new();
+        normalize(reply).hash(&mut hasher);
+        let key = hasher.finish();
+        if let Some(known) = self.0.iter_mut().find(|known| known.key == key) {
+            (known.count, known.last_at) = (known.count + 1, now);
+        } else if self.0.len() < WORDINGS_MAX {
+            self.0.push(Wording { key, reply: without_addresses(reply), count: 1, last_at: now });
+        } else {
+            // Misra and Gries: a frequent wording survives any number of rare ones.
+            self.0.iter_mut().for_each(|known| known.count -= 1);
+            self.0.retain(|known| known.count > 0);
+        }
+    }
+
+    pub(super) fn forget_before(&mut self, oldest: UnixTime) {
+        self.0.retain(|known| known.last_at > oldest);
+    }
+}
+
+/// Those who see domains may not see who gets mail.
+fn without_addresses(reply: &str) -> String {
+    let words = reply.split(' ').map(|word| if word.contains('@') { "<...>" } else { word });
+    let mut reply = words.collect::<Vec<_>>().join(" ");
+    reply.truncate(reply.floor_char_boundary(REPLY_BYTES_MAX));
+    reply
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frequent_wording_is_found_among_rare_ones_whatever_it_quotes() {
+        let mut uncounted = Uncounted::default();
+        for (number, rare) in ["one", "two", "three", "four", "five", "six"].iter().enumerate() {
+            uncounted.record(&format!("550 {rare}"), UnixTime::EPOCH);
+            let reply =
+                format!("550 <u{number}@acme.test> is gone [mx{number}.acme.test {number}]");
+            uncounted.record(&reply, UnixTime::EPOCH);
+        }
+        let most = uncounted.0.iter().max_by_key(|wording| wording.count).unwrap();
+        assert_eq!((most.reply.as_str(), most.count), ("550 <...> is gone [mx0.acme.test 0]", 5));
+    }
+}

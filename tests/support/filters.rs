@@ -22,7 +22,7 @@ impl Filters {
     /// Start them with files in `folder`.
     pub fn start(folder: &Path) -> Self {
         let (greylisting, milter) = (free_address(), free_address());
-        let _processes = [postgrey(folder, greylisting), rspamd(folder, milter, true)];
+        let _processes = [postgrey(folder, greylisting), rspamd(folder, milter, true, &[])];
         await_listening(greylisting);
         // Rspamd reads its rules first, which takes minutes on a busy machine.
         let is_ready = || TcpStream::connect(milter).is_ok();
@@ -53,8 +53,13 @@ pub struct Rspamd {
 impl Rspamd {
     /// Start it with files in `folder`.
     pub fn start(folder: &Path) -> Self {
+        Self::with(folder, &[])
+    }
+
+    /// The same with more files in `local.d`, each with its name and text.
+    pub fn with(folder: &Path, files: &[(&str, &str)]) -> Self {
         let address = free_address();
-        let process = rspamd(folder, address, false);
+        let process = rspamd(folder, address, false, files);
         let is_ready = || TcpStream::connect(address).is_ok();
         eventually("a start of Rspamd", Duration::from_secs(300), is_ready);
         Self { process, address }
@@ -195,7 +200,7 @@ fn postgrey(folder: &Path, address: SocketAddr) -> Process {
 }
 
 /// The default rules of Debian's package, without DNS.
-fn rspamd(folder: &Path, address: SocketAddr, is_milter: bool) -> Process {
+fn rspamd(folder: &Path, address: SocketAddr, is_milter: bool, files: &[(&str, &str)]) -> Process {
     let own = folder.join("rspamd");
     std::fs::create_dir_all(own.join("local.d")).unwrap();
     let proxy = format!(
@@ -209,12 +214,13 @@ fn rspamd(folder: &Path, address: SocketAddr, is_milter: bool) -> Process {
          dns {{ nameserver = [\"127.0.0.1:1\"]; timeout = 0.1s; retransmits = 1; }}\n",
         own.display()
     );
-    for (name, text) in [
+    let usual = [
         ("worker-proxy.inc", &*proxy),
         ("worker-normal.inc", "enabled = false;\n"),
         ("worker-controller.inc", "enabled = false;\n"),
         ("options.inc", &*options),
-    ] {
+    ];
+    for (name, text) in usual.iter().chain(files) {
         std::fs::write(own.join("local.d").join(name), text).unwrap();
     }
     let own = own.display().to_string();

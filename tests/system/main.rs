@@ -114,6 +114,7 @@ mod smtp {
     mod authentication;
     mod callout;
     mod directories;
+    mod dmarc;
     mod dns_lists;
     mod etrn;
     mod filters;

@@ -3,11 +3,17 @@
 //! Mail programs disagree about the author in a malformed field such as `a@one.test <b@two.test>`.
 //! So every `@` outside of quotes and comments counts, and all must be followed by the same domain.
 
+use std::collections::BTreeSet;
+
 use super::header::fields;
 use crate::smtp::address::domain_to_ascii;
 
 /// The longest domain in UTF-8. IDNA takes quadratic time for longer texts.
 const DOMAIN_BYTES_MAX: usize = 1024;
+/// Domains of a message with several authors that are checked. Each costs DNS lookups.
+const CANDIDATES_MAX: usize = 4;
+/// Their addresses. For each one, the rest of its field may be read.
+const ADDRESSES_MAX: usize = 20;
 
 /// The domain as A-label; `None` if there is no author, or if there are several in different
 /// domains, of which mail programs may show any (RFC 9989 section 5.3.1).
@@ -29,6 +35,24 @@ pub(super) fn domain(header: &[u8]) -> Option<String> {
         }
     }
     to_ascii(std::str::from_utf8(&found?).ok()?)
+}
+
+/// The domains that a mail program may show if there is no [`domain`]: all that follow an `@` in a
+/// From field, also in quotes. `None` if there are too many to check.
+pub(super) fn candidates(header: &[u8]) -> Option<BTreeSet<String>> {
+    let values = fields(header).filter(|field| field.is("From")).map(|field| field.value);
+    let after_each = |value| memchr::memchr_iter(b'@', value).map(move |at| &value[at + 1..]);
+    let mut found = BTreeSet::new();
+    for (number, rest) in values.flat_map(after_each).enumerate() {
+        let is_in_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b".-".contains(byte);
+        let plain = rest.iter().take_while(is_in_name).copied().collect();
+        let readings = [Some(plain), take_domain(&mut { rest })].into_iter().flatten();
+        found.extend(readings.filter_map(|name| to_ascii(std::str::from_utf8(&name).ok()?)));
+        if number >= ADDRESSES_MAX || found.len() > CANDIDATES_MAX {
+            return None;
+        }
+    }
+    Some(found)
 }
 
 /// The A-label of a domain from a stranger, with or without a final dot.

@@ -2,6 +2,8 @@
 //! signatures the header and running hashes of the body. Pure, and independent of how the text is
 //! divided into pieces.
 
+use std::collections::BTreeSet;
+
 use super::author;
 use super::dkim::Signed;
 use crate::smtp::dots::Unstuffer;
@@ -28,6 +30,8 @@ enum Stage {
 pub(super) struct Sealed {
     /// The domain of the From field; `None` unless there is exactly one.
     pub(super) author: Option<String>,
+    /// Otherwise those that a reader may take for it; `None` if they are unknown.
+    pub(super) candidates: Option<BTreeSet<String>>,
     pub(super) signed: Signed,
 }
 
@@ -53,7 +57,8 @@ impl Evidence {
                     self.stage =
                         Stage::Body(read(header, &self.sender_domain, self.signatures_max));
                 } else if !text.is_empty() {
-                    self.stage = Stage::Body(Sealed { author: None, signed: Signed::unreadable() });
+                    let signed = Signed::unreadable();
+                    self.stage = Stage::Body(Sealed { author: None, candidates: None, signed });
                 }
             }
             if let Stage::Body(sealed) = &mut self.stage {
@@ -88,6 +93,7 @@ fn take_header(header: &mut Vec<u8>, text: &mut &[u8], bytes_max: usize) -> bool
 
 fn read(header: Vec<u8>, sender_domain: &str, signatures_max: usize) -> Sealed {
     let author = author::domain(&header);
+    let candidates = author.is_none().then(|| author::candidates(&header)).flatten();
     let domains = [author.as_deref().unwrap_or_default(), sender_domain];
-    Sealed { signed: Signed::new(header, domains, signatures_max), author }
+    Sealed { signed: Signed::new(header, domains, signatures_max), author, candidates }
 }

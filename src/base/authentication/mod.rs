@@ -2,7 +2,7 @@
 //! (RFC 6376) and DMARC.
 //!
 //! Customers' servers can rely on the result, and it decides whether a bounce would reach the real
-//! sender. No message is rejected for it. After an error or a timeout the result is
+//! sender, and whether the filter `dmarc` acts. After an error or a timeout the result is
 //! `temperror`. An operator can restrict the checks to mail for which the bounce policy may need
 //! them (`filter.authentication`).
 //!
@@ -21,16 +21,18 @@ mod tags;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use mxfleet_cluster::{Cluster, State, settings};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::Limits;
 use crate::resolver::Dns;
-use crate::smtp::authentication::{Checked, Dmarc, Finding};
+use crate::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding};
 use crate::smtp::{Address, Authentication, Recipient, ReversePath};
 use crate::telemetry::metrics::METRICS;
 
@@ -120,7 +122,7 @@ impl Authenticator {
         client: Client<'_>,
         sender: Option<&Address>,
     ) -> Authentication {
-        let Sealed { author, signed } = evidence.seal();
+        let Sealed { author, candidates, signed } = evidence.seal();
         // Without a sender, SPF checks the name of the client (RFC 7208 section 2.4). If that is no
         // domain, the result is `none` (section 4.3).
         let helo = || author::to_ascii(client.helo).unwrap_or_default();
@@ -136,7 +138,12 @@ impl Authenticator {
         count("spf", spf);
         dkim.iter().for_each(|signature| count("dkim", signature.result));
         let identity = dmarc::Identity { sender: &domain, spf, dkim: &dkim };
-        let dmarc = self.dmarc(&dns, author, identity).await;
+        let dmarc = match author {
+            _ if !self.cluster.view().filters().authentication => None,
+            Some(author) => Some(self.dmarc(&dns, &author, identity).await),
+            None => Some(self.dmarc_without_author(&dns, candidates, identity).await),
+        };
+        dmarc.iter().for_each(|dmarc| count("dmarc", dmarc.result));
         let checked = if sender.is_some() { Checked::Sender } else { Checked::Helo(domain) };
         Authentication { checked, spf, dkim, dmarc, ..self.no_results() }
     }
@@ -175,28 +182,29 @@ impl Authenticator {
         timeout_at(until, checked).await.unwrap_or(Finding::TempError)
     }
 
-    /// DMARC for the author's domain, if all mail is checked.
-    async fn dmarc(
+    async fn dmarc(&self, dns: &Dns, author: &str, identity: dmarc::Identity<'_>) -> Dmarc {
+        let checked = dmarc::check(dns, author, identity);
+        timeout(self.limits.authentication_timeout, checked).await.unwrap_or_else(|_| {
+            self.silence.suspect();
+            Dmarc { result: Finding::TempError, policy: None, from: author.to_owned() }
+        })
+    }
+
+    /// A second author must not be a way around the policy of the first (RFC 9989 section 11.5). So
+    /// the strictest policy applies that one of the `candidates` fails.
+    async fn dmarc_without_author(
         &self,
         dns: &Dns,
-        author: Option<String>,
+        candidates: Option<BTreeSet<String>>,
         identity: dmarc::Identity<'_>,
-    ) -> Option<Dmarc> {
-        if !self.cluster.view().filters().authentication {
-            return None;
-        }
-        let without_record = |result, from| Dmarc { result, policy: None, from };
-        let dmarc = if let Some(author) = author {
-            let checked = dmarc::check(dns, &author, identity);
-            timeout(self.limits.authentication_timeout, checked).await.unwrap_or_else(|_| {
-                self.silence.suspect();
-                without_record(Finding::TempError, author.clone())
-            })
-        } else {
-            without_record(Finding::PermError, String::new())
+    ) -> Dmarc {
+        let checks = candidates.iter().flatten().map(|one| self.dmarc(dns, one, identity));
+        let failed = join_all(checks).await.into_iter().filter(|one| one.result == Finding::Fail);
+        let policy = match candidates {
+            Some(_) => failed.filter_map(|one| one.policy).max(),
+            None => Some(DmarcPolicy::Reject),
         };
-        count("dmarc", dmarc.result);
-        Some(dmarc)
+        Dmarc { result: Finding::PermError, policy, from: String::new() }
     }
 }
 

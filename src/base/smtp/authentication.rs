@@ -58,8 +58,16 @@ pub struct Dmarc {
     pub from: String,
 }
 
-/// What a domain wants to happen to mail that fails DMARC.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+impl Dmarc {
+    /// What the author's domain wants to happen to this message.
+    pub fn disposition(&self) -> DmarcPolicy {
+        let has_failed = matches!(self.result, Finding::Fail | Finding::PermError);
+        self.policy.filter(|_| has_failed).unwrap_or(DmarcPolicy::None)
+    }
+}
+
+/// What a domain wants to happen to mail that fails DMARC, the mildest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DmarcPolicy {
     /// Nothing.

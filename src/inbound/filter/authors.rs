@@ -12,7 +12,7 @@ use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
 use super::senders::{Ruling, Table, rule_for};
 use super::text::{Source, read_header};
-use super::{Filters, Refusal, has_domain, unreadable};
+use super::{Filters, Refusal, is_protected, unreadable};
 
 /// Addresses in From fields that are checked. Genuine mail has one, rarely a few.
 const AUTHORS_MAX: usize = 100;
@@ -67,8 +67,7 @@ impl Filters {
         text: &mut dyn Source,
     ) -> Result<(), Refusal> {
         let view = self.cluster.view();
-        let is_protected = |to: &Recipient| has_domain(&view, to) && !to.address.is_postmaster();
-        if !recipients.iter().any(is_protected) {
+        if !is_protected(&view, recipients) {
             return Ok(());
         }
         let read = read_header(text).await;

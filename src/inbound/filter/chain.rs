@@ -16,7 +16,7 @@ use super::rspamd::About;
 use super::rules::{self, Accepted, Rules};
 use super::screening::{Milters, Screening};
 use super::text::{Pieces, Source, Text};
-use super::{Filters, Refusal, has_domain, unreadable};
+use super::{Filters, Refusal, dmarc, has_domain, unreadable};
 
 /// How much longer milters can make a message.
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
@@ -66,6 +66,7 @@ impl<'a> Stage<'a> {
             | FilterKind::FleetBlockedSender
             | FilterKind::FleetBlockedClient
             | FilterKind::SenderDomain
+            | FilterKind::Dmarc
             | FilterKind::FilterRules => None,
         }
     }
@@ -81,6 +82,9 @@ impl Filters {
         if !screening.authors.is_empty() {
             let (id, recipients) = (arrived.id, &arrived.envelope.recipients);
             Box::pin(self.check_authors(&screening.authors, id, recipients, arrived.text)).await?;
+        }
+        if let Some(rules) = screening.rules {
+            dmarc::apply(rules.dmarc, &self.cluster.view(), arrived.envelope)?;
         }
         match screening.rules.filter(|rules| rules.mode != FilterMode::Off) {
             // Otherwise each session would need 11 KB more.
@@ -100,13 +104,11 @@ impl Filters {
         if !envelope.recipients.iter().any(|to| has_domain(&view, to)) {
             return Ok(None);
         }
-        let mut is_marked = false;
         if rules.marks_listed()
             && let Some(client) = envelope.origin.ip
             && let Some(why) = self.listing(&mut screening, &view, client).await
         {
-            rules::mark(&mut envelope.filter_fields, is_marked, why);
-            is_marked = true;
+            rules::mark(&mut envelope.filter_fields, why);
         }
         let readers: Vec<_> = FilterKind::ALL
             .iter()
@@ -120,7 +122,7 @@ impl Filters {
         for (_, stage) in readers {
             match stage {
                 Stage::Milters(milters) => chain.ask_milters(*milters).await?,
-                Stage::Rspamd(url) => chain.ask_rspamd(url, is_marked).await?,
+                Stage::Rspamd(url) => chain.ask_rspamd(url).await?,
             }
         }
         let (insertions, text) = chain.text.finish().await.map_err(unreadable)?;
@@ -171,7 +173,7 @@ impl Chain<'_> {
         self.change_envelope(FilterKind::Milter, edits)
     }
 
-    async fn ask_rspamd(&mut self, url: &str, is_marked: bool) -> Result<(), Refusal> {
+    async fn ask_rspamd(&mut self, url: &str) -> Result<(), Refusal> {
         let Self { filters, view, rules, wait, id, .. } = *self;
         let client_name = match self.envelope.origin.ip {
             Some(client) => filters.client_name(client).await,
@@ -209,7 +211,7 @@ impl Chain<'_> {
         if outcome.map_err(|reply| Refusal { reply, check: FilterKind::Rspamd })? == Accepted::Spam
         {
             let why = format!("score={score:.1}, Rspamd");
-            rules::mark(&mut self.envelope.filter_fields, is_marked, &why);
+            rules::mark(&mut self.envelope.filter_fields, &why);
         }
         self.text.header.apply(Reader::Rspamd, changes.header);
         self.change_envelope(FilterKind::Rspamd, changes.envelope)

@@ -1,5 +1,5 @@
 //! Filters mail before it is accepted: rules about senders and clients, DNS lists and milters at
-//! RCPT, and milters and Rspamd at the end of the text. What is rejected is rejected during the
+//! RCPT, and DMARC, milters and Rspamd at the end of the text. What is rejected is rejected during the
 //! session, so this relay never has to return it.
 //!
 //! A filter that fails never loses mail. While it fails its health test, mail is accepted and
@@ -9,6 +9,7 @@ mod authors;
 mod body;
 mod breaker;
 mod chain;
+mod dmarc;
 mod dns_lists;
 mod edit;
 mod entry;
@@ -146,6 +147,12 @@ impl Filters {
 /// Whether a recipient belongs to a customer. Only those are filtered.
 fn has_domain(view: &State, to: &Recipient) -> bool {
     view.domains().get(to.row()).is_some()
+}
+
+/// Whether a message may be rejected for its author. Rejected senders can ask the postmaster (RFC
+/// 5321 section 4.5.1).
+fn is_protected(view: &State, recipients: &[Recipient]) -> bool {
+    recipients.iter().any(|to| has_domain(view, to) && !to.address.is_postmaster())
 }
 
 /// The message `id` cannot be read for this check.

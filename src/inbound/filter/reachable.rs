@@ -45,6 +45,7 @@ impl Filters {
             | FilterKind::FleetBlockedSender
             | FilterKind::FleetBlockedClient
             | FilterKind::SenderDomain
+            | FilterKind::Dmarc
             | FilterKind::FilterRules => None,
         }
     }

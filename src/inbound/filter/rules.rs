@@ -21,6 +21,8 @@ pub(super) enum Accepted {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) mode: FilterMode,
+    /// For mail that fails DMARC.
+    pub(super) dmarc: FilterMode,
     pub(super) on_failure: FilterFailure,
     /// Scores in tenths; `None` follows the filter.
     pub(super) tag_score: Option<u32>,
@@ -35,8 +37,11 @@ impl Rules {
         let (own, settings) = (&domain.options, state.settings());
         let mode = own.filter.unwrap_or_else(|| settings.get(settings::filter::MODE));
         let on_failure = own.filter_failure;
+        let dmarc = own.dmarc.unwrap_or_else(|| settings.get(settings::filter::DMARC).min(mode));
+        let is_checked = state.filters().authentication && !is_allowed;
         Self {
             mode,
+            dmarc: if is_checked { dmarc } else { FilterMode::Off },
             on_failure: on_failure.unwrap_or_else(|| settings.get(settings::filter::ON_FAILURE)),
             tag_score: own.tag_score.map(Score::tenths),
             reject_score: own.reject_score.map(Score::tenths),
@@ -97,9 +102,9 @@ impl Rules {
     }
 }
 
-/// Add the fields that mark a message as spam. One that `is_marked` only gets another reason.
-pub(super) fn mark(fields: &mut String, is_marked: bool, why: &str) {
-    if !is_marked {
+/// Add the fields that mark a message as spam. One that is marked already only gets another reason.
+pub(super) fn mark(fields: &mut String, why: &str) {
+    if !fields.contains(SPAM_FLAG) {
         fields.push_str(SPAM_FLAG);
     }
     let why = why.replace(char::is_control, " ");
@@ -113,6 +118,7 @@ mod tests {
 
     const RULES: Rules = Rules {
         mode: FilterMode::Reject,
+        dmarc: FilterMode::Tag,
         on_failure: FilterFailure::Accept,
         tag_score: None,
         reject_score: None,

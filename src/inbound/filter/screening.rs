@@ -11,7 +11,7 @@ use mxfleet_base::smtp::command::Mail;
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{self, FilterKind, FilterMode, UnknownDomain};
+use mxfleet_cluster::settings::{self, FilterKind, FilterMode};
 
 use super::authors::AuthorRules;
 use super::milter::{Link, Opening, Session, Verdict};
@@ -53,12 +53,6 @@ impl Filters {
         let view = self.cluster.view();
         let domain = view.target_of(recipient.domain())?;
         let filters = view.filters();
-        let has_rules = !domain.senders.is_empty()
-            || !view.senders().is_empty()
-            || filters.unknown_domain != UnknownDomain::Accept;
-        if !has_rules && !filters.text && !filters.dns_lists && screening.authors.is_empty() {
-            return None;
-        }
         let ruling = self.ruling(&mut screening.known, &view, domain, client, sender).await;
         let rules = Rules::new(&view, domain, matches!(ruling, Ruling::Allowed(_)));
         // Rejected senders can ask the postmaster (RFC 5321 section 4.5.1).
@@ -83,7 +77,8 @@ impl Filters {
         let differs = match earlier {
             None => false,
             Some(earlier) if filters.text => earlier != rules,
-            // Without filters, only the mark of a listed client can differ.
+            Some(earlier) if earlier.dmarc != rules.dmarc => true,
+            // Otherwise only the mark of a listed client can differ.
             Some(earlier) => {
                 earlier.marks_listed() != rules.marks_listed()
                     && self.listing(screening, &view, client.ip).await.is_some()

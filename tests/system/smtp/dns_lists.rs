@@ -62,7 +62,7 @@ fn a_recipient_without_filters_does_not_spare_another_the_mark_of_a_listed_clien
     let dns = NameServer::start(Software::Bind, &[("block.test", block)]);
     let (node, server) = relay(&dns, "block.test");
     node.serve("bolt.test", &server.route());
-    node.admin(&["domain", "set", "acme.test", "--filter", "off"]);
+    node.admin(&["domain", "set", "acme.test", "--filter", "off", "--dmarc", "tag"]);
     node.admin(&["domain", "set", "bolt.test", "--filter", "tag"]);
     let second = |client| {
         let mut client = super::filters::client_from(&node, client);

@@ -21,6 +21,7 @@ pub enum FilterKind {
     DnsList,
     /// The recipient needs a transaction of its own, because its domain is filtered differently.
     FilterRules,
+    Dmarc,
     Milter,
     Rspamd,
 }
@@ -38,6 +39,7 @@ impl FilterKind {
             | Self::FleetBlockedSender
             | Self::FleetBlockedClient
             | Self::SenderDomain
+            | Self::Dmarc
             | Self::FilterRules => None,
         }
     }
@@ -51,6 +53,7 @@ impl FilterKind {
             | Self::FleetBlockedSender
             | Self::FleetBlockedClient
             | Self::SenderDomain
+            | Self::Dmarc
             | Self::FilterRules => false,
         }
     }

@@ -76,7 +76,8 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
         Instruction::new(
             "If you use OpenDMARC: ignore our connections",
             "Add these lines to the file that IgnoreHosts in /etc/opendmarc.conf names, and \
-             restart opendmarc:",
+             restart opendmarc. We check DMARC instead, and mark mail that fails with \
+             \"X-Spam-Flag: YES\":",
         )
         .lines(values.each(ToString::to_string))
         .solves(&[Authentication]),

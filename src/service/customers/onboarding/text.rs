@@ -31,7 +31,8 @@ pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
     text.push_str(&paragraph(
         "The mail servers see these addresses instead of the sender's. Configure the servers to \
          accept mail from these addresses, and exempt the addresses from SPF, DMARC, blocklist \
-         and rate-limit checks. Firewalls must allow them on port 25.",
+         and rate-limit checks. Firewalls must allow them on port 25. We check DMARC instead: \
+         move mail with the field \"X-Spam-Flag: YES\" to the junk folder.",
     ));
     text.push('\n');
     text.push_str(&render_guides(guides));

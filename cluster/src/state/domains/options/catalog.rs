@@ -110,6 +110,11 @@ macro_rules! domain_options {
             [value_name = "MODE", help_heading = "Spam"]
             filter: Option<$crate::settings::FilterMode> = None;
 
+            /// What happens to mail that fails DMARC: `reject`, `tag` or `off`; `default` restores
+            /// the milder one of the setting filter.dmarc and the domain's `filter`
+            [value_name = "MODE", help_heading = "Spam"]
+            dmarc: Option<$crate::settings::FilterMode> = None;
+
             /// What happens to mail while a filter does not work: `accept` or `defer`; `default`
             /// restores the setting filter.on_failure
             [value_name = "RULE", help_heading = "Spam"]

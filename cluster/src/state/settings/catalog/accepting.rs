@@ -72,6 +72,14 @@ super::settings! {
                     that its first host had",
             caution: "customers' servers trust our results by this name, so set it early",
         }
+        DMARC: FilterMode {
+            name: "filter.dmarc", default: "tag", kind: SettingKind::Choice(FilterMode::WORDS),
+            about: "what happens to mail that fails DMARC if its author's domain has the policy \
+                    `quarantine` or `reject`: `tag` marks it as spam, `reject` rejects it under \
+                    that policy, `off` only reports the result; needs filter.authentication `all`",
+            caution: "`off`: forgeries reach customers, who cannot apply DMARC behind a relay; \
+                      `reject`: mail through some mailing lists and forwarders is rejected",
+        }
         DNS_LISTS: Vec<DnsList> {
             name: "filter.dns_lists", default: "",
             kind: SettingKind::DnsLists { max: 40 },

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mxfleet_base::mime::Entity;
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings::FilterKind;
+use mxfleet_cluster::settings::{BlockScope, FilterKind, sender};
 use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
 use super::senders::{Ruling, Table, rule_for};
@@ -31,7 +31,9 @@ impl AuthorRules {
         let own = Some(domain).filter(|domain| domain.senders.blocks_senders());
         Self {
             domain: own.and_then(|domain| view.domains().shared(domain)),
-            has_fleet: view.senders().blocks_senders() && ruling != Ruling::Allowed(Table::Domain),
+            has_fleet: view.senders().blocks_senders()
+                && view.settings().get(sender::BLOCK_SCOPE) == BlockScope::Author
+                && ruling != Ruling::Allowed(Table::Domain),
         }
     }
 

@@ -30,7 +30,9 @@ pub use filters::{ConfiguredFilters, FilterKind};
 pub use phrases::Phrases;
 pub use unknown_domain::UnknownDomain;
 pub use value::{Rate, SettingKind, Value};
-pub use words::{AuthenticatedMail, CopyRule, FilterFailure, FilterMode, NonCustomers, Tlsa};
+pub use words::{
+    AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomers, Tlsa,
+};
 
 use super::{CommandError, Outcome};
 use crate::duration::parse_duration;

@@ -53,6 +53,16 @@ pub enum AuthenticatedMail {
     All,
 }
 
+/// Which addresses of a message the fleet's rules can block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, VariantArray, VariantNames)]
+#[strum(serialize_all = "lowercase")]
+pub enum BlockScope {
+    /// That in MAIL FROM.
+    Envelope,
+    /// Also those in the From field.
+    Author,
+}
+
 /// What happens to mail that a filter regards as spam.
 #[derive(
     Debug,
@@ -126,4 +136,4 @@ macro_rules! words {
     )*};
 }
 
-words!(NonCustomers, CopyRule, AuthenticatedMail, FilterMode, FilterFailure, Tlsa);
+words!(BlockScope, NonCustomers, CopyRule, AuthenticatedMail, FilterMode, FilterFailure, Tlsa);

@@ -165,6 +165,14 @@ super::settings! {
 
     /// Checks of senders.
     sender {
+        BLOCK_SCOPE: BlockScope {
+            name: "sender.block_scope", default: "author",
+            kind: SettingKind::Choice(BlockScope::WORDS),
+            about: "where the fleet's rules that block senders apply: `envelope`: only to MAIL \
+                    FROM, as in Postfix; `author`: also to the From field",
+            caution: "`envelope`: newsletters of a blocked sender pass; `author`: a rule against \
+                      forgeries of your own domain also rejects its posts to mailing lists",
+        }
         UNKNOWN_DOMAIN: UnknownDomain {
             name: "sender.unknown_domain", default: "accept",
             kind: SettingKind::Choice(UnknownDomain::WORDS),

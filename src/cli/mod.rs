@@ -56,7 +56,7 @@ pub use output::Output;
 
 /// Exit code of a command that failed.
 pub const EXIT_FAILED: u8 = 1;
-/// Exit code of a comparison that has found differences.
+/// Exit code of a comparison or an import that has found differences.
 pub const EXIT_DIFFERS: u8 = 3;
 /// Exit code of an invalid configuration (`EX_CONFIG`).
 pub const EXIT_CONFIG: u8 = 78;
@@ -182,7 +182,9 @@ pub fn main() -> ExitCode {
             let applied = client().and_then(|client| desired::apply(&args, &client, cli.output));
             return applied.unwrap_or_else(|error| finish(Err(error)));
         }
-        Subject::Import(source) => return finish(postfix::import(&source)),
+        Subject::Import(source) => {
+            return postfix::import(&source).unwrap_or_else(|error| finish(Err(error)));
+        }
         Subject::Compare(args) => {
             let compared = client().and_then(|client| compare::compare(&args, &client, cli.output));
             return compared.unwrap_or_else(|error| finish(Err(error)));

@@ -1,7 +1,6 @@
 //! The keys that Postfix derives from an address. Pure.
 
 use super::config::{Config, is_yes};
-use super::table::domain_keys;
 
 /// A local part and a label that no table has. They stand for all others that none has.
 pub(super) const UNKNOWN: &str = "anyothername";
@@ -68,4 +67,11 @@ impl Addresses {
 /// The local part and the domain. Either may be empty; a key without `@` is a domain.
 pub(super) fn parts(address: &str) -> (&str, &str) {
     address.rsplit_once('@').unwrap_or(("", address))
+}
+
+/// A domain and its parents: as `example.com` if `parent_matches`, or else as `.example.com`.
+pub(super) fn domain_keys(domain: &str, parent_matches: bool) -> Vec<&str> {
+    let parents = domain.match_indices('.').map(|(at, _)| at + usize::from(parent_matches));
+    let starts = std::iter::once(0).chain(parents);
+    starts.filter_map(|at| domain.get(at..)).filter(|key| !key.is_empty()).collect()
 }

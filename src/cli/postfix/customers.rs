@@ -8,7 +8,7 @@ use mxfleet_base::smtp::Address;
 use mxfleet_cluster::wildcard_parent;
 
 use super::domains::Rows;
-use super::notes::{Notes, Place};
+use super::notes::{Notes, Place, Risk};
 
 /// An ID has 64 bytes, of which some are left for a number that makes it unique.
 const ID_BYTES_MAX: usize = 64;
@@ -115,10 +115,13 @@ impl Billing {
             let owner = if row.way.alias_of.is_some() { of_main } else { billed.or(of_main) };
             let place = Place::new(&self.file, parent);
             if owner.is_none() && !self.file.is_empty() {
-                notes.insert(place.note("the file has no customer for it; it gets one of its own"));
+                notes.insert(
+                    place.note(Risk::Other, "a domain that the CSV file lacks is its own customer"),
+                );
             } else if billed.is_some() && billed != owner {
-                notes
-                    .insert(place.note(format!("an alias gets the customer of its target {main}")));
+                notes.insert(
+                    place.note(Risk::Other, "an alias gets the customer of its target").with(main),
+                );
             }
             owners.insert(name, owner.map_or(main, String::as_str));
         }

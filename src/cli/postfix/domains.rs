@@ -7,7 +7,7 @@ use mxfleet_admin::domain_name;
 use mxfleet_cluster::{Route, wildcard_parent};
 
 use super::address::UNKNOWN;
-use super::notes::{Notes, Place};
+use super::notes::{Notes, Place, Risk};
 use super::site::{Names, Site};
 use super::survey::{Row, Survey, Way};
 
@@ -25,7 +25,9 @@ pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
         let row = Survey::new(site, names, &name).row(notes);
         let Some(key) = row_name(&name) else {
             if row.is_some() {
-                notes.insert(origin(site, &name).note_on(&name, "the fleet has no such domains"));
+                notes.insert(
+                    origin(site, &name).note(Risk::Mail, "the fleet has no such domains").on(&name),
+                );
             }
             continue;
         };
@@ -74,9 +76,8 @@ fn origin(site: &Site, name: &str) -> Place {
 /// For Postfix, the two spellings of an international domain are different domains.
 fn add(site: &Site, rows: &mut Rows, (name, key): (&str, String), row: Row, notes: &mut Notes) {
     if key.contains("xn--") {
-        let (unicode, _) = idna::domain_to_unicode(&key);
-        let reason = format!("the fleet treats {unicode} and {key} as one domain");
-        notes.insert(origin(site, name).note_on(name, &reason));
+        let cause = "the fleet treats both spellings of an international domain as one";
+        notes.insert(origin(site, name).note(Risk::Other, cause));
     }
     let is_itself = |row: &Row| {
         row.way.alias_of.as_ref().is_some_and(|to| row_name(to).is_some_and(|to| to == key))
@@ -108,17 +109,20 @@ fn link_aliases(site: &Site, rows: &mut Rows, refused: &[String], notes: &mut No
             rows.get(target).is_some_and(|row| row.way.alias_of.is_none())
         });
         let found = target.as_ref().and_then(|target| rows.get(target));
-        let reason = match found {
-            None => "its target cannot have aliases; the fleet delivers to the original address",
-            Some(row) if row.way != way => "the fleet uses the route of its target for all mail",
-            Some(row) if has_callouts && !row.has_callouts => {
-                "the fleet accepts all recipients, because its target has no callouts"
+        let difference = match found {
+            None => {
+                Some((Risk::Mail, "an alias of an alias gets its mail at the original address"))
             }
-            Some(_) => "",
+            Some(row) if row.way != way => {
+                Some((Risk::Mail, "an alias gets the route of its target"))
+            }
+            Some(row) if has_callouts && !row.has_callouts => Some((
+                Risk::Other,
+                "an alias accepts all recipients, since its target has no callouts",
+            )),
+            Some(_) => None,
         };
-        if !reason.is_empty() {
-            notes.insert(origin(site, &name).note_on(&name, reason));
-        }
+        notes.extend(difference.map(|(risk, why)| origin(site, &name).note(risk, why).on(&name)));
         rows.entry(name).and_modify(|row| row.way.alias_of = target);
     }
 }
@@ -127,9 +131,10 @@ fn list_general_differences(site: &Site, rows: &Rows, notes: &mut Notes) {
     let lacks_postmaster =
         |row: &Row| row.recipients.as_ref().is_some_and(|list| !list.contains("postmaster"));
     if rows.values().any(lacks_postmaster) {
-        notes.insert(Place::new("relay_recipient_maps", "postmaster@").note(
-            "the fleet accepts postmaster in every domain, also if no table has it (RFC 5321)",
-        ));
+        notes.insert(
+            Place::new("relay_recipient_maps", "postmaster@")
+                .note(Risk::Other, "the fleet accepts postmaster in every domain (RFC 5321)"),
+        );
     }
     let own_name = site.config.get("myhostname");
     for row in rows.values() {
@@ -137,10 +142,8 @@ fn list_general_differences(site: &Site, rows: &Rows, notes: &mut Notes) {
         for host in servers.iter().map(|server| server.host.as_str()) {
             let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
             if is_loopback || host == "localhost" || host == own_name {
-                notes.insert(Place::new("transport_maps", "(next hops on this host)").note(
-                    "`apply` refuses routes to a host of the fleet itself, unless they are \
-                     loopback addresses and the host has delivery.allow_loopback_routes",
-                ));
+                let cause = "a route to the host itself needs delivery.allow_loopback_routes";
+                notes.insert(Place::new("next hops", host).note(Risk::Setup, cause));
             }
         }
     }

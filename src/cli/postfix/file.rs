@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 
-use mxfleet_cluster::{SenderRule, TlsPolicy};
+use mxfleet_cluster::SenderRule;
 use serde_json::{Value, json};
 
 use super::customers::Customers;
 use super::domains::Rows;
 use super::notes::Notes;
+use super::report;
 use super::senders::Rules;
 use super::settings::Values;
 use super::survey::Row;
 use crate::cli::desired::{key, toml};
-use crate::cli::output::clean;
 
 /// The desired state, and what it lacks.
 #[derive(Debug)]
@@ -23,21 +23,15 @@ pub(super) struct Converted {
     pub(super) customers: Customers,
     pub(super) rows: Rows,
     pub(super) notes: Notes,
+    /// The option `message_size_max` of all domains.
+    pub(super) size_limit: Option<u64>,
 }
 
 impl Converted {
-    /// A line for each note. Keys and errors may have any characters.
-    pub(super) fn note_lines(&self) -> impl Iterator<Item = String> {
-        self.notes.iter().map(|note| clean(&note.to_string().replace(['\n', '\t'], " ")))
-    }
-
     pub(super) fn text(&self) -> Result<String, fmt::Error> {
         let mut text = "# Made by `mxfleet import postfix`, for `mxfleet apply`.".to_owned();
-        if !self.notes.is_empty() {
-            text.push_str("\n#\n# Not converted exactly (TABLE: KEY: REASON):");
-        }
-        for line in self.note_lines() {
-            write!(text, "\n# {line}")?;
+        for line in report::full(&self.notes) {
+            write!(text, "\n{}", format!("# {line}").trim_end())?;
         }
         let settings = self.settings.iter().map(|(name, value)| (*name, json!(value)));
         section(&mut text, "settings", settings)?;
@@ -84,9 +78,10 @@ impl Converted {
         if way.alias_of.is_some() {
             values.push(("alias_of", json!(way.alias_of)));
         } else {
-            let has_policy = way.hop.tls != TlsPolicy::Opportunistic;
             values.push(("route", json!(way.hop.route.to_string())));
-            values.push(("tls", json!(has_policy.then(|| way.hop.tls.to_string()))));
+            values.extend(way.hop.options.clone());
+            values
+                .push(("message_size_max", json!(self.size_limit.map(|bytes| bytes.to_string()))));
             values.push(("verify", json!(has_callouts.then_some("callout"))));
         }
         // `false` removes the list of an earlier import. An alias then has that of its target.

@@ -1,16 +1,16 @@
-//! Converts a transport and its next hops to a route and a TLS policy. Pure.
+//! Converts a transport and its next hops to a route and the options of a domain. Pure.
 
 use std::net::IpAddr;
 
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_cluster::{Route, TlsPolicy};
+use mxfleet_cluster::{Extension, Extensions, Route, TlsPolicy};
+use serde_json::{Value, json};
 
-use super::address::UNKNOWN;
+use super::address::{UNKNOWN, domain_keys};
 use super::config::{Service, is_yes, words};
 use super::disposition::Transport;
-use super::notes::{MASTER_CF, Note, Place};
+use super::notes::{Note, Place, Risk};
 use super::site::Site;
-use super::table::domain_keys;
 
 const SMTP_PORT: u16 = 25;
 /// The transports of a standard `master.cf` that have a program of the same name.
@@ -20,7 +20,8 @@ const STANDARD: [&str; 7] = ["smtp", "lmtp", "local", "virtual", "error", "retry
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hop {
     pub(super) route: Route,
-    pub(super) tls: TlsPolicy,
+    /// The options that differ from their defaults, by name.
+    pub(super) options: Vec<(&'static str, Value)>,
 }
 
 /// One next hop of Postfix's SMTP client.
@@ -40,21 +41,14 @@ impl Site {
         domain: &str,
         notes: &mut Vec<Note>,
     ) -> Result<Hop, String> {
-        let Transport { service: name, next_hop, place, is_own } = transport;
-        if let Some(table) = self.transports.failed_table().filter(|_| !is_own) {
-            return Err(format!("the next hop may be in {table}, which cannot be read"));
-        }
+        let Transport { service: name, next_hop, place, .. } = transport;
         let service = self.config.transport(name);
         let program = service.map_or(name, |service| &service.program).as_str();
         match program {
             "smtp" => {}
+            "relay" if self.config.services.is_none() => {}
             _ if service.is_none() && !STANDARD.contains(&program) => {
-                let reason = "master.cf does not define this transport; it is converted as SMTP";
-                if self.config.services.is_some() {
-                    notes.push(place.note(format!("{name}: {reason}")));
-                } else if name != "relay" {
-                    notes.push(Place::new(MASTER_CF, name).note(reason));
-                }
+                return Err(format!("master.cf does not define the transport {name}"));
             }
             "error" if name == "retry" => return Err("Postfix defers the mail".to_owned()),
             "error" => return Err("Postfix returns the mail to its sender".to_owned()),
@@ -71,10 +65,8 @@ impl Site {
             let is_own = used + at < own.len();
             let place =
                 if is_own { place.clone() } else { Place::parameter("smtp_fallback_relay") };
-            notes.push(place.note(format!(
-                "{} is left out of routes that would combine MX records with other next hops",
-                unused.text
-            )));
+            let cause = "a next hop is left out, since a route cannot combine it with MX records";
+            notes.push(place.note(Risk::Mail, cause).with(unused.text));
         }
         let route =
             route(&all, domain).ok_or(format!("{next_hop} cannot be written as a route"))?;
@@ -83,12 +75,49 @@ impl Site {
         let tls = match &policies[..] {
             [only] => only.clone(),
             _ => {
-                notes.push(place.note("the next hops differ in TLS; all get the weakest policy"));
+                notes.push(place.note(
+                    Risk::Other,
+                    "the next hops differ in TLS, so all get the weakest policy",
+                ));
                 let is_optional = policies.contains(&TlsPolicy::Opportunistic);
                 if is_optional { TlsPolicy::Opportunistic } else { TlsPolicy::Encrypt }
             }
         };
-        Ok(Hop { route, tls })
+        Ok(Hop { route, options: self.options(name, service, &tls) })
+    }
+
+    /// The options for the SMTP client of the transport `name`.
+    fn options(
+        &self,
+        name: &str,
+        service: Option<&Service>,
+        tls: &TlsPolicy,
+    ) -> Vec<(&'static str, Value)> {
+        let get = |name| self.config.of(service, name);
+        let limit = |kind: &str, most: u32| {
+            let (own, all) = (format!("{name}_{kind}"), format!("default_{kind}"));
+            let value = [&own, &all].map(|name| self.config.get(name));
+            let value = value.into_iter().find(|value| !value.is_empty())?;
+            let is_default = self.config.defaults.get(&all).is_some_and(|usual| usual == value);
+            value.parse().ok().filter(|count: &u32| !is_default && (1..=most).contains(count))
+        };
+        let keywords = words(get("smtp_discard_ehlo_keywords")).into_iter();
+        let mut without =
+            keywords.flat_map(str::parse).fold(Extensions::default(), Extensions::and);
+        if is_yes(get("smtp_never_send_ehlo")) {
+            without = without.with(Extension::Ehlo);
+        }
+        let certificates = ["smtp_tls_chain_files", "smtp_tls_cert_file", "smtp_tls_eccert_file"];
+        let has_certificate = certificates.into_iter().any(|name| !get(name).is_empty());
+        let options = [
+            ("tls", json!((*tls != TlsPolicy::Opportunistic).then(|| tls.to_string()))),
+            ("implicit_tls", json!(is_yes(get("smtp_tls_wrappermode")).then_some(true))),
+            ("client_certificate", json!(has_certificate.then_some(true))),
+            ("without", json!((!without.is_empty()).then(|| without.to_string()))),
+            ("recipients_max", json!(limit("destination_recipient_limit", u32::MAX))),
+            ("connections_max", json!(limit("destination_concurrency_limit", 1000))),
+        ];
+        options.into_iter().filter(|(_, value)| !value.is_null()).collect()
     }
 
     /// Reads `domain:port` or `[host]:port`. The port may be a name, or absent.
@@ -141,7 +170,8 @@ impl Site {
         let policy = words(&policy);
         let (level, attributes) = policy.split_first().unwrap_or((&"may", &[]));
         let mut inexact = |policy: TlsPolicy, what: &str| {
-            notes.push(place.note(format!("the fleet has no {what}; it uses tls = {policy}")));
+            let note = place.note(Risk::Other, "the fleet has no such TLS policy");
+            notes.push(note.with(format!("{what}; it uses tls = {policy}")));
             policy
         };
         let names = attributes.iter().filter_map(|attribute| attribute.strip_prefix("match="));
@@ -156,7 +186,7 @@ impl Site {
                     names = words(get(default[usize::from(verify)]));
                 }
                 certificate_names(&names, to).unwrap_or_else(|| {
-                    inexact(TlsPolicy::Require, "patterns for the names in certificates")
+                    inexact(TlsPolicy::Encrypt, "patterns for the names in certificates")
                 })
             }
             "none" | "dane" => inexact(TlsPolicy::Opportunistic, &format!("level {level}")),

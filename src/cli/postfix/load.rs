@@ -7,7 +7,7 @@ use anyhow::Context as _;
 
 use super::config::{logical_lines, unbraced, words};
 use super::networks;
-use super::notes::{Note, Place};
+use super::notes::{Note, Place, Risk};
 use super::programs::Programs;
 use super::reach::Reach;
 use super::table::{Content, DomainList, Maps, Queried, Table};
@@ -150,9 +150,8 @@ impl<'a> Loader<'a> {
                 let keys = indexed.keys().chain(source.keys());
                 if let Some(key) = keys.filter(|key| indexed.get(*key) != source.get(*key)).min() {
                     *warning = Some(Place::new(&specification, key).note(
-                        "the source file differs from the indexed file, first at this key; \
-                         Postfix uses the indexed file, and so does the import; if the source is \
-                         right, run postmap and import again",
+                        Risk::Other,
+                        "the source differs from the indexed file, which Postfix and the import use",
                     ));
                 }
                 Ok(indexed)
@@ -160,9 +159,9 @@ impl<'a> Loader<'a> {
             // Programs may write the indexed file without a source.
             (Ok(indexed), Err(_)) => Ok(indexed),
             (Err(error), Ok(source)) => {
-                *warning = Some(Place::new(&specification, "(all keys)").note(format!(
-                    "the source file is used, because the indexed file cannot be read ({error:#})"
-                )));
+                let cause = "the source is used, because the indexed file cannot be read";
+                let note = Place::new("tables", &specification).note(Risk::Other, cause);
+                *warning = Some(note.with(format!("{error:#}")));
                 Ok(source)
             }
             (Err(error), Err(_)) => Err(error),

@@ -5,12 +5,14 @@
 //! settings that give the same answers.
 //!
 //! **Invariant:** whatever affects acceptance, next hop or recipient is converted or listed.
+//! A check that rejects mail is converted only together with all its exemptions.
 
 mod address;
 mod config;
 mod customers;
 mod disposition;
 mod domains;
+mod exemptions;
 mod file;
 mod hop;
 mod load;
@@ -19,6 +21,7 @@ mod notes;
 mod parameters;
 mod programs;
 mod reach;
+mod report;
 mod restrictions;
 mod senders;
 mod settings;
@@ -28,6 +31,7 @@ mod survey;
 mod table;
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use clap::Subcommand;
@@ -36,11 +40,11 @@ use self::config::Config;
 use self::customers::Billing;
 use self::file::Converted;
 use self::load::Loader;
-use self::notes::Notes;
+use self::notes::{Notes, Risk};
 use self::programs::Programs;
 use self::site::Site;
-use super::input;
 use super::output::{counted, write_out};
+use super::{EXIT_DIFFERS, input};
 
 /// Each round follows aliases one step further through tables that cannot be listed.
 const ROUNDS_MAX: usize = 120;
@@ -50,8 +54,8 @@ const ROUNDS_MAX: usize = 120;
 pub(super) enum Source {
     /// Print a file for `apply` that treats mail as Postfix does; needs no running node
     #[command(after_help = "Run it on the host of Postfix, as a user who can read its tables. \
-        Each entry that is not converted exactly is listed on standard error, and as a comment in \
-        the file.\n\n\
+        The file lists all that is not converted exactly, and standard error has a summary. Exits \
+        with 3 if a domain is not converted exactly, or mail is at risk.\n\n\
         Example:\n  \
         mxfleet import postfix --config-dir /etc/postfix > fleet.toml")]
     Postfix {
@@ -65,7 +69,7 @@ pub(super) enum Source {
     },
 }
 
-pub(super) fn import(source: &Source) -> anyhow::Result<()> {
+pub(super) fn import(source: &Source) -> anyhow::Result<ExitCode> {
     let Source::Postfix { config_dir, customers } = source;
     let billing = match customers {
         Some(path) => Billing::parse(&path.display().to_string(), &input::read(path)?)?,
@@ -73,17 +77,20 @@ pub(super) fn import(source: &Source) -> anyhow::Result<()> {
     };
     let converted = convert(config_dir, &billing)?;
     write_out(&converted.text()?)?;
-    converted.note_lines().for_each(|line| eprintln!("not exact: {line}"));
+    report::summary(&converted.notes).iter().for_each(|line| eprintln!("{line}"));
+    let inexact = report::inexact_domains(&converted.notes).len() as u64;
     eprintln!(
-        "converted {} of {}; listed {} for you to review",
+        "converted {} of {}; {} inexact or left out; the top of the file has all differences",
         counted(converted.rows.len() as u64, "domain"),
         counted(converted.customers.all.len() as u64, "customer"),
-        counted(converted.notes.len() as u64, "difference"),
+        counted(inexact, "domain"),
     );
     if converted.rows.is_empty() {
         eprintln!("warning: no domain was found whose mail Postfix relays with SMTP");
     }
-    Ok(())
+    let is_at_risk = converted.notes.iter().any(|note| note.risk == Risk::Mail);
+    let is_exact = inexact == 0 && !is_at_risk && !converted.rows.is_empty();
+    Ok(if is_exact { ExitCode::SUCCESS } else { EXIT_DIFFERS.into() })
 }
 
 fn convert(folder: &Path, billing: &Billing) -> anyhow::Result<Converted> {
@@ -103,8 +110,9 @@ fn convert(folder: &Path, billing: &Billing) -> anyhow::Result<Converted> {
         let settings = settings::values(&site, &mut notes);
         let customers = billing.customers(&rows, &mut notes);
         parameters::list(&site.config, &mut notes);
-        site.list_tables(&mut notes);
-        return Ok(Converted { settings, senders, customers, rows, notes });
+        site.list_tables(&mut notes)?;
+        let size_limit = settings::size_limit(&site.config, &mut notes);
+        return Ok(Converted { settings, senders, customers, rows, notes, size_limit });
     }
     bail!("a table that cannot be listed rewrites addresses without end")
 }

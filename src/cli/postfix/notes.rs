@@ -1,7 +1,6 @@
-//! The list of what is not converted exactly.
+//! What is not converted exactly.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 /// The source of parameters.
 pub(super) const MAIN_CF: &str = "main.cf";
@@ -16,6 +15,32 @@ pub(super) struct Place {
     pub(super) key: String,
 }
 
+/// What a difference means, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Risk {
+    /// Mail that Postfix delivers may be rejected, wait, or go elsewhere.
+    Mail,
+    /// The file cannot express it, so the operator must set it on the hosts.
+    Setup,
+    Other,
+}
+
+/// An entry that is not converted exactly.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Note {
+    pub(super) risk: Risk,
+    /// What differs. The report has each cause once.
+    pub(super) cause: &'static str,
+    pub(super) place: Place,
+    /// What is particular about this entry; may be empty.
+    pub(super) detail: String,
+    /// The domain or address that it concerns, unless it concerns the whole site.
+    pub(super) affected: Option<String>,
+}
+
+/// Each note once, in the order of the report.
+pub(super) type Notes = BTreeSet<Note>;
+
 impl Place {
     pub(super) fn new(source: &str, key: &str) -> Self {
         Self { source: source.to_owned(), key: key.to_owned() }
@@ -26,31 +51,17 @@ impl Place {
         Self::new(MAIN_CF, name)
     }
 
-    pub(super) fn note(&self, reason: impl Into<String>) -> Note {
-        Note { place: self.clone(), reason: reason.into() }
-    }
-
-    /// A note that names the affected domain or address, unless that is the key.
-    pub(super) fn note_on(&self, affected: &str, reason: &str) -> Note {
-        match self.key == affected {
-            true => self.note(reason),
-            false => self.note(format!("for {affected}, {reason}")),
-        }
+    pub(super) fn note(&self, risk: Risk, cause: &'static str) -> Note {
+        Note { risk, cause, place: self.clone(), detail: String::new(), affected: None }
     }
 }
 
-/// An entry that is not converted exactly, and what the fleet does instead.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Note {
-    place: Place,
-    reason: String,
-}
+impl Note {
+    pub(super) fn with(self, detail: impl Into<String>) -> Self {
+        Self { detail: detail.into(), ..self }
+    }
 
-impl fmt::Display for Note {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}: {}", self.place.source, self.place.key, self.reason)
+    pub(super) fn on(self, affected: &str) -> Self {
+        Self { affected: Some(affected.to_owned()), ..self }
     }
 }
-
-/// Each note once, in order of source and key.
-pub(super) type Notes = BTreeSet<Note>;

@@ -3,10 +3,14 @@
 //! The entry `/@acme\.test$/` makes the recipients of one domain unknown, not those of all.
 
 use std::collections::BTreeSet;
+use std::slice::from_ref;
 
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::literal::{ExtractKind, Extractor};
-use regex_syntax::hir::{Hir, Look};
+use regex_syntax::hir::{Class, Hir, HirKind, Look};
+
+use super::address::parts;
+use super::step::Action;
 
 /// The keys that a table may have.
 #[derive(Debug, Default)]
@@ -15,9 +19,13 @@ pub(super) struct Reach {
     pub(super) keys: BTreeSet<String>,
     /// Where it may have addresses that are not among `keys`.
     open: Vec<Open>,
+    /// Where a pattern may match some of those addresses, and not others.
+    partial: Vec<Open>,
+    /// Whether all its entries are known to reject, so that it exempts nobody.
+    pub(super) only_rejects: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Open {
     /// In addresses that end with this text.
     Ending(String),
@@ -28,38 +36,45 @@ enum Open {
 impl Reach {
     /// Any key.
     pub(super) fn everything() -> Self {
-        Self { keys: BTreeSet::new(), open: vec![Open::Ending(String::new())] }
+        Self { open: vec![Open::Ending(String::new())], ..Self::default() }
     }
 
     /// Any address in these domains.
     pub(super) fn of_domains(domains: &[&str]) -> Self {
         let keys: BTreeSet<String> =
             domains.iter().map(|domain| format!("@{}", domain.to_lowercase())).collect();
-        Self { open: keys.iter().cloned().map(Open::Ending).collect(), keys }
+        Self { open: keys.iter().cloned().map(Open::Ending).collect(), keys, ..Self::default() }
     }
 
     /// The reach of the lines of a `regexp` or `pcre` table.
     pub(super) fn of_patterns(lines: &[String]) -> Self {
-        let mut reach = Self::default();
+        let mut reach = Self { only_rejects: true, ..Self::default() };
         // A condition only narrows the lines that it encloses.
-        let rules =
-            lines.iter().filter(|line| !line.starts_with("if") && !line.starts_with("endif"));
+        let (conditions, rules): (Vec<_>, Vec<_>) =
+            lines.iter().partition(|line| line.starts_with("if") || line.starts_with("endif"));
         for line in rules {
-            match expression(line) {
-                Some(expression) => reach.add(&expression),
+            let (before, (expression, result)) =
+                (reach.open.len(), parse(line).unwrap_or_default());
+            match &expression {
+                Some(expression) => reach.add(expression),
                 None => reach.open.push(Open::Ending(String::new())),
             }
+            if !conditions.is_empty() || !expression.as_ref().is_some_and(ignores_names) {
+                reach.partial.extend_from_slice(&reach.open[before..]);
+            }
+            reach.only_rejects &= Action::of(result) == Action::Reject;
         }
         reach
     }
 
     /// Whether it may have unknown addresses in this domain.
     pub(super) fn is_open(&self, domain: &str) -> bool {
-        let end = format!("@{domain}");
-        self.open.iter().any(|open| match open {
-            Open::Ending(text) => end.ends_with(text) || text.ends_with(&end),
-            Open::Beginning(text) => domain.starts_with(text),
-        })
+        self.open.iter().any(|open| open.covers(domain))
+    }
+
+    /// Whether it may treat unknown names differently in the domain of this key.
+    pub(super) fn is_partial(&self, key: &str) -> bool {
+        self.partial.iter().any(|open| open.covers(parts(key).1))
     }
 
     fn add(&mut self, expression: &Hir) {
@@ -88,21 +103,62 @@ impl Reach {
     }
 }
 
-/// The expression of a line such as `/^jane@/ OK`. `None` if it is negated, has flags, or has a
-/// syntax that differs between the libraries.
-fn expression(line: &str) -> Option<Hir> {
-    let mut chars = line.chars();
-    let delimiter = chars.next().filter(|c| *c != '!')?;
-    let rest = chars.as_str();
-    let mut is_escaped = false;
-    let (pattern, after) = rest.split_once(|c| {
+impl Open {
+    fn covers(&self, domain: &str) -> bool {
+        let end = format!("@{domain}");
+        match self {
+            Self::Ending(text) => end.ends_with(text) || text.ends_with(&end),
+            Self::Beginning(text) => domain.starts_with(text),
+        }
+    }
+}
+
+/// The expression and the result of a line such as `/^jane@/ OK`. The expression is `None` if it is
+/// negated, has flags, or has a syntax that differs between the libraries.
+fn parse(line: &str) -> Option<(Option<Hir>, &str)> {
+    let mut chars = line.trim_start_matches('!').chars();
+    let (delimiter, mut is_escaped) = (chars.next()?, false);
+    let (pattern, after) = chars.as_str().split_once(|c| {
         let is_end = c == delimiter && !is_escaped;
         is_escaped = c == '\\' && !is_escaped;
         is_end
     })?;
-    let flags = after.split(char::is_whitespace).next().unwrap_or_default();
-    let parser = || ParserBuilder::new().unicode(false).utf8(false).build();
-    flags.chars().all(|flag| flag == 'i').then(|| parser().parse(pattern).ok())?
+    let (flags, result) = after.split_once(char::is_whitespace)?;
+    let is_plain = flags.chars().all(|flag| flag == 'i') && !line.starts_with('!');
+    let mut parser = ParserBuilder::new().unicode(false).utf8(false).build();
+    Some((parser.parse(pattern).ok().filter(|_| is_plain), result.trim()))
+}
+
+/// Whether an expression matches all unknown names of a domain, or none. That is certain if it has
+/// only wildcards such as `.+`, and texts that belong to the domain: `^(.+)@.*\.acme\.test$`.
+fn ignores_names(expression: &Hir) -> bool {
+    let is_domain = |(text, is_whole): &(String, bool)| {
+        let is_in_domain = text.contains('.') && !text.contains('@');
+        *is_whole && (text.is_empty() || text.starts_with('@') || is_in_domain)
+    };
+    let is_of_domain = |run: &[Hir]| {
+        let texts = literals(&Hir::concat(run.to_vec()), ExtractKind::Prefix);
+        texts.is_some_and(|texts| texts.iter().all(is_domain))
+    };
+    match expression.kind() {
+        HirKind::Concat(parts) => parts.split(is_wildcard).all(is_of_domain),
+        _ => is_wildcard(expression) || is_any(expression) || is_of_domain(from_ref(expression)),
+    }
+}
+
+fn is_wildcard(part: &Hir) -> bool {
+    match part.kind() {
+        HirKind::Capture(group) => is_wildcard(&group.sub),
+        HirKind::Repetition(many) => many.min <= 1 && many.max.is_none() && is_any(&many.sub),
+        _ => false,
+    }
+}
+
+/// Whether it matches each character of a name.
+fn is_any(part: &Hir) -> bool {
+    let HirKind::Class(Class::Bytes(class)) = part.kind() else { return false };
+    let has = |byte| class.iter().any(|range| (range.start()..=range.end()).contains(&byte));
+    (b'!'..=b'~').all(|byte| byte == b'@' || has(byte))
 }
 
 /// The texts with one of which each match begins or ends, and whether each is the whole match.
@@ -137,5 +193,20 @@ mod tests {
             assert_eq!(found.concat(), open, "{line}");
             assert_eq!(Vec::from_iter(reach.keys).join(" "), keys, "{line}");
         }
+    }
+
+    #[test]
+    fn an_answer_for_one_name_counts_only_if_the_pattern_treats_all_names_alike() {
+        let is_partial = |lines: &str| {
+            let lines: Vec<String> = lines.lines().map(|line| format!("{line} REJECT")).collect();
+            Reach::of_patterns(&lines).is_partial("anybody@x.acme.test")
+        };
+        for all in [r"/@x\.acme\.test$/", r"/^(.+)@.*\.(acme|b)\.test$/", r"/acme\.test/", "/./"] {
+            assert!(!is_partial(all), "{all}");
+        }
+        for some in [r"/^[a-z]{7,}@x\.acme\.test$/", r"/^a.*\.test$/", "/^.@/", "/y@x/", "!/b/"] {
+            assert!(is_partial(some), "{some}");
+        }
+        assert!(is_partial("if /^a/\n/./\nendif") && !is_partial(r"/^[a-z]+@b\.test$/"));
     }
 }

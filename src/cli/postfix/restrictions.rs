@@ -1,18 +1,21 @@
 //! The restrictions of Postfix's SMTP server, and their result for a stranger's mail. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 
-use super::address::Addresses;
+use super::address::{Addresses, domain_keys};
 use super::config::{Config, is_yes, unbraced, words};
+use super::exemptions::{self, Criteria, Criterion};
 use super::networks;
 use super::notes::Place;
-use super::step::{Step, Subject, parse};
-use super::table::{Content, Maps, TableEntry, domain_keys};
+use super::step::{Action, MYNETWORKS, Step, Subject, parse};
+use super::table::{Content, Maps, TableEntry};
 
 /// Classes that name further classes, so that one that names itself ends.
 const NESTING_MAX: usize = 20;
+/// postscreen is modeled as a list before those of `smtpd`: its exemptions, and its DNS lists.
+pub(super) const POSTSCREEN: &str = "postscreen_access_list";
 
 /// All lists of restrictions.
 #[derive(Debug)]
@@ -22,6 +25,9 @@ pub(super) struct Restrictions {
     classes: BTreeMap<String, Vec<Step>>,
     /// The access tables.
     pub(super) tables: BTreeMap<(Subject, String), Maps>,
+    exemptions: BTreeMap<(Subject, String), Criteria>,
+    /// Whether `reject` in the access list of postscreen has an effect.
+    has_denylist: bool,
     parent_matches: bool,
     addresses: Addresses,
 }
@@ -50,6 +56,10 @@ pub(super) struct Walk<'a> {
     pub(super) is_permitted: bool,
     /// The restrictions that were evaluated, each with the name of its list.
     pub(super) reached: BTreeMap<Step, &'a str>,
+    /// The checks that were passed over, because the fleet lacks some of their exemptions.
+    pub(super) unconverted: BTreeSet<Place>,
+    /// The exemptions so far in the current list.
+    exemptions: Criteria,
 }
 
 /// What ends a list.
@@ -73,23 +83,44 @@ impl Restrictions {
             let steps = steps(&parameter, Subject::named(name));
             (parameter, steps)
         };
-        let lists: Vec<_> = names.into_iter().map(list).collect();
+        let lists: Vec<_> = [postscreen(config)].into_iter().chain(names.map(list)).collect();
         let classes = words(config.of_server("smtpd_restriction_classes")).into_iter();
         let classes: BTreeMap<_, _> =
             classes.map(|name| (name.to_owned(), steps(name, None))).collect();
         let mut tables = BTreeMap::new();
         for step in lists.iter().map(|(_, steps)| steps).chain(classes.values()).flatten() {
             if let Step::Access(subject, table) = step {
-                tables.insert((*subject, table.clone()), load(unbraced(table)));
+                let name =
+                    if table == MYNETWORKS { mynetworks(config) } else { Some(table.clone()) };
+                tables.extend(name.map(|name| ((*subject, table.clone()), load(unbraced(&name)))));
             }
         }
-        let parent_matches = config.matches_subdomains("smtpd_access_maps");
-        Self { lists, classes, tables, parent_matches, addresses: Addresses::new(config) }
+        let permits = |value: &str| match Action::of(value) {
+            Action::Permit => true,
+            Action::Reject | Action::Dunno | Action::Unsupported => false,
+            Action::Restrictions => {
+                let of_classes = words(value).into_iter().map(|class| config.of_server(class));
+                of_classes.chain([value]).any(exemptions::may_permit)
+            }
+        };
+        let of_table = |(name, maps): (&(Subject, String), _)| {
+            (name.clone(), exemptions::of_table(name.0, maps, permits))
+        };
+        Self {
+            exemptions: tables.iter().map(of_table).collect(),
+            has_denylist: is_enforced(config, "postscreen_denylist_action"),
+            parent_matches: config.matches_subdomains("smtpd_access_maps"),
+            addresses: Addresses::new(config),
+            lists,
+            classes,
+            tables,
+        }
     }
 
     pub(super) fn walk(&self, probe: Probe<'_>) -> Walk<'_> {
         let mut walk = Walk::default();
         for (name, steps) in &self.lists {
+            walk.exemptions.clear();
             if let Some(End::Reject(place)) = self.run(name, steps, probe, &mut walk, NESTING_MAX) {
                 walk.rejected_by = Some(place);
                 break;
@@ -112,6 +143,10 @@ impl Restrictions {
         // Whether the list has permitted other recipients, so that `reject` concerns recipients.
         let mut selects_recipients = false;
         for step in steps {
+            if exemptions::kept_for(step).is_some_and(|kept| !walk.keeps(kept)) {
+                walk.unconverted.insert(Place::new(list, &step.to_string()));
+                continue;
+            }
             let is_selecting = matches!(step, Step::Access(Subject::Recipient, _));
             selects_recipients |= is_selecting || *step == Step::PermitOwnDomains;
             let reject = || Some(End::Reject(Place::new(list, &step.to_string())));
@@ -124,23 +159,30 @@ impl Restrictions {
                 Step::Reject => Some(End::Exclusive),
                 Step::PermitOwnDomains if !is_foreign => Some(End::Permit),
                 Step::RejectOtherDomains { .. } if is_foreign => reject(),
-                Step::Access(subject, table) => self
-                    .find(*subject, table, probe)
-                    .and_then(|found| self.act(list, found, probe, walk, depth)),
+                Step::Access(subject, table) => {
+                    self.access(list, (*subject, table), probe, walk, depth)
+                }
                 Step::Other(name) => match self.classes.get_key_value(name) {
                     Some((name, steps)) => match self.run(name, steps, probe, walk, depth) {
                         None => continue,
                         end => return end,
                     },
-                    None => None,
+                    None => {
+                        let is_exempting = exemptions::may_permit(name);
+                        walk.exemptions.extend(is_exempting.then_some(Criterion::Unknown));
+                        None
+                    }
                 },
+                Step::Allowlist(_) => {
+                    walk.exemptions.insert(Criterion::DnsList);
+                    None
+                }
                 Step::PermitOwnDomains
                 | Step::RejectOtherDomains { .. }
                 | Step::RejectUnlisted
                 | Step::RejectUnverified
                 | Step::RejectUnknownSenderDomain
-                | Step::Blocklist(_)
-                | Step::Allowlist(_) => None,
+                | Step::Blocklist(_) => None,
             };
             walk.reached.entry(step.clone()).or_insert(list);
             if end.is_some() {
@@ -150,30 +192,44 @@ impl Restrictions {
         None
     }
 
-    /// The action of an entry (access(5)).
-    fn act<'a>(
+    /// Look up the probe in an access table, and act on the result.
+    fn access<'a>(
         &'a self,
         list: &'a str,
-        TableEntry { place, value }: TableEntry,
+        (subject, table): (Subject, &str),
         probe: Probe<'_>,
         walk: &mut Walk<'a>,
         depth: usize,
     ) -> Option<End> {
+        let found = self.find(subject, table, probe);
+        // Within a table, a client's name is looked up before its address.
+        let is_first = |one: &&Criterion| **one != Criterion::Network;
+        let unknown = Criteria::from([Criterion::Unknown]);
+        let own = self.exemptions.get(&(subject, table.to_owned())).unwrap_or(&unknown);
+        walk.exemptions.extend(own.iter().filter(is_first));
+        let is_kept =
+            |found: &TableEntry| walk.keeps(&[Criterion::of_key(subject, &found.place.key)]);
+        let is_kept = found.as_ref().is_some_and(is_kept);
+        walk.exemptions.extend(own);
+        let TableEntry { place, value } = found?;
         walk.entry.get_or_insert_with(|| place.clone());
-        let words = words(&value);
-        let action = words.first()?.to_ascii_uppercase();
-        let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let end = match action.as_str() {
-            "OK" | "RELAY" => Some(End::Permit),
-            _ if is_number(&value) => Some(End::Permit),
-            "REJECT" => Some(End::Reject(place)),
-            code if is_number(code) && code.starts_with('5') => Some(End::Reject(place)),
-            "DUNNO" | "WARN" | "INFO" => None,
-            other if is_number(other) || ACTIONS.contains(&other) => {
-                walk.reached.insert(Step::Other(format!("the action {other}")), list);
+        let end = match Action::of(&value) {
+            Action::Permit => Some(End::Permit),
+            Action::Reject if list == POSTSCREEN && !self.has_denylist => None,
+            Action::Reject if is_kept => Some(End::Reject(place)),
+            Action::Reject => {
+                walk.unconverted.insert(Place::new(list, table));
                 None
             }
-            _ => self.run(list, &parse(&words, None), probe, walk, depth),
+            Action::Dunno => None,
+            Action::Unsupported => {
+                let action = words(&value).first()?.to_ascii_uppercase();
+                walk.reached.insert(Step::Other(format!("the action {action}")), list);
+                None
+            }
+            Action::Restrictions => {
+                self.run(list, &parse(&words(&value), None), probe, walk, depth)
+            }
         };
         walk.is_permitted |= matches!(end, Some(End::Permit));
         end
@@ -196,22 +252,50 @@ impl Restrictions {
                     let place = Place::new(&table.name, &rule.key);
                     Some(TableEntry { place, value: rule.value.clone() })
                 });
-                in_cidr.or_else(|| maps.find(&networks::keys(network)))
+                // Patterns are matched only against whole addresses.
+                let is_address = network.prefix_len() == network.max_prefix_len();
+                let mut tables = maps.members();
+                tables
+                    .retain(|table| is_address || !table.queried().is_some_and(|q| q.has_patterns));
+                in_cidr.or_else(|| Maps(tables).find(&networks::keys(network)))
             }
             _ => None,
         }
     }
 }
 
-/// The actions that the fleet does not have.
-const ACTIONS: [&str; 9] = [
-    "BCC",
-    "DEFER",
-    "DEFER_IF_PERMIT",
-    "DEFER_IF_REJECT",
-    "DISCARD",
-    "FILTER",
-    "HOLD",
-    "PREPEND",
-    "REDIRECT",
-];
+impl Walk<'_> {
+    /// Whether the list has had no other exemptions so far than these.
+    fn keeps(&self, kept: &[Criterion]) -> bool {
+        self.exemptions.iter().all(|criterion| kept.contains(criterion))
+    }
+}
+
+/// Whether postscreen runs, and this test of it has an effect.
+pub(super) fn is_enforced(config: &Config, action: &str) -> bool {
+    let screen = config.listener().filter(|service| service.program == "postscreen");
+    screen.is_some() && ["enforce", "drop"].contains(&config.of(screen, action))
+}
+
+fn postscreen(config: &Config) -> (String, Vec<Step>) {
+    let screen = config.listener().filter(|service| service.program == "postscreen");
+    let get = |name| if screen.is_some() { words(config.of(screen, name)) } else { Vec::new() };
+    let mut steps = parse(&get(POSTSCREEN), Some(Subject::Client));
+    if is_enforced(config, "postscreen_dnsbl_action") {
+        steps.extend(get("postscreen_dnsbl_sites").into_iter().map(|l| Step::Blocklist(l.into())));
+    }
+    (POSTSCREEN.to_owned(), steps)
+}
+
+/// The parameter as a `cidr` table. The host itself sends no mail through the fleet.
+/// `None` if it names files, tables or hosts.
+fn mynetworks(config: &Config) -> Option<String> {
+    let written = config.written.get(MYNETWORKS).map_or("", String::as_str);
+    let line = |word: &str| {
+        let network = networks::parse(word.trim_start_matches('!'))?;
+        let is_trusted = !word.starts_with('!') && !network.addr().to_canonical().is_loopback();
+        Some(format!("{{{network} {}}}", if is_trusted { "OK" } else { "DUNNO" }))
+    };
+    let lines: Option<Vec<String>> = words(written).into_iter().map(line).collect();
+    Some(format!("cidr:{{{}}}", lines?.join(",")))
+}

@@ -10,7 +10,7 @@ use mxfleet_cluster::{SenderRule, sender_pattern};
 
 use super::address::{UNKNOWN, parts};
 use super::networks;
-use super::notes::{Notes, Place};
+use super::notes::{Note, Notes, Place, Risk};
 use super::restrictions::{Probe, Walk};
 use super::site::Site;
 use super::step::{Step, Subject};
@@ -68,7 +68,7 @@ pub(super) fn rules(site: &Site, notes: &mut Notes) -> Rules {
             above.map(|n| format!("{kind}{n}")),
         );
     }
-    converter.list_general_differences();
+    converter.notes.extend(unconverted(&converter.usual));
     converter.rules
 }
 
@@ -87,7 +87,7 @@ fn keys(site: &Site, notes: &mut Notes) -> Keys {
                 keys.names.insert((*subject, format!("{local}@*")));
             }
             (_, _, (_, "" | "<>" | "unknown")) if !value.eq_ignore_ascii_case("dunno") => {
-                notes.insert(Place::new(table, key).note(NO_PATTERN));
+                notes.insert(Place::new(table, key).note(Risk::Other, NO_PATTERN));
             }
             (_, _, ("", domain)) => {
                 let domain = domain.trim_start_matches('.');
@@ -100,7 +100,8 @@ fn keys(site: &Site, notes: &mut Notes) -> Keys {
     keys
 }
 
-const NO_PATTERN: &str = "the fleet has no rules for such a key; the entry is not converted";
+const NO_PATTERN: &str = "the fleet has no rules for such a key";
+const EXEMPTED: &str = "a check is left out, because the fleet lacks some exemptions before it";
 
 struct Converter<'a> {
     site: &'a Site,
@@ -121,6 +122,7 @@ impl Converter<'_> {
     ) {
         let walk = self.site.restrictions.walk(probe);
         let is_blocked = walk.rejected_by.is_some();
+        self.notes.extend(unconverted(&walk));
         let mut above = above.filter_map(|pattern| sender_pattern(&pattern).ok());
         let inherited = above.find_map(|pattern| self.rules.get(&pattern)).copied();
         // What is allowed skips these checks, so `OK` gets a rule only if it skips one, too.
@@ -139,75 +141,37 @@ impl Converter<'_> {
         if !is_blocked {
             let is_allowed = rule.or(inherited) == Some(SenderRule::Allow);
             let is_domain = subject == Subject::Recipient && !pattern.contains('@');
-            let reasons = self.differences(subject, &walk, is_allowed, is_domain);
-            self.notes.extend(reasons.into_iter().map(|reason| place.note(reason)));
+            let skipped = self.skipped(&walk, is_allowed, is_domain);
+            let note = place.note(Risk::Other, "Postfix applies more checks here than the fleet");
+            self.notes.extend(skipped.into_iter().map(|step| note.clone().with(step)));
         }
         match (rule.filter(|_| rule != inherited), sender_pattern(pattern)) {
             (Some(rule), Ok(pattern)) => drop(self.rules.insert(pattern, rule)),
-            (Some(_), Err(_)) => drop(self.notes.insert(place.note(NO_PATTERN))),
+            (Some(_), Err(_)) => drop(self.notes.insert(place.note(Risk::Other, NO_PATTERN))),
             (None, _) => {}
         }
     }
 
-    /// An entry may skip restrictions or add others. `is_domain`: it is for all recipients of a
-    /// domain, which has its own option for callouts.
-    fn differences(
-        &self,
-        subject: Subject,
-        walk: &Walk<'_>,
-        is_allowed: bool,
-        is_domain: bool,
-    ) -> Vec<String> {
-        let steps = self.usual.reached.keys().chain(walk.reached.keys());
-        let reasons = steps.filter_map(|step| {
-            let (is_usual, applies) =
-                (self.usual.reached.contains_key(step), walk.reached.contains_key(step));
-            let fleet_applies = match step {
-                Step::Access(other, _) if *other == subject => applies,
-                Step::Access(..) => is_usual,
-                Step::RejectUnverified if is_domain => applies,
-                Step::RejectUnverified => is_usual,
-                Step::Blocklist(_) if is_allowed && subject == Subject::Sender && !applies => {
-                    return Some(
-                        "DNS lists are skipped only if SPF confirms the sender".to_owned(),
-                    );
-                }
-                Step::Blocklist(_) | Step::RejectUnknownSenderDomain => is_usual && !is_allowed,
+    /// The restrictions that Postfix applies after an entry, and the fleet does not. `is_domain`:
+    /// it is for all recipients of a domain, which has its own option for callouts.
+    fn skipped(&self, walk: &Walk<'_>, is_allowed: bool, is_domain: bool) -> Vec<String> {
+        let is_skipped = |step: &&Step| {
+            let is_usual = self.usual.reached.contains_key(step);
+            match step {
+                Step::RejectUnverified => !is_usual && !is_domain,
+                Step::Blocklist(_) | Step::RejectUnknownSenderDomain => !is_usual || is_allowed,
                 // If it applies to everybody, it is listed as such.
-                Step::Other(_) | Step::Allowlist(_) | Step::Reject => applies && is_usual,
+                Step::Access(..) | Step::Other(_) | Step::Allowlist(_) | Step::Reject => !is_usual,
                 Step::Permit
                 | Step::PermitOwnDomains
                 | Step::RejectOtherDomains { .. }
-                | Step::RejectUnlisted => applies,
-            };
-            match (applies, fleet_applies) {
-                (true, false) => Some(format!("Postfix applies {step} here, the fleet does not")),
-                (false, true) => Some(format!("Postfix skips {step} here, the fleet does not")),
-                (true, true) | (false, false) => None,
+                | Step::RejectUnlisted => false,
             }
-        });
-        reasons.collect()
-    }
-
-    fn list_general_differences(&mut self) {
-        let is_name = |pattern: &str| pattern.starts_with(CLIENT);
-        let is_network = |pattern: &str| networks::parse(pattern).is_some();
-        let has = |rule, is_kind: &dyn Fn(&str) -> bool| {
-            self.rules.iter().any(|(pattern, found)| *found == rule && is_kind(pattern))
         };
-        if has(SenderRule::Block, &|pattern| !is_name(pattern) && !is_network(pattern)) {
-            self.notes.insert(Place::new("check_sender_access", "(blocked senders)").note(
-                "the fleet also rejects them in the From field, and accepts their mail to \
-                 postmaster",
-            ));
-        }
-        let (block, allow) = (SenderRule::Block, SenderRule::Allow);
-        let differ = |(name, network)| has(name, &is_name) && has(network, &is_network);
-        if [(block, allow), (allow, block)].into_iter().any(differ) {
-            self.notes.insert(Place::new("check_client_access", "(names and networks)").note(
-                "if several rules match a client, the fleet prefers that for its address, then \
-                 that for its name, then that for its network",
-            ));
-        }
+        walk.reached.keys().filter(is_skipped).map(Step::to_string).collect()
     }
+}
+
+fn unconverted(walk: &Walk<'_>) -> impl Iterator<Item = Note> {
+    walk.unconverted.iter().map(|place| place.note(Risk::Other, EXEMPTED))
 }

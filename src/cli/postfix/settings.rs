@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use mxfleet_base::config::Limits;
 use mxfleet_cluster::settings::{self, Setting};
+use mxfleet_inbound::policy::OWN_FIELDS_BYTES;
 
 use super::address::UNKNOWN;
 use super::config::{Config, unbraced, words};
-use super::notes::{Notes, Place};
-use super::restrictions::{Probe, Walk};
+use super::notes::{Notes, Place, Risk};
+use super::restrictions::{POSTSCREEN, Probe, Walk, is_enforced};
 use super::site::Site;
 use super::step::{Step, without_keys};
 
@@ -31,7 +32,7 @@ pub(super) fn values(site: &Site, notes: &mut Notes) -> Values {
     converter.set(settings::recipient::DELIMITER.setting, "recipient_delimiter", delimiter);
     let lifetime = duration(config.get("maximal_queue_lifetime"));
     converter.set(settings::queue::LIFETIME.setting, "maximal_queue_lifetime", &lifetime);
-    converter.size();
+    converter.set(settings::sender::BLOCK_SCOPE.setting, "smtpd_sender_restrictions", "envelope");
     converter.milters();
     let usual = site.restrictions.walk(Probe::Nobody);
     converter.restrictions(&usual);
@@ -41,34 +42,36 @@ pub(super) fn values(site: &Site, notes: &mut Notes) -> Values {
     let deferral = Step::RejectOtherDomains { is_temporary: true };
     if let Some(place) = walk.rejected_by.filter(|_| walk.reached.contains_key(&deferral)) {
         let reason = "Postfix answers 454 for domains that it does not serve; the fleet 550";
-        converter.notes.insert(place.note(reason));
+        converter.notes.insert(place.note(Risk::Other, reason));
     }
     converter.values
+}
+
+/// The limit for each domain, if that of Postfix is below that of a host.
+pub(super) fn size_limit(config: &Config, notes: &mut Notes) -> Option<u64> {
+    let theirs = config.of_server("message_size_limit").parse::<u64>().ok().filter(|bytes| *bytes > 0);
+    let ours = Limits::default().message_bytes_max;
+    if theirs.is_none_or(|theirs| theirs > ours) {
+        let cause = "Postfix accepts larger messages; set limits.message_bytes_max on each host";
+        notes.insert(Place::parameter("message_size_limit").note(Risk::Setup, cause));
+    }
+    theirs.filter(|theirs| *theirs < ours).map(|theirs| (theirs + OWN_FIELDS_BYTES).max(64 << 10))
 }
 
 impl Converter<'_> {
     fn set(&mut self, setting: &'static Setting, parameter: &str, value: &str) {
         match setting.check(value) {
             Ok(()) => drop(self.values.insert(setting.name, value.to_owned())),
-            Err(error) => self.note(parameter, &format!("it is not converted, because {error}")),
+            Err(error) => {
+                let note =
+                    Place::parameter(parameter).note(Risk::Setup, "the fleet has no such value");
+                self.notes.insert(note.with(error.to_string()));
+            }
         }
     }
 
-    fn note(&mut self, parameter: &str, reason: &str) {
-        self.notes.insert(Place::parameter(parameter).note(reason));
-    }
-
-    fn size(&mut self) {
-        let (theirs, ours) =
-            (self.config.of_server("message_size_limit"), Limits::default().message_bytes_max);
-        if theirs != ours.to_string() {
-            let theirs = if theirs == "0" { "any size" } else { &format!("{theirs} bytes") };
-            let reason = format!(
-                "Postfix accepts {theirs}, the fleet {ours}; set limits.message_bytes_max in the \
-                 configuration file of each host"
-            );
-            self.note("message_size_limit", &reason);
-        }
+    fn note(&mut self, parameter: &str, risk: Risk, cause: &'static str) {
+        self.notes.insert(Place::parameter(parameter).note(risk, cause));
     }
 
     fn milters(&mut self) {
@@ -89,14 +92,18 @@ impl Converter<'_> {
         self.set(settings::filter::MILTERS.setting, "smtpd_milters", &sockets);
         self.note(
             "smtpd_milters",
-            "each host of the fleet must reach these sockets as the user mxfleet, outside of \
-             Postfix's chroot; options of single milters are not converted",
+            Risk::Setup,
+            "each host must reach these sockets as the user mxfleet; their options are left out",
         );
         let action = config.of_server("milter_default_action");
         let on_failure = if action == "accept" { "accept" } else { "defer" };
         self.set(settings::filter::ON_FAILURE.setting, "milter_default_action", on_failure);
         if !["accept", "tempfail"].contains(&action) {
-            self.note("milter_default_action", "the fleet defers mail while a milter fails");
+            self.note(
+                "milter_default_action",
+                Risk::Other,
+                "the fleet defers mail while a milter fails",
+            );
         }
     }
 
@@ -112,21 +119,20 @@ impl Converter<'_> {
                     if is_permanent(code) {
                         continue;
                     }
-                    "if the recipient is unknown, too, Postfix may answer 450; the fleet checks \
-                     the recipient first, and answers 550"
+                    "for a recipient that is unknown, too, Postfix may answer 450, the fleet 550"
                 }
                 Step::RejectUnverified if !is_permanent("unverified_recipient_reject_code") => {
                     "Postfix answers 450 for recipients that a server rejects, the fleet 550"
                 }
                 Step::Reject => {
-                    "Postfix accepts mail only from the clients or senders that are permitted \
-                     before this; the fleet accepts it from everybody who is not blocked"
+                    "Postfix accepts only permitted clients or senders, the fleet all but blocked ones"
                 }
                 Step::Other(name) if name == "permit_mx_backup" => {
-                    "the fleet is the backup MX only of domains that it knows; add them with \
-                     route = \"mx\""
+                    let cause = "the fleet is the backup MX only of domains that you add to it";
+                    self.notes.insert(Place::new(list, name).note(Risk::Mail, cause));
+                    continue;
                 }
-                Step::Other(_) => "the fleet has no such restriction; it is not converted",
+                Step::Other(_) => "the fleet has no such restriction",
                 Step::Permit
                 | Step::PermitOwnDomains
                 | Step::RejectOtherDomains { .. }
@@ -136,46 +142,36 @@ impl Converter<'_> {
                 | Step::Blocklist(_)
                 | Step::Allowlist(_) => continue,
             };
-            self.notes.insert(Place::new(list, &step.to_string()).note(reason));
+            self.notes.insert(Place::new(list, &step.to_string()).note(Risk::Other, reason));
         }
     }
 
     /// The lists of postscreen keep their weights. Each list of `smtpd` suffices alone.
     fn dns_lists(&mut self, usual: &Walk<'_>) {
         let config = self.config;
-        let screen = config.listener().filter(|service| service.program == "postscreen");
-        let is_screened =
-            screen.is_some() && config.of(screen, "postscreen_dnsbl_action") != "ignore";
-        let get = |name, or| if is_screened { config.of(screen, name) } else { or };
-        let threshold = get("postscreen_dnsbl_threshold", "1");
-        let mut lists: Vec<(Place, String)> = Vec::new();
-        for list in words(get("postscreen_dnsbl_sites", "")) {
-            lists
-                .push((Place::new("postscreen_dnsbl_sites", &without_keys(list)), list.to_owned()));
-        }
+        let threshold = match is_enforced(config, "postscreen_dnsbl_action") {
+            true => config.of(config.listener(), "postscreen_dnsbl_threshold"),
+            false => "1",
+        };
+        let (mut plain, mut lacks_allowlist) = (Vec::new(), false);
         for (step, parameter) in &usual.reached {
-            let place = Place::new(parameter, &step.to_string());
-            if let Step::Blocklist(list) = step {
-                lists.push((place, format!("{list}*{threshold}")));
-            } else if let Step::Allowlist(list) = step {
-                self.notes.insert(place.note(
-                    "in the fleet, it outweighs all DNS blocklists, and skips no other check",
-                ));
-                lists.push((place, format!("{list}*{ALLOWLIST_WEIGHT}")));
-            }
-        }
-        let mut plain = Vec::new();
-        for (place, list) in lists {
+            let list = match step {
+                Step::Blocklist(list) if *parameter == POSTSCREEN => list.clone(),
+                Step::Blocklist(list) => format!("{list}*{threshold}"),
+                Step::Allowlist(list) => format!("{list}*{ALLOWLIST_WEIGHT}"),
+                _ => continue,
+            };
             if without_keys(&list) == list {
                 plain.push(list.strip_suffix("*1").unwrap_or(&list).to_owned());
             } else {
-                self.notes.insert(place.note(
-                    "its name has a key, which does not belong in this file; remove \
-                     filter.dns_lists here, and set all lists with `mxfleet settings set`",
+                lacks_allowlist |= list.contains("*-");
+                self.notes.insert(Place::new(parameter, &step.to_string()).note(
+                    Risk::Setup,
+                    "the name of a DNS list has a key; set filter.dns_lists outside of this file",
                 ));
             }
         }
-        if !plain.is_empty() {
+        if !plain.is_empty() && !lacks_allowlist {
             let (lists, parameter) = (plain.join(","), "postscreen_dnsbl_threshold");
             self.set(settings::filter::DNS_LISTS.setting, "reject_rbl_client", &lists);
             self.set(settings::filter::DNS_THRESHOLD.setting, parameter, threshold);

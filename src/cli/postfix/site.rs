@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use super::address::{Addresses, parts};
 use super::config::{Config, words};
 use super::load::Loader;
-use super::notes::{Notes, Place};
+use super::notes::{Notes, Place, Risk};
 use super::restrictions::Restrictions;
 use super::step::Subject;
 use super::table::{Content, DomainList, Maps, Table};
@@ -136,25 +136,26 @@ impl Site {
         names
     }
 
-    /// The tables whose entries may be incomplete or out of date.
-    pub(super) fn list_tables(&self, notes: &mut Notes) {
+    /// Note the tables whose entries may be incomplete or out of date.
+    ///
+    /// # Errors
+    /// If one cannot be read: any of its entries could change any answer.
+    pub(super) fn list_tables(&self, notes: &mut Notes) -> anyhow::Result<()> {
+        let access: Vec<_> = self.restrictions.tables.values().flat_map(Maps::members).collect();
         for table in &self.tables {
+            if let Some(why) = table.queried().and_then(|queried| queried.failure.take()) {
+                anyhow::bail!("cannot read the table {}: {why}", table.name);
+            }
             notes.extend(table.warning.clone());
-            let reason = match &table.content {
-                Content::Queried(queried) => match &*queried.failure.borrow() {
-                    Some(why) => format!("the table cannot be read, and is not converted ({why})"),
-                    None => "the table cannot be listed, so only its answers for names that are \
-                             known otherwise are converted; add other domains and rules yourself"
-                        .to_owned(),
-                },
-                Content::Static(_) => {
-                    "the table matches every key, but only names in other tables are converted"
-                        .to_owned()
-                }
-                Content::Entries(_) | Content::Networks(_) | Content::Union(_) => continue,
-            };
-            notes.insert(Place::new(&table.name, "(all keys)").note(reason));
+            if matches!(table.content, Content::Queried(_) | Content::Static(_)) {
+                let is_access = access.iter().any(|other| Rc::ptr_eq(other, table));
+                notes.insert(Place::new("tables", &table.name).note(
+                    if is_access { Risk::Other } else { Risk::Mail },
+                    "the table cannot be listed, so only its answers for known names are converted",
+                ));
+            }
         }
+        Ok(())
     }
 }
 

@@ -4,6 +4,9 @@ use std::fmt;
 
 use mxfleet_cluster::settings;
 
+/// The name of an access table that permits the clients in that parameter.
+pub(super) const MYNETWORKS: &str = "mynetworks";
+
 /// What an access table has entries for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
@@ -22,6 +25,35 @@ impl Subject {
             Self::Client => "client",
             Self::Sender => "sender",
             Self::Recipient => "recipient",
+        }
+    }
+}
+
+/// The result in an access table (access(5)).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Permit,
+    Reject,
+    Dunno,
+    /// One that the fleet does not have, such as `HOLD`.
+    Unsupported,
+    Restrictions,
+}
+
+impl Action {
+    pub(super) fn of(value: &str) -> Self {
+        let first = value.split([' ', '\t', ',']).next().unwrap_or_default().to_ascii_uppercase();
+        let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+        match first.as_str() {
+            "" | "DUNNO" | "WARN" | "INFO" => Self::Dunno,
+            "OK" | "RELAY" | "PERMIT" => Self::Permit,
+            _ if is_number(value) => Self::Permit,
+            "REJECT" => Self::Reject,
+            code if is_number(code) && code.starts_with('5') => Self::Reject,
+            "BCC" | "DEFER" | "DEFER_IF_PERMIT" | "DEFER_IF_REJECT" | "DISCARD" | "FILTER"
+            | "HOLD" | "PREPEND" | "REDIRECT" => Self::Unsupported,
+            code if is_number(code) => Self::Unsupported,
+            _ => Self::Restrictions,
         }
     }
 }
@@ -96,12 +128,10 @@ pub(super) fn parse(words: &[&str], implied: Option<Subject>) -> Vec<Step> {
             ("reject_unknown_sender_domain", ..) => Some(Step::RejectUnknownSenderDomain),
             ("reject_rbl_client" | "reject_rbl", ..) => Some(Step::Blocklist(argument())),
             ("permit_dnswl_client", ..) => Some(Step::Allowlist(argument())),
-            // Trusted clients are listed with their parameters. The fleet rejects recipients
-            // without a domain, too.
-            (
-                "permit_mynetworks" | "permit_sasl_authenticated" | "reject_non_fqdn_recipient",
-                ..,
-            ) => None,
+            ("permit_mynetworks", ..) => Some(Step::Access(Subject::Client, MYNETWORKS.into())),
+            // Logins are listed with their parameters. The fleet rejects recipients without a
+            // domain, too.
+            ("permit_sasl_authenticated" | "reject_non_fqdn_recipient", ..) => None,
             ("sleep", ..) => {
                 argument();
                 None

@@ -1,4 +1,4 @@
-//! Finds the row that treats most addresses of a domain as Postfix does, and lists the others.
+//! Finds the row that treats the addresses of a domain as Postfix does, and lists the exceptions.
 //! Pure.
 //!
 //! No table is translated. Instead, each address that occurs in any table, and one that occurs in
@@ -11,7 +11,7 @@ use mxfleet_inbound::policy::list;
 use super::address::{UNKNOWN, parts};
 use super::disposition::{Disposition, Rewritten};
 use super::hop::Hop;
-use super::notes::{Note, Notes, Place};
+use super::notes::{Note, Notes, Place, Risk};
 use super::restrictions::Probe;
 use super::site::{Names, Site};
 use super::step::Step;
@@ -90,7 +90,7 @@ impl<'a> Survey<'a> {
         if !accepts_any && !has_empty_list {
             return None;
         }
-        let way = self.way(notes)?;
+        let way = self.way(open.is_none(), notes)?;
         let recipients = match (&self.others.way, &open) {
             (None, None) => Some(self.list(notes)),
             _ => None,
@@ -100,15 +100,17 @@ impl<'a> Survey<'a> {
         let verifier = walk.reached.get(&Step::RejectUnverified);
         if let Some(list) = verifier.filter(|_| recipients.is_some() || way.alias_of.is_some()) {
             notes.insert(Place::new(list, &Step::RejectUnverified.to_string()).note(
-                "domains with a recipient list get no callouts, which would accept unlisted \
-                 recipients; aliases get the callouts of their target",
+                Risk::Other,
+                "domains with a recipient list, and aliases, get no callouts of their own",
             ));
         }
         if let Some(table) = &open {
-            notes.insert(Place::new(table, &self.name).note(
-                "the table may have recipients of this domain that cannot be listed; the domain \
-                 gets no recipient list, and its server is asked with callouts",
-            ));
+            let cause = "the recipients cannot be listed, so the domain gets callouts instead";
+            notes.insert(Place::new(table, &self.name).note(Risk::Other, cause).on(&self.name));
+        }
+        if let Some(table) = site.transports.partial_table(domain) {
+            let cause = "a pattern may give some addresses another transport than their domain";
+            notes.insert(Place::new("tables", &table).note(Risk::Mail, cause).on(&self.name));
         }
         let has_callouts = recipients.is_none() && (open.is_some() || verifier.is_some());
         let row = Row { way, recipients, has_callouts };
@@ -120,34 +122,30 @@ impl<'a> Survey<'a> {
         std::iter::once(&self.others).chain(&self.named)
     }
 
-    /// The way of unnamed recipients, or else the most common way, or else the domain's transport.
-    fn way(&self, notes: &mut Notes) -> Option<Way> {
+    /// The way of unnamed recipients, or else the only way of the named ones if these `are_all`, or
+    /// else the domain's transport.
+    fn way(&self, are_all: bool, notes: &mut Notes) -> Option<Way> {
         let is_possible = |way: &&Way| way.alias_of.is_none() || self.name == self.domain;
-        let mut counts: Vec<(&Way, usize)> = Vec::new();
-        for way in self.named.iter().filter_map(Case::converted).filter(is_possible) {
-            match counts.iter_mut().find(|(counted, _)| *counted == way) {
-                Some((_, count)) => *count += 1,
-                None => counts.push((way, 1)),
-            }
-        }
         let transport = self.site.transport(&format!("{UNKNOWN}@{}", self.domain));
         let mut inexact = Vec::new();
         let own = self.site.hop(&transport, &self.domain, &mut inexact);
         let own = own.map(|hop| Way { alias_of: None, hop });
         let is_used =
             |case: &Case| case.way.as_ref().is_some_and(|(place, _)| *place == transport.place);
-        // Exceptions must attract neither the mail of a catch-all nor that for LMTP.
+        // Exceptions must attract neither the mail of a catch-all, nor that for LMTP, nor that of
+        // other addresses for the domain's own server.
         let may_follow_names = match own {
-            Ok(_) => self.others.way.is_none(),
+            Ok(_) => self.cases().all(|case| case.way.is_some() == case.converted().is_some()),
             Err(_) => !self.cases().any(is_used),
         };
-        let common =
-            counts.into_iter().max_by_key(|(way, count)| (*count, own.as_ref() == Ok(way)));
-        let common = common.map(|(way, _)| way).filter(|_| may_follow_names);
-        if let Some(way) = self.others.converted().filter(is_possible).or(common) {
+        let mut ways = self.named.iter().filter_map(Case::converted);
+        let only = ways
+            .next()
+            .filter(|first| are_all && may_follow_names && ways.all(|way| way == *first));
+        if let Some(way) = self.others.converted().or(only).filter(is_possible) {
             return Some(way.clone());
         }
-        notes.extend(inexact);
+        notes.extend(inexact.into_iter().map(|note| note.on(&self.name)));
         let why = match own {
             Ok(way) => return Some(way),
             Err(why) => why,
@@ -158,8 +156,8 @@ impl<'a> Survey<'a> {
         });
         let first = failures.next().filter(|_| transport.service == "error");
         let (place, why) = first.unwrap_or((&transport.place, &why));
-        let reason = format!("{why}; the domain is left out, so the fleet rejects all its mail");
-        notes.insert(place.note_on(&self.name, &reason));
+        let cause = "the domain is left out, so the fleet rejects all its mail";
+        notes.insert(place.note(Risk::Mail, cause).with(why).on(&self.name));
         None
     }
 
@@ -169,10 +167,10 @@ impl<'a> Survey<'a> {
             let Some((place, _)) = &case.way else { continue };
             match exact_entry(&case.local) {
                 Some(entry) => drop(entries.insert(entry)),
-                None => drop(notes.insert(place.note_on(
-                    &format!("{}@{}", case.local, self.name),
-                    "a recipient list cannot have this local part; the fleet rejects it",
-                ))),
+                None => {
+                    let note = place.note(Risk::Mail, "a recipient list cannot have this address");
+                    notes.insert(note.on(&format!("{}@{}", case.local, self.name)));
+                }
             }
         }
         entries
@@ -181,33 +179,29 @@ impl<'a> Survey<'a> {
     fn differences(&self, case: &Case, row: &Row) -> Vec<Note> {
         let local = if case.local == UNKNOWN { "" } else { &case.local };
         let address = format!("{local}@{}", self.name);
-        let instead = || match &row.way.alias_of {
-            Some(target) => format!("the fleet delivers to the same local part at {target}"),
-            None => format!("the fleet delivers to the original address by {}", row.way.hop.route),
-        };
+        let cause =
+            "the fleet delivers this address like the rest of its domain, and Postfix does not";
         let note = match (&case.disposition, &case.way) {
-            (_, Some((_, Ok(way)))) if *way == row.way => return case.notes.clone(),
+            (_, Some((_, Ok(way)))) if *way == row.way => {
+                return case.notes.iter().map(|note| note.clone().on(&self.name)).collect();
+            }
             (_, Some((place, Ok(Way { alias_of, hop })))) => {
                 let to = alias_of.as_ref().map(|to| format!(" to {to}")).unwrap_or_default();
-                let (route, tls) = (&hop.route, &hop.tls);
-                let why = format!("Postfix delivers{to} by {route} (TLS: {tls})");
-                place.note_on(&address, &format!("{why}; {}", instead()))
+                place.note(Risk::Mail, cause).with(format!("Postfix delivers{to} by {}", hop.route))
             }
-            (_, Some((place, Err(why)))) => {
-                place.note_on(&address, &format!("{why}; {}", instead()))
-            }
+            (_, Some((place, Err(why)))) => place.note(Risk::Mail, cause).with(why),
             (Disposition::Rejected(place), None) => {
                 let user = self.site.addresses.user(local).and_then(exact_entry);
                 let has_user = |list: &BTreeSet<_>| user.is_some_and(|user| list.contains(&user));
                 if !row.recipients.as_ref().is_none_or(has_user) {
                     return Vec::new();
                 }
-                place.note_on(&address, "Postfix rejects this address; the fleet accepts it")
+                place.note(Risk::Other, "Postfix rejects this address, and the fleet accepts it")
             }
             // Only in tables of patterns, or in tables that cannot be listed.
             (Disposition::Unknown | Disposition::Accepted(_), None) => return Vec::new(),
         };
-        vec![note]
+        vec![note.on(&address)]
     }
 }
 

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 
+use super::address::{UNKNOWN, domain_keys};
 use super::networks::NetworkRule;
 use super::notes::{Note, Place};
 use super::reach::Reach;
@@ -72,6 +73,8 @@ impl Table {
                 (!values.is_empty()).then(|| values.join(","))
             }
             Content::Queried(table) if table.has_patterns && !is_whole => None,
+            // The answer for one unknown name would show nothing about the others.
+            Content::Queried(table) if key.contains(UNKNOWN) && table.reach.is_partial(key) => None,
             Content::Queried(table) => {
                 table.answers.borrow().get(key).cloned().unwrap_or_else(|| {
                     if table.failure.borrow().is_none() {
@@ -128,16 +131,16 @@ impl Maps {
         }
     }
 
+    /// The name of a table whose patterns match only some of the unknown addresses in this domain.
+    pub(super) fn partial_table(&self, domain: &str) -> Option<String> {
+        let is_partial = |t: &Rc<Table>| t.queried().is_some_and(|q| q.reach.is_partial(domain));
+        self.members().into_iter().find(is_partial).map(|table| table.name.clone())
+    }
+
     /// The name of a table that may have unknown addresses in this domain.
     pub(super) fn open_table(&self, domain: &str) -> Option<String> {
         let is_open = |table: &Rc<Table>| table.queried().is_some_and(|q| q.reach.is_open(domain));
         self.members().into_iter().find(is_open).map(|table| table.name.clone())
-    }
-
-    /// The name of a table that gives no answers.
-    pub(super) fn failed_table(&self) -> Option<String> {
-        let has_failed = |t: &Rc<Table>| t.queried().is_some_and(|q| q.failure.borrow().is_some());
-        self.members().into_iter().find(has_failed).map(|table| table.name.clone())
     }
 }
 
@@ -158,11 +161,4 @@ impl DomainList {
         let (is_negated, found) = items.find_map(|(not, maps)| Some((*not, maps.find(&keys)?)))?;
         (!is_negated).then_some(found.place)
     }
-}
-
-/// A domain and its parents: as `example.com` if `parent_matches`, or else as `.example.com`.
-pub(super) fn domain_keys(domain: &str, parent_matches: bool) -> Vec<&str> {
-    let parents = domain.match_indices('.').map(|(at, _)| at + usize::from(parent_matches));
-    let starts = std::iter::once(0).chain(parents);
-    starts.filter_map(|at| domain.get(at..)).filter(|key| !key.is_empty()).collect()
 }

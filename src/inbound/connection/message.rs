@@ -96,7 +96,7 @@ impl<D: Draft> Message<D> {
         let trace = incoming.trace(server.hostname(), name, &id, clock::wall_us());
         let mut message = Self {
             text: Text::new(server, framing, own_fields(inbound, incoming.recipients()))
-                .limited(incoming.recipients().first().and_then(|to| inbound.bytes_max(to))),
+                .limited(incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to))),
             client_name,
             due,
             draft: Some(draft),

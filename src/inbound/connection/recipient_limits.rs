@@ -17,29 +17,20 @@ const SHARE: &str = "spool_share";
 const ROLE_QUOTA: &str = "role_quota";
 const SIZE: &str = "message_size";
 
-/// The part of a domain's size limit that is kept for the fields that we add.
-const OWN_FIELDS_BYTES: u64 = 1024;
-
 /// A reply and the name of the check.
 type Rejection = (Reply, &'static str);
 
 impl<I: Intake> Inbound<I> {
-    /// The largest message for a recipient, if its domain has a limit.
-    pub(super) fn bytes_max(&self, to: &Recipient) -> Option<u64> {
-        let limit = self.policy.view().target_of(to.address.domain())?.options.message_size_max?;
-        Some(limit.0.saturating_sub(OWN_FIELDS_BYTES))
-    }
-
     /// Reject the recipient if the declared size is too large. The text gets one reply for all
     /// recipients, so those with another limit than the first need a transaction of their own.
     pub(super) fn check_size(&self, session: &Session, to: &Recipient) -> Option<Rejection> {
-        let (limit, address) = (self.bytes_max(to), to.given());
+        let (limit, address) = (self.policy.bytes_max(to), to.given());
         let declared = session.mail_command()?.parameters.size.unwrap_or(0);
         if let Some(limit) = limit.filter(|limit| declared > *limit) {
             let text = format!("<{address}>: this domain accepts at most {limit} bytes");
             return Some(rejection(Reply::new(552, Enhanced(5, 3, 4), text), SIZE));
         }
-        (self.bytes_max(session.recipients().first()?) != limit).then(|| {
+        (self.policy.bytes_max(session.recipients().first()?) != limit).then(|| {
             let text = format!("<{address}>... has another size limit, send a separate message");
             rejection(Reply::new(452, Enhanced(4, 5, 3), text), SIZE)
         })

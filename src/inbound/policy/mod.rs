@@ -31,6 +31,9 @@ pub use spool_shares::{IncomingMessage, SpoolShares};
 use verify::Doubt;
 pub use verify::OUTAGE;
 
+/// The part of a domain's size limit that is kept for the fields that we add.
+pub const OWN_FIELDS_BYTES: u64 = 1024;
+
 /// The decision about one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
@@ -108,6 +111,12 @@ struct Counted {
 }
 
 impl Policy {
+    /// The largest message for a recipient, if its domain has a limit.
+    pub fn bytes_max(&self, to: &Recipient) -> Option<u64> {
+        let limit = self.view().target_of(to.address.domain())?.options.message_size_max?;
+        Some(limit.0.saturating_sub(OWN_FIELDS_BYTES))
+    }
+
     /// `hostnames`: all names of this host, in lower case.
     pub fn new(cluster: Cluster, hostnames: Vec<String>) -> Self {
         let counter = |check: &str, decision: &str| {

@@ -29,7 +29,7 @@ fn import(folder: &tempfile::TempDir, customers: Option<&str>) -> Output {
 
 /// A node with the printed file.
 fn applied(folder: &tempfile::TempDir, done: &Output) -> Node {
-    assert!(done.status.success(), "{}", stderr(done));
+    assert!(matches!(done.status.code(), Some(0 | 3)), "{}", stderr(done));
     let (node, file) = (Node::start(), folder.path().join("fleet.toml"));
     std::fs::write(&file, &done.stdout).unwrap();
     node.admin(&["apply", file.to_str().unwrap()]);
@@ -53,39 +53,40 @@ fn a_list_that_may_be_incomplete_is_replaced_by_callouts_and_no_secret_is_printe
     );
     let done = import(&folder, None);
     let (node, errors) = (applied(&folder, &done), stderr(&done));
-    let file = String::from_utf8(done.stdout).unwrap();
+    let file = String::from_utf8_lossy(&done.stdout).into_owned();
     let check = |address| node.json(&["explain", "rcpt", address])["check"].clone();
     assert_eq!(["bob@ad.test", "bob@plain.test"].map(check), ["callout", "recipient_list"]);
     // Postfix does not have the line that was added after postmap.
     assert_eq!(node.json(&["domain", "show", "plain.test"])["route"], "mx");
-    for note in [
-        "ad.cf: ad.test: the table may have recipients",
-        "transport: plain.test: the source file differs",
-        "users: (all keys): the source file is used",
-        "reject_rbl_client ***.zen.dq.example.net: its name has a key",
-        "check_policy_service inet:[::1]:10023: the fleet has no such restriction",
-        "main.cf: soft_bounce",
-        "main.cf: smtp_sasl_auth_enable",
+    for (cause, entry) in [
+        ("the domain gets callouts instead", "ad.cf: ad.test"),
+        ("the source differs from the indexed file", "transport: plain.test"),
+        ("the source is used", "/users"),
+        ("the name of a DNS list has a key", "reject_rbl_client ***.zen.dq.example.net"),
+        ("the fleet has no such restriction", "check_policy_service inet:[::1]:10023"),
+        ("the parameter is not converted", "main.cf: soft_bounce"),
+        ("MAIL AT RISK: the fleet does not log in", "main.cf: smtp_sasl_auth_enable"),
     ] {
-        assert!(errors.contains(note) && file.contains(note), "{note} is not in:\n{errors}");
+        assert!(errors.contains(cause), "{cause} is not in:\n{errors}");
+        let group = file.split("\n#\n").find(|group| group.contains(cause));
+        assert!(group.is_some_and(|group| group.contains(entry)), "{entry} is not in:\n{file}");
     }
+    assert_eq!(done.status.code(), Some(3));
     assert!(file.contains("\"filter.dns_lists\" = \"bl.example.net=127.0.0.[2..4]\""), "{file}");
     assert!(file.contains("\"filter.milters\" = \"inet:127.0.0.1:8891\""), "{file}");
     assert!(!["hunter2", "k7q2"].iter().any(|secret| (file.clone() + &errors).contains(secret)));
 }
 
 #[test]
-fn a_route_that_cannot_be_read_is_not_guessed() {
+fn a_table_that_cannot_be_read_is_an_error() {
     let folder = site(
         "relay_domains = a.test b.test\nparent_domain_matches_subdomains =\n\
          transport_maps = inline:{a.test=smtp:[192.0.2.1]} mysql:$config_directory/missing.cf\n",
         "",
     );
     let done = import(&folder, None);
-    let node = applied(&folder, &done);
-    let accepted = |address| node.json(&["explain", "rcpt", address])["accepted"].clone();
-    assert_eq!(["jane@a.test", "jane@b.test"].map(accepted), [true, false]);
-    assert!(stderr(&done).contains("for b.test, the next hop may be in mysql:"), "{done:?}");
+    assert!(done.status.code() == Some(1) && done.stdout.is_empty(), "{done:?}");
+    assert!(stderr(&done).contains("cannot read the table mysql:"), "{done:?}");
 }
 
 #[test]

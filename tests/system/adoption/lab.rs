@@ -110,12 +110,12 @@ impl Lab {
         self.folder.path().join(name).display().to_string()
     }
 
-    /// Run the import, which must succeed.
+    /// Run the import, which must print a file.
     pub fn import(&self, options: &[&str]) -> Output {
         let folder = self.path("etc");
         let done =
             attempt(PROGRAM, &[&["import", "postfix", "--config-dir", &folder], options].concat());
-        assert!(done.status.success(), "{}", stderr(&done));
+        assert!(matches!(done.status.code(), Some(0 | 3)), "{}", stderr(&done));
         done
     }
 

@@ -16,11 +16,13 @@ const SENDERS: usize = 4;
 struct Listed(BTreeSet<String>);
 
 impl Listed {
-    fn new(errors: &str) -> Self {
-        let notes = errors.lines().filter_map(|line| line.strip_prefix("not exact: "));
-        let subjects = notes.map(|note| {
-            let [_, key, reason] = note.splitn(3, ": ").collect::<Vec<_>>()[..] else { panic!() };
-            reason.strip_prefix("for ").map_or(key, |rest| rest.split(", ").next().unwrap())
+    fn new(file: &str) -> Self {
+        let entries = file.lines().filter_map(|line| line.strip_prefix("#   "));
+        let subjects = entries.filter(|entry| entry.contains(": ")).flat_map(|entry| {
+            let mut fields = entry.split(": ").skip(1);
+            let key = fields.next().unwrap();
+            let affected = fields.next().and_then(|field| field.strip_prefix("for "));
+            affected.unwrap_or(key).split(", ")
         });
         Self(subjects.map(str::to_owned).collect())
     }
@@ -41,6 +43,7 @@ impl Listed {
 fn assert_same(lab: &Lab, options: &[&str], mails: &[Mail], listed_max: usize) -> (String, String) {
     let imported = lab.import(options);
     let (node, errors) = (lab.node(&imported.stdout), stderr(&imported));
+    let file = String::from_utf8(imported.stdout).unwrap();
     node.admin(&["apply", "--dry-run", &lab.path("fleet.toml")]);
     let ask = |(at, mail): (usize, &Mail)| {
         let codes = [("postfix", lab.postfix), ("fleet", node.smtp())];
@@ -54,7 +57,7 @@ fn assert_same(lab: &Lab, options: &[&str], mails: &[Mail], listed_max: usize) -
     });
     lab.await_attempts();
     node.await_empty_queue(4 * SOON);
-    let (arrivals, listed) = (lab.arrivals(), Listed::new(&errors));
+    let (arrivals, listed) = (lab.arrivals(), Listed::new(&file));
     let (mut faults, mut excused, mut delivered, mut rejected) = (String::new(), 0, 0, 0);
     for (at, codes) in codes {
         let [theirs, ours] = ["postfix", "fleet"].map(|name| arrivals.get(&format!("{name} {at}")));
@@ -83,7 +86,7 @@ fn assert_same(lab: &Lab, options: &[&str], mails: &[Mail], listed_max: usize) -
     for example in causes.iter().flat_map(|cause| cause["examples"].as_array().unwrap()) {
         assert!(listed.has(example["name"].as_str().unwrap()), "a false alarm: {example}");
     }
-    (String::from_utf8(imported.stdout).unwrap(), errors)
+    (file, errors)
 }
 
 /// Mostly from an ordinary sender and client, and sometimes from these.
@@ -203,8 +206,8 @@ fn a_site_that_grew_by_hand_keeps_its_replies_next_hops_and_recipients() {
     let clients =
         [[127, 1, 0, 1], [127, 1, 2, 3], [127, 1, 2, 4], [127, 2, 0, 1], [127, 2, 0, 200]];
     let mails = mails(recipient, &words("sample senders"), &clients);
-    let (_, errors) = assert_same(&lab, &[], &mails, 220);
+    let (file, _) = assert_same(&lab, &[], &mails, 220);
     for expected in files["listed"].lines().filter(|line| !line.is_empty()) {
-        assert!(errors.contains(expected), "{expected} is not in:\n{errors}");
+        assert!(file.contains(expected), "{expected} is not in:\n{file}");
     }
 }

@@ -39,7 +39,7 @@ pub enum ExplainCall {
         #[arg(long, value_name = "IP")]
         client: Option<IpAddr>,
     },
-    /// Decide about up to 1,000 envelopes from the tables alone, without DNS or callouts
+    /// Decide about up to 1,000 envelopes from the tables and routes, without callouts
     #[command(skip)]
     Replay {
         /// The answer has a row for each, in the same order
@@ -70,7 +70,7 @@ answers! {
     ExplainCall(admin: &Admin);
     Rcpt { address, from, client } => Explanation =
         rcpt(admin, &address, from.as_deref(), client).await?;
-    Replay { envelopes } => Vec<Replayed> = replay(admin, &envelopes)?;
+    Replay { envelopes } => Vec<Replayed> = replay(admin, &envelopes).await?;
 }
 
 /// The addresses are parsed first, as in an SMTP session; then the policy decides.

@@ -277,6 +277,7 @@ impl Node {
             stats: stats.clone(),
             portal: portal.clone(),
             quotas: Arc::new(Quotas::new(&limits)),
+            message_bytes_max: limits.message_bytes_max,
             own: Arc::new(own),
             surveyor: controllers.surveyor(),
             mta_sts: mta_sts.clone(),

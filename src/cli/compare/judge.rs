@@ -1,16 +1,16 @@
 //! Compares what Postfix did with what the fleet would do. Pure.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use mxfleet_admin::replay::Replayed;
+use mxfleet_admin::replay::{Replayed, Server};
 use mxfleet_base::smtp::Address;
-use mxfleet_cluster::{Route, Server};
 
-use super::messages::Delivery;
+use super::filters::Delivery;
 
 /// The causes that are not the name of a check.
 pub(super) const ROUTE: &str = "route";
+pub(super) const UNREACHABLE: &str = "unusable_route";
 pub(super) const RECIPIENT: &str = "recipient";
 pub(super) const OUTGOING: &str = "outgoing";
 
@@ -18,8 +18,6 @@ pub(super) const OUTGOING: &str = "outgoing";
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Judgment {
     Same,
-    /// The same, if the MX records are still those that Postfix has found.
-    SameByMx,
     /// The same, if the customer's server still accepts the recipient.
     SameByCallout,
     /// A cause, and what differs.
@@ -31,9 +29,9 @@ pub(super) enum Judgment {
 pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) -> Judgment {
     let client = delivery.envelope.client;
     if let Some(rejection) = &fleet.rejection {
-        let is_outgoing = match trusted {
-            [] => fleet.has_own_sender && !delivery.is_relay_domain,
-            _ => client.is_some_and(|ip| trusted.iter().any(|network| network.contains(&ip))),
+        let is_outgoing = match client.filter(|_| !trusted.is_empty()) {
+            Some(ip) => trusted.iter().any(|network| network.contains(&ip)),
+            None => fleet.has_own_sender && !delivery.is_relay_domain,
         };
         if is_outgoing && rejection.check == "served_domain" {
             let client = client.map_or("an unknown client".to_owned(), |ip| ip.to_string());
@@ -45,7 +43,7 @@ pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) ->
     let (Some(recipient), Some(route)) = (&fleet.recipient, &fleet.route) else {
         return Judgment::Same;
     };
-    let Some(relay) = &delivery.relay else { return Judgment::Same };
+    let relay = &delivery.relay;
     if !is_same_address(recipient, &delivery.to) {
         let detail =
             format!("Postfix delivered to {}, the fleet would to {recipient}", delivery.to);
@@ -54,19 +52,19 @@ pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) ->
     let route_differs =
         || Judgment::Differs(ROUTE, format!("Postfix used {relay}, the fleet would use {route}"));
     let Some((name, address, port)) = next_hop(relay) else { return route_differs() };
-    let is_server = |server: &Server| {
-        server.port == port
-            && (server.host.eq_ignore_ascii_case(name) || server.host.parse() == Ok(address))
+    let is_used = |server: &&Server| {
+        let is_named = server.name.eq_ignore_ascii_case(name);
+        let is_same = |at: &SocketAddr| at.port() == port && (is_named || at.ip() == address);
+        server.addresses.iter().any(is_same)
     };
-    // An MX record has a name, and not an address.
-    let may_be_mx = name.parse::<IpAddr>().is_err();
-    match route.parse() {
-        Ok(Route::Servers(servers)) if !servers.iter().any(is_server) => route_differs(),
-        Ok(Route::Servers(_)) if fleet.needs_callout => Judgment::SameByCallout,
-        Ok(Route::Servers(_)) => Judgment::Same,
-        Ok(Route::MxOf { port: Some(other), .. }) if other != port => route_differs(),
-        Ok(Route::Mx | Route::MxOf { .. }) if may_be_mx => Judgment::SameByMx,
-        Ok(Route::Mx | Route::MxOf { .. } | Route::Alias(_)) | Err(_) => route_differs(),
+    let is_unusable = fleet.servers.iter().all(|server| server.addresses.is_empty());
+    let mut named =
+        fleet.servers.iter().filter(|s| is_unusable || s.name.eq_ignore_ascii_case(name));
+    match (fleet.servers.iter().find(is_used), named.find_map(|server| server.problem.clone())) {
+        (Some(_), _) if fleet.needs_callout => Judgment::SameByCallout,
+        (Some(_), _) => Judgment::Same,
+        (None, Some(problem)) => Judgment::Differs(UNREACHABLE, problem),
+        (None, None) => route_differs(),
     }
 }
 
@@ -117,6 +115,14 @@ pub(super) fn explanation(cause: &str) -> (&'static str, &'static str) {
             "the next hop differs",
             "Correct the domain's route, unless you have changed it on purpose. The fleet has no \
              routes for single addresses, and delivers only with SMTP.",
+        ),
+        UNREACHABLE => (
+            "the mail would wait, because this host cannot use the server",
+            "List private networks in delivery.allowed_networks on each host, or correct the route.",
+        ),
+        "message_size" => (
+            "the message is too large",
+            "Raise the domain's message_size_max, or limits.message_bytes_max on each host.",
         ),
         OUTGOING => (
             "Postfix has relayed it from your own clients to strangers",

@@ -19,13 +19,17 @@ pub(super) struct Line<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Event<'a> {
-    /// It arrives with SMTP from a stranger: its name and address.
+    /// It arrives with SMTP from a client with this name and address.
     Received(&'a str, Option<IpAddr>),
-    /// A local program or a client that has logged in submits it.
+    /// A content filter returns it, and names its first client (XFORWARD).
+    Forwarded(&'a str, Option<IpAddr>),
+    /// A client that has logged in submits it.
     Submitted,
-    Sender(&'a str),
+    /// A local program submits it, which may be a content filter.
+    PickedUp,
+    /// Its sender and size.
+    Sender(&'a str, Option<u64>),
     Sent(Sent<'a>),
-    Removed,
 }
 
 /// A successful delivery.
@@ -60,13 +64,13 @@ pub(super) fn parse(line: &str) -> Option<Line<'_>> {
     let event = if let Some(rest) = text.strip_prefix("to=<") {
         Event::Sent(sent(rest, program)?)
     } else if let Some(rest) = text.strip_prefix("from=<") {
-        Event::Sender(rest.split_once(">, ")?.0)
+        let (sender, rest) = rest.split_once(">, ")?;
+        let size = rest.strip_prefix("size=").and_then(|rest| rest.split(',').next()?.parse().ok());
+        Event::Sender(sender, size)
     } else if let Some(rest) = text.strip_prefix("client=") {
         received(rest)?
-    } else if text.starts_with("uid=") {
-        Event::Submitted
     } else {
-        (text == "removed").then_some(Event::Removed)?
+        text.starts_with("uid=").then_some(Event::PickedUp)?
     };
     Some(Line { host, id, event })
 }
@@ -82,9 +86,10 @@ fn received(text: &str) -> Option<Event<'_>> {
     if text.contains(", sasl_username=") {
         return Some(Event::Submitted);
     }
-    let client = text.split_once(", orig_client=").map_or(text, |(_, original)| original);
-    let (name, rest) = client.split_once('[')?;
-    Some(Event::Received(name, rest.split_once(']')?.0.parse().ok()))
+    let original = text.split_once(", orig_client=").map(|(_, original)| original);
+    let (name, rest) = original.unwrap_or(text).split_once('[')?;
+    let event = if original.is_some() { Event::Forwarded } else { Event::Received };
+    Some(event(name, rest.split_once(']')?.0.parse().ok()))
 }
 
 fn sent<'a>(text: &'a str, program: &'a str) -> Option<Sent<'a>> {

@@ -1,98 +1,170 @@
 //! Joins the lines about each message into deliveries. Pure.
 
 use std::collections::HashMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use mxfleet_admin::replay::Envelope;
 
-use super::line::{Event, Line};
+use super::filters::{Delivery, Filters, Part, Seen};
+use super::line::{Event, Line, Sent};
 
-/// Messages in one generation. A log may lack the end of any number of them, so older ones are
-/// forgotten; their later deliveries are compared without sender and client.
+/// Messages in one generation. Older ones are forgotten; their later deliveries are compared
+/// without sender and client.
 const MESSAGES_MAX: usize = 200_000;
-
-/// Mail that Postfix has delivered to one recipient.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Delivery {
-    pub(super) envelope: Envelope,
-    /// The recipient at the next hop.
-    pub(super) to: String,
-    /// `name[address]:port`, or a transport that is not SMTP; `None` for a content filter that has
-    /// returned the message.
-    pub(super) relay: Option<String>,
-    /// Whether Postfix has used the transport of its relay domains.
-    pub(super) is_relay_domain: bool,
-}
-
-/// What a line adds.
-#[derive(Debug)]
-pub(super) enum Seen {
-    Nothing,
-    Inbound(Delivery),
-    /// A delivery of mail that Postfix has written, or that its own users have submitted.
-    Own,
-}
 
 #[derive(Debug, Clone, Default)]
 struct Message {
     /// Without a recipient.
     envelope: Envelope,
-    is_submitted: bool,
+    /// Postfix has written it, or one of its own users or programs.
+    is_own: bool,
+    /// It may come from a content filter.
+    is_returned: bool,
+    /// The line about its arrival was read.
+    has_arrived: bool,
 }
 
-/// The messages that are in Postfix's queue at this point of the log.
+/// The recent messages of the log.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     /// By host and queue ID.
     recent: HashMap<String, Message>,
     older: HashMap<String, Message>,
+    pub(super) filters: Filters,
+}
+
+impl Message {
+    /// A filter hides the client behind the address of the host itself, so that is no fact.
+    fn from_client(name: &str, client: Option<IpAddr>) -> Self {
+        let is_local =
+            client.is_some_and(|ip| ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST);
+        let client_name = Some(name.to_owned()).filter(|name| name != "unknown" && !is_local);
+        let envelope =
+            Envelope { client: client.filter(|_| !is_local), client_name, ..Envelope::default() };
+        Self { envelope, is_own: false, is_returned: is_local, has_arrived: true }
+    }
 }
 
 impl Messages {
-    pub(super) fn see(&mut self, Line { host, id, event }: Line<'_>) -> Seen {
+    /// Returns the deliveries that are complete with this line.
+    pub(super) fn see(&mut self, Line { host, id, event }: Line<'_>) -> Vec<Seen> {
         let key = [host, " ", id].concat();
         let known = self.recent.remove(&key).or_else(|| self.older.remove(&key));
-        let (mut message, mut seen) = (known.unwrap_or_default(), Seen::Nothing);
+        let (mut message, mut seen) = (known.unwrap_or_default(), Vec::new());
+        let own = Message { is_own: true, has_arrived: true, ..Message::default() };
         match event {
-            Event::Removed => return seen,
-            Event::Submitted => message = Message { is_submitted: true, ..Message::default() },
-            Event::Received(name, client) => {
-                let client_name = Some(name.to_owned()).filter(|name| name != "unknown");
-                let envelope = Envelope { client, client_name, ..Envelope::default() };
-                message = Message { envelope, is_submitted: false };
+            Event::Submitted => message = own,
+            Event::PickedUp => message = Message { is_returned: true, ..own },
+            Event::Received(name, client) => message = Message::from_client(name, client),
+            Event::Forwarded(name, client) => {
+                message = Message { is_returned: true, ..Message::from_client(name, client) };
             }
-            Event::Sender(sender) => {
+            Event::Sender(sender, bytes) => {
                 let is_notice = sender.is_empty() || sender.starts_with("double-bounce@");
-                message.is_submitted |= is_notice && message.envelope.client.is_none();
+                // Short queue IDs are used again.
+                if message.envelope.sender.as_ref().is_some_and(|known| known != sender) {
+                    message = Message::default();
+                }
+                message.is_own |= is_notice && !message.has_arrived;
                 message.envelope.sender = Some(sender.to_owned());
+                message.envelope.bytes = bytes.or(message.envelope.bytes);
             }
-            Event::Sent(sent) => {
-                let is_here = sent.relay.contains("[127.") || sent.relay.contains("[::1]");
-                let next = sent.next_id.filter(|_| is_here).map(|id| [host, " ", id].concat());
-                let returned = next.and_then(|next| self.recent.get_mut(&next));
-                let relay = match returned {
-                    Some(returned) => {
-                        returned.clone_from(&message);
-                        None
-                    }
-                    None if sent.program.ends_with("/lmtp") => Some(format!("lmtp:{}", sent.relay)),
-                    None => Some(sent.relay.to_owned()),
-                };
-                let recipient = sent.original.to_owned();
-                seen = match message.is_submitted {
-                    true => Seen::Own,
-                    false => Seen::Inbound(Delivery {
-                        envelope: Envelope { recipient, ..message.envelope.clone() },
-                        to: sent.to.to_owned(),
-                        relay,
-                        is_relay_domain: sent.program.ends_with("/relay/smtp"),
-                    }),
-                };
-            }
+            Event::Sent(sent) => seen = self.sent(host, &message, &sent),
         }
         if self.recent.len() >= MESSAGES_MAX {
             self.older = std::mem::take(&mut self.recent);
         }
         self.recent.insert(key, message);
         seen
+    }
+
+    fn sent(&mut self, host: &str, message: &Message, sent: &Sent<'_>) -> Vec<Seen> {
+        let kind = if sent.program.ends_with("/lmtp") { "lmtp:" } else { "" };
+        let delivery = Delivery {
+            envelope: Envelope { recipient: sent.original.to_owned(), ..message.envelope.clone() },
+            to: sent.to.to_owned(),
+            relay: [kind, sent.relay].concat(),
+            is_relay_domain: sent.program.ends_with("/relay/smtp"),
+        };
+        let part = Part { delivery, is_own: message.is_own };
+        // A filter on another host shows only in the queue ID of its reply.
+        let next = sent.next_id.and_then(|id| self.recent.get_mut(&[host, " ", id].concat()));
+        let has_returned = next.map(|next| next.is_returned = true).is_some();
+        let is_here =
+            ["[127.0.0.1]", "[::1]", "[private/"].iter().any(|at| sent.relay.contains(at));
+        let is_pipe = !sent.relay.contains('[') && !["local", "virtual"].contains(&sent.relay);
+        if message.is_returned && !has_returned && !sent.program.ends_with("/pipe") {
+            self.filters.add(host, part, true)
+        } else if has_returned || is_here || is_pipe {
+            self.filters.add(host, part, false)
+        } else {
+            vec![part.seen()]
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::line::parse;
+    use super::*;
+
+    const ARRIVAL: &str = "smtpd A1: client=mx.partner.test[192.0.2.9]
+        qmgr A1: from=<a@partner.test>, size=700, nrcpt=1 (queue active)";
+    const DELIVERY: &str = "qmgr B2: from=<a@partner.test>, size=900, nrcpt=1 (queue active)
+        smtp B2: to=<jane@acme.test>, relay=s[192.0.2.25]:25, status=sent (250 ok)";
+
+    /// The client, the recipient and the next hop of each delivery.
+    fn deliveries(log: &[&str]) -> Vec<String> {
+        let (mut messages, mut seen) = (Messages::default(), Vec::new());
+        for (program, text) in log.join("\n").lines().filter_map(|l| l.trim().split_once(' ')) {
+            seen.extend(
+                messages.see(parse(&format!("old1 postfix/{program}[1]: {text}")).unwrap()),
+            );
+        }
+        let text = |seen| match seen {
+            Seen::Inbound(Delivery {
+                envelope: Envelope { client, recipient, .. }, relay, ..
+            }) => {
+                format!("{client:?} {recipient} {relay}")
+            }
+            Seen::Skipped => "skipped".to_owned(),
+        };
+        let mut all: Vec<_> = seen.into_iter().chain(messages.filters.finish()).map(text).collect();
+        all.sort();
+        all
+    }
+
+    #[test]
+    fn mail_through_a_filter_is_one_delivery_whichever_part_is_logged_first() {
+        let expected = "Some(192.0.2.9) info@acme.test s[192.0.2.25]:25";
+        let to = "to=<jane@acme.test>, orig_to=<info@acme.test>, relay=";
+        for (filter, back) in [
+            (format!("pipe A1: {to}scan, status=sent (done)"), "pickup B2: uid=7 from=<a>"),
+            (
+                format!("smtp A1: {to}f[127.0.0.1]:10024, status=sent (250 ok)"),
+                "smtpd B2: client=localhost[127.0.0.1]",
+            ),
+        ] {
+            assert_eq!(deliveries(&[ARRIVAL, &filter, back, DELIVERY]), [expected]);
+            assert_eq!(deliveries(&[ARRIVAL, back, DELIVERY, &filter]), [expected]);
+            let kept = filter.replace("jane", "joe");
+            assert_eq!(
+                deliveries(&[ARRIVAL, &filter, &kept, back, DELIVERY]),
+                [expected, "skipped"]
+            );
+            assert_eq!(deliveries(&[ARRIVAL, &filter]).len(), 1, "it may be no filter");
+        }
+        let remote = format!("smtp A1: {to}f[10.0.0.5]:10024, status=sent (250 queued as B2)");
+        assert_eq!(
+            deliveries(&[ARRIVAL, "smtpd B2: client=f[10.0.0.5]", &remote, DELIVERY]),
+            [expected]
+        );
+    }
+
+    #[test]
+    fn mail_of_local_programs_is_skipped_and_a_client_behind_a_proxy_is_unknown() {
+        assert_eq!(deliveries(&["pickup B2: uid=0 from=<root>", DELIVERY]), ["skipped"]);
+        let behind_proxy = deliveries(&["smtpd B2: client=localhost[127.0.0.1]", DELIVERY]);
+        assert_eq!(behind_proxy, ["None jane@acme.test s[192.0.2.25]:25"]);
     }
 }

@@ -1,7 +1,9 @@
 //! `mxfleet compare`: replays the deliveries in Postfix's log against the fleet's tables.
 //!
-//! **Invariant:** it causes no callout, DNS query, count or entry in the blacklist.
+//! **Invariant:** it causes no callout, count or entry in the blacklist. Only routes are looked up
+//! in DNS.
 
+mod filters;
 mod input;
 mod judge;
 mod line;
@@ -22,16 +24,17 @@ use mxfleet_admin::explain::ExplainCall;
 use mxfleet_admin::replay::{ENVELOPES_MAX, Replayed};
 use serde::Deserialize;
 
-use self::messages::{Delivery, Messages, Seen};
+use self::filters::{Delivery, Seen};
+use self::messages::Messages;
 use self::report::Tally;
 use super::output::{StatusLine, clean, write_json, write_out};
 use super::{EXIT_DIFFERS, Output};
 
 /// The options of `compare`.
 #[derive(Debug, Args)]
-#[command(after_help = "Nothing is sent, looked up in DNS or counted. So DNS lists, filters and \
-    callouts are not compared. Exits with 3 if the fleet would reject mail that Postfix has \
-    delivered.\n\n\
+#[command(after_help = "Nothing is sent or counted, and only routes are looked up in DNS. So DNS \
+    lists, filters and callouts are not compared. Exits with 0 only if deliveries were compared and \
+    all would arrive alike, and with 3 if not.\n\n\
     Examples:\n  \
     mxfleet compare /var/log/mail.log*\n  \
     journalctl -u 'postfix*' | mxfleet compare -")]
@@ -84,7 +87,7 @@ pub(super) fn compare(
     let mut comparison =
         Comparison { args, client, status, messages, waiting: HashMap::new(), tally };
     let read = args.logs.iter().try_for_each(|path| comparison.read(path));
-    let asked = read.and_then(|()| comparison.ask());
+    let asked = read.and_then(|()| comparison.finish());
     comparison.status.clear();
     asked?;
     let report = comparison.tally.finish(args.examples);
@@ -96,7 +99,8 @@ pub(super) fn compare(
     if report.compared == 0 {
         eprintln!("warning: the log has no delivery of mail from strangers, so it proves nothing");
     }
-    Ok(if report.rejected > 0 { EXIT_DIFFERS.into() } else { ExitCode::SUCCESS })
+    let is_proven = report.compared > 0 && report.rejected + report.different == 0;
+    Ok(if is_proven { ExitCode::SUCCESS } else { EXIT_DIFFERS.into() })
 }
 
 impl Comparison<'_> {
@@ -111,17 +115,32 @@ impl Comparison<'_> {
             self.tally.report.lines += 1;
             let line = line::parse(text);
             is_usable = is_usable || line.is_some() || line::is_of_postfix(text);
-            match line.map_or(Seen::Nothing, |line| self.messages.see(line)) {
-                Seen::Nothing => {}
-                Seen::Own => self.tally.report.skipped += 1,
-                Seen::Inbound(delivery) => *self.waiting.entry(delivery).or_default() += 1,
-            }
-            if self.waiting.len() >= ENVELOPES_MAX { self.ask() } else { Ok(()) }
+            let seen = line.map(|line| self.messages.see(line)).unwrap_or_default();
+            self.add(seen)
         })?;
         // Just after its rotation, the newest of several logs is empty.
         let is_empty = self.tally.report.lines == lines_before;
         ensure!(is_usable || is_empty, "{} has no line of Postfix's log", path.display());
         Ok(())
+    }
+
+    fn add(&mut self, seen: Vec<Seen>) -> anyhow::Result<()> {
+        for seen in seen {
+            match seen {
+                Seen::Skipped => self.tally.report.skipped += 1,
+                Seen::Inbound(delivery) => *self.waiting.entry(delivery).or_default() += 1,
+            }
+            if self.waiting.len() >= ENVELOPES_MAX {
+                self.ask()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self) -> anyhow::Result<()> {
+        let rest = self.messages.filters.finish();
+        self.add(rest)?;
+        self.ask()
     }
 
     fn ask(&mut self) -> anyhow::Result<()> {

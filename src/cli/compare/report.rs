@@ -19,12 +19,10 @@ pub(super) struct Report {
     /// Mail from strangers that Postfix has delivered.
     pub(super) compared: u64,
     pub(super) rejected: u64,
-    /// Accepted, but delivered to another server or recipient.
-    different: u64,
+    /// Accepted, but delivered to another server or recipient, or not at all.
+    pub(super) different: u64,
     /// Outgoing mail, local mail and bounces.
     pub(super) skipped: u64,
-    /// Routes by MX records, which are not looked up.
-    by_mx: u64,
     /// Accepted if the customer's server agrees, which is not asked.
     by_callout: u64,
     causes: Vec<Cause>,
@@ -75,7 +73,6 @@ impl Tally {
         }
         let (counter, is_rejected, cause, detail) = match judgment {
             Judgment::Same => return,
-            Judgment::SameByMx => return report.by_mx += deliveries,
             Judgment::SameByCallout => return report.by_callout += deliveries,
             Judgment::Rejected(cause, reply) => (&mut report.rejected, true, cause, reply),
             Judgment::Differs(OUTGOING, how) => (&mut report.skipped, false, OUTGOING.into(), how),
@@ -138,12 +135,12 @@ impl Report {
             counted(self.lines, "line"),
         ));
         for (count, what) in [
-            (self.skipped, "of outgoing mail, local mail or bounces: not compared"),
-            (self.by_mx, "by MX records: the records were not looked up"),
+            (self.skipped, "of outgoing, local or filtered mail, or of bounces: not compared"),
             (self.by_callout, "with a callout: the server was not asked"),
         ] {
             lines.extend((count > 0).then(|| format!("{} {what}.", deliveries(count))));
         }
+        lines.push("DNS lists, sender domains and filters were not compared.".to_owned());
         lines.join("\n")
     }
 }

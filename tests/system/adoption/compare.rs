@@ -104,5 +104,5 @@ fn what_postfix_delivered_and_the_fleet_would_not_is_listed_by_cause() {
 
     let imported = lab.node(&lab.import(&[]).stdout);
     let left = ["outgoing 1 friend@partner.test", "recipient 1 old@beta.test"];
-    assert_eq!(compare(&imported, &[&log]), (Some(0), left.map(str::to_owned).to_vec()));
+    assert_eq!(compare(&imported, &[&log]), (Some(3), left.map(str::to_owned).to_vec()));
 }

@@ -12,6 +12,12 @@ impl Settings {
         self.get(service::DOMAIN)
     }
 
+    /// The address that customers get mail from, and can write to, if there is one.
+    pub fn service_address(&self) -> Option<String> {
+        let support = || Some(format!("support@{}", self.service_domain()?));
+        self.get(service::ADDRESS).map(str::to_owned).or_else(support)
+    }
+
     /// The addresses of the operators.
     pub fn operators(&self) -> impl Iterator<Item = &str> {
         addresses(self.get(service::OPERATORS))

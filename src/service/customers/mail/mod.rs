@@ -178,9 +178,9 @@ impl Mailer {
 
     /// The sender of notifications.
     pub fn sender(&self, state: &State) -> Result<Address, MailError> {
-        let address = state.settings().get(settings::service::ADDRESS).unwrap_or_default();
+        let address = state.settings().service_address().unwrap_or_default();
         let fallback = format!("postmaster@{}", self.hostname);
-        let parsed = Address::parse(address, true).or_else(|_| Address::parse(&fallback, true));
+        let parsed = Address::parse(&address, true).or_else(|_| Address::parse(&fallback, true));
         parsed.map_err(|_| MailError::NoSender)
     }
 }

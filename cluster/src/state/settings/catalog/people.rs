@@ -62,8 +62,8 @@ super::settings! {
             name: "service.address", default: "",
             kind: SettingKind::MailAddresses { max: 1 },
             about: "sender of mail to customers, and the address that receives their replies",
-            caution: "when empty, this mail comes from postmaster@ at the hostname of the sending \
-                      host; set an address whose mail people read",
+            caution: "when empty, this mail comes from support@ at service.domain, or else from \
+                      postmaster@ at the hostname of the sending host",
         }
         DOMAIN: Option<&'static str> {
             name: "service.domain", default: "", kind: SettingKind::DomainName,

@@ -98,10 +98,11 @@ pub use state::{
     wildcard_parent,
 };
 pub use state::{Availability, Downtime};
-pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
 pub use state::{
-    Need, NotificationCommand, NotificationTemplates, TEMPLATE_BYTES_MAX, USED_NAMES_MAX, UsedNames,
+    DkimKey, Need, NotificationCommand, NotificationTemplates, TEMPLATE_BYTES_MAX, USED_NAMES_MAX,
+    UsedNames,
 };
+pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use state::{Tenure, TraceLogCommand, TraceLogView};
 pub use tasks::{block_in_place, results_of};

@@ -173,6 +173,7 @@ fn notification(call: &NotificationCall) -> Permission {
         }
         NotificationCall::Set { .. }
         | NotificationCall::Reset { .. }
+        | NotificationCall::Dkim { .. }
         | NotificationCall::Test { .. } => Permission::Admin,
     }
 }

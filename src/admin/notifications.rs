@@ -1,11 +1,15 @@
 //! Calls about notifications to customers: their templates, previews and tests.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use futures_util::future::join_all;
+use mxfleet_base::authentication::signing::{self, signing_domain};
 use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{
-    Command, Customer, CustomerStatus, MigrationCommand, Need, NotificationCommand, State,
+    Command, Customer, CustomerStatus, MigrationCommand, Need, NotificationCommand, Proof, State,
     random_id,
 };
 use mxfleet_inbound::policy::contacts::contacts;
@@ -17,10 +21,14 @@ use mxfleet_service::mx::migration_notification;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::time::timeout;
 
 use super::answer::{answers, to_json};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::{Admin, Answer};
+
+/// How long a person waits for name servers.
+const DNS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Calls about notifications.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Subcommand)]
@@ -71,6 +79,13 @@ pub enum NotificationCall {
         #[arg(long, value_name = "ADDRESS")]
         to: Option<String>,
     },
+    /// Print the DNS record of the DKIM key that signs notifications and bounces, and look it up
+    Dkim {
+        /// Sign with a new key from now on. Its record must be published, too
+        #[arg(long)]
+        #[serde(default)]
+        replace: bool,
+    },
 }
 
 /// A notification to look at.
@@ -117,6 +132,17 @@ pub struct PreviewRow {
     pub note: Option<String>,
 }
 
+/// The DNS record of the DKIM key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DkimRecordRow {
+    /// The name of the TXT record.
+    pub name: String,
+    /// Its text. In a zone file, it must be split into strings of at most 255 bytes.
+    pub text: String,
+    /// Whether DNS has it; `null` if DNS does not answer.
+    pub published: Option<bool>,
+}
+
 answers! {
     NotificationCall(admin: &Admin, options: &CallOptions);
     List => Vec<NotificationRow> = {
@@ -133,6 +159,29 @@ answers! {
     };
     Preview(notification) => PreviewRow = preview(admin, &notification).await?;
     Test { notification, to } => PreviewRow = test(admin, &notification, to.as_deref()).await?;
+    Dkim { replace } => Vec<DkimRecordRow> = dkim(admin, replace, &options.actor).await?;
+}
+
+/// One record, or one for each host if the service has no domain.
+async fn dkim(admin: &Admin, replace: bool, actor: &str) -> Answer<Vec<DkimRecordRow>> {
+    let present = admin.view().dkim_key().map(|key| key.selector.clone());
+    if replace || present.is_none() {
+        let created = signing::create_key(&admin.cluster, actor, present).await;
+        created.map_err(|error| ApiError::unavailable(format!("no new key: {error}")))?;
+    }
+    let state = admin.view();
+    let key = state.dkim_key().ok_or_else(|| ApiError::unavailable("there is no key yet"))?;
+    let hostnames = state.hosts().iter().map(|host| host.outbound.hostname.as_str());
+    let hostnames = hostnames.filter(|name| !name.is_empty()).chain([&*admin.mailer.hostname]);
+    let domains: BTreeSet<_> = hostnames.map(|name| signing_domain(&state, name)).collect();
+    let row = async |domain: &String| {
+        let (name, text) = signing::record(key, domain);
+        let record = Proof { name, text };
+        let found = timeout(DNS_TIMEOUT, admin.router.is_published(&record)).await;
+        let published = found.ok().and_then(Result::ok);
+        DkimRecordRow { name: record.name, text: record.text, published }
+    };
+    Ok(join_all(domains.iter().map(row)).await)
 }
 
 fn row(name: NotificationKind, own: Option<&str>) -> NotificationRow {

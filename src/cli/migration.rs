@@ -108,7 +108,8 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
     }
     if row.state == MigrationState::Planned {
         write_out(
-            "\nnext: `mxfleet notification preview migration`, then `mxfleet migration announce`",
+            "\nnext: `mxfleet notification preview migration` and `mxfleet notification dkim`, then \
+             `mxfleet migration announce`",
         )?;
     }
     Ok(())

@@ -2,11 +2,14 @@
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::notifications::{NotificationCall, NotificationRow, PreviewRow};
+use mxfleet_admin::notifications::{DkimRecordRow, NotificationCall, NotificationRow, PreviewRow};
 use mxfleet_admin::protocol::Changed;
 
 use super::output::{clean, write_json, write_out};
 use super::{Output, input};
+
+/// One string of a TXT record (RFC 1035 section 3.3).
+const TXT_STRING_BYTES_MAX: usize = 255;
 
 pub(super) fn run(
     mut call: NotificationCall,
@@ -18,14 +21,17 @@ pub(super) fn run(
         NotificationCall::Preview(notification) | NotificationCall::Test { notification, .. } => {
             notification.template = notification.file.as_deref().map(input::read).transpose()?;
         }
-        NotificationCall::List | NotificationCall::Show { .. } | NotificationCall::Reset { .. } => {
-        }
+        NotificationCall::List
+        | NotificationCall::Show { .. }
+        | NotificationCall::Reset { .. }
+        | NotificationCall::Dkim { .. } => {}
     }
     let request = Call::Notification(call.clone());
     let message = match call {
         NotificationCall::List => return list(&client.call(&request)?, output),
         NotificationCall::Show { .. } => return show(&client.call(&request)?, output),
         NotificationCall::Preview(_) => return preview(&client.call(&request)?, output),
+        NotificationCall::Dkim { .. } => return dkim(&client.call(&request)?, output),
         NotificationCall::Test { .. } => {
             let row: PreviewRow = client.call(&request)?;
             let (customer, to) = (&row.customer, row.to.join(", "));
@@ -60,6 +66,24 @@ fn show(row: &NotificationRow, output: Output) -> anyhow::Result<()> {
     }
     let text = row.template.strip_suffix('\n').unwrap_or(&row.template);
     write_out(&text.split('\t').map(clean).collect::<Vec<_>>().join("\t"))
+}
+
+/// Lines of a zone file.
+fn dkim(rows: &Vec<DkimRecordRow>, output: Output) -> anyhow::Result<()> {
+    if output == Output::Json {
+        return write_json(rows);
+    }
+    for DkimRecordRow { name, text, published } in rows {
+        let state = match published {
+            Some(true) => "This record is published.",
+            Some(false) => "Publish this record, so that receivers can verify our signatures.",
+            None => "This record is needed. DNS does not answer whether it is published.",
+        };
+        let strings = text.as_bytes().chunks(TXT_STRING_BYTES_MAX).map(String::from_utf8_lossy);
+        let strings = strings.collect::<Vec<_>>().join("\" \"");
+        write_out(&clean(&format!("; {state}\n{name}. IN TXT \"{strings}\"")))?;
+    }
+    Ok(())
 }
 
 fn preview(row: &PreviewRow, output: Output) -> anyhow::Result<()> {

@@ -190,8 +190,12 @@ impl Node {
         let policy = policy(&cluster, hostname, &limits, callout).with_webhook(webhook.is_some());
         let policy = Arc::new(policy);
         let serving = Serving::default();
-        let mailer =
-            Mailer { spool: spool.clone(), deliveries: queue.clone(), hostname: hostname.clone() };
+        let mailer = Mailer {
+            cluster: cluster.clone(),
+            spool: spool.clone(),
+            deliveries: queue.clone(),
+            hostname: hostname.clone(),
+        };
         let name = &config.node.name;
         let portal = Portal::new(cluster.clone(), name, mailer.clone(), trace.clone());
         let incidents = Incidents::new(incidents::Parts {

@@ -56,3 +56,16 @@ impl Signer {
         format!("DKIM-Signature: {}\r\n{message}", value.replace('\n', "\r\n"))
     }
 }
+
+/// OpenDKIM's verdict on a message, if DNS has only this TXT record.
+pub fn is_verified(message: &[u8], name: &str, text: &str) -> bool {
+    let folder = scratch();
+    let file = |name: &str, contents: &[u8]| {
+        std::fs::write(folder.path().join(name), contents).unwrap();
+        folder.path().join(name).display().to_string()
+    };
+    let keys = file("keys", format!("{name} {text}\n").as_bytes());
+    let config = file("opendkim.conf", format!("Mode v\nTestPublicKeys {keys}\n").as_bytes());
+    let printed = output("/usr/sbin/opendkim", &["-x", &config, "-t", &file("message", message)]);
+    printed.contains("succeeded")
+}

@@ -45,6 +45,7 @@ mod delivery {
     mod real_servers;
     mod return_paths;
     mod shared_servers;
+    mod signatures;
     mod wildcards;
 }
 

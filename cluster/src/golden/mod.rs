@@ -182,6 +182,10 @@ fn blacklist_and_lists() -> Vec<Command> {
         }),
         Command::Recipients(RecipientsCommand::Remove { domain: name() }),
         Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![4; 60] }),
+        Command::DkimKey {
+            key: crate::DkimKey { selector: name(), public: vec![5], sealed: vec![6; 60] },
+            replaces: None,
+        },
         Command::Domain(DomainCommand::Add(Domain { name: "tagged.test".to_owned(), ..domain() })),
         Command::Domain(DomainCommand::Set {
             name: "tagged.test".to_owned(),

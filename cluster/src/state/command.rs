@@ -11,8 +11,8 @@ pub use batch::Edit;
 
 use super::{
     BlacklistCommand, CertificateCommand, ClusterCommand, ConnectionReport, CustomerCommand,
-    DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand, LossCommand,
-    MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, NotificationCommand,
+    DkimKey, DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand,
+    LossCommand, MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, NotificationCommand,
     OperatorCommand, RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey,
     SenderCommand, SettingCommand, TrafficCount, UsedNames,
 };
@@ -138,6 +138,12 @@ pub enum Command {
     },
     /// Records for the audit log of what happened on one host.
     Audit(Vec<AuditEvent>),
+    /// A new key that signs generated mail. The outcome is 0 if another one was faster.
+    DkimKey {
+        key: DkimKey,
+        /// The selector of the present key.
+        replaces: Option<String>,
+    },
 }
 
 impl Command {
@@ -164,7 +170,11 @@ impl Command {
             Self::Notification(command) => Some(command.summary()),
             Self::Incident(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
+            Self::DkimKey { key, replaces: Some(_) } => {
+                Some(format!("notification dkim --replace: selector {}", key.selector))
+            }
             Self::MtaSts(_)
+            | Self::DkimKey { replaces: None, .. }
             | Self::ReturnPath(_)
             | Self::Traffic { .. }
             | Self::Observations { .. }
@@ -205,6 +215,7 @@ impl Command {
             | Self::MtaSts(_)
             | Self::Notification(_)
             | Self::Incident(_)
+            | Self::DkimKey { .. }
             | Self::ReturnPath(_)
             | Self::Traffic { .. }
             | Self::Observations { .. }

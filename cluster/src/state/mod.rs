@@ -17,6 +17,7 @@ mod collections;
 mod command;
 mod connections;
 mod customers;
+mod dkim;
 mod domains;
 mod effect;
 mod error;
@@ -67,6 +68,7 @@ pub use connections::{
     CONNECTION_REPORTS_MAX, ConnectionReport, ConnectionShare, ConnectionsView, HostShare,
 };
 pub use customers::{Customer, CustomerCommand, CustomerStatus, Customers};
+pub use dkim::DkimKey;
 pub use domains::{
     Claim, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Extension, Extensions,
     MtaStsMode, NoExtension, OptionValue, OutageRecipients, Proof, ReturnPath, Score, SenderRules,
@@ -137,6 +139,7 @@ pub struct State {
     /// Derived from the settings.
     filters: ConfiguredFilters,
     return_paths: ReturnPaths,
+    dkim_key: Option<std::sync::Arc<DkimKey>>,
     connections: connections::Connections,
     settings: Settings,
     hosts: Hosts,
@@ -262,6 +265,7 @@ impl State {
             Command::Sender(command) => command.apply(self),
             Command::MtaSts(command) => command.apply(self),
             Command::Notification(command) => command.apply(self),
+            Command::DkimKey { key, replaces } => key.put(self, replaces.as_deref()),
             Command::UsedNames { rows } => {
                 self.all_or_nothing(|state| names::record_usage(state, rows))
             }

@@ -88,6 +88,7 @@ pub(crate) enum Part {
     Availability(super::Availability),
     Access(AccessPart),
     Audit(Vec<AuditEntry>),
+    DkimKey(super::DkimKey),
 }
 
 impl Part {
@@ -112,7 +113,7 @@ impl State {
             customers, domains, recipient_lists, answers, known,
             blacklist, senders, return_paths, connections, settings, hosts, authserv_ids, usages,
             mta_sts, links, notifications, operators, losses, trace_log, failovers, availability,
-            incidents, outages, audit, requests, clock, applied_index,
+            incidents, outages, audit, dkim_key, requests, clock, applied_index,
             // See `name_parts`.
             names: _, assignments: _, traffic: _, certificates: _, migrations: _, notices: _,
             // These are derived.
@@ -157,6 +158,7 @@ impl State {
             .chain(in_pieces(outages.rows()).map(Part::Outages))
             .chain(operators.access_parts().map(Part::Access))
             .chain(audit.pieces().map(Part::Audit))
+            .chain(dkim_key.as_deref().cloned().map(Part::DkimKey))
     }
 
     /// Add a part to a state that is being restored.
@@ -201,6 +203,7 @@ impl State {
             Part::DomainAnswers(rows) => self.answers.restore_domains(rows),
             Part::BlacklistLeaves(leaves) => self.blacklist.restore_leaves(leaves),
             Part::ReturnPaths(keys) => self.return_paths = keys,
+            Part::DkimKey(key) => self.dkim_key = Some(key.into()),
             Part::Links(part) => self.links.restore(part),
             Part::Incidents(part) => self.incidents.restore(part),
             Part::Connections(rows) => self.connections.restore(rows),

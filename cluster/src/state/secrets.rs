@@ -1,6 +1,8 @@
 //! Secrets in the state that the vault has sealed.
 
-use super::{ReturnKey, State};
+use std::sync::Arc;
+
+use super::{DkimKey, ReturnKey, State};
 
 /// A secret that [`crate::Cluster::seal`] encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +30,9 @@ impl State {
         for key in self.return_paths.keys_mut() {
             visit(&ReturnKey::about(key.number), &mut key.sealed);
         }
+        if let Some(key) = &mut self.dkim_key {
+            visit(DkimKey::ABOUT, &mut Arc::make_mut(key).sealed);
+        }
     }
 }
 
@@ -51,7 +56,9 @@ mod tests {
         let keys = (1..=2).map(|number| {
             Command::ReturnPath(ReturnPathCommand::AddKey { number, sealed: vec![9; 60] })
         });
-        for (id, command) in (1_u32..).zip([put].into_iter().chain(keys)) {
+        let key = DkimKey { selector: "s".to_owned(), public: vec![2], sealed: vec![3] };
+        let dkim = Command::DkimKey { key, replaces: None };
+        for (id, command) in (1_u32..).zip([put, dkim].into_iter().chain(keys)) {
             let request = Request::new(id.into(), "ops", UnixTime::from_ms(id.into()), command);
             state.apply(id.into(), &request).unwrap();
         }
@@ -59,7 +66,7 @@ mod tests {
         let found = state.sealed_secrets();
         let about: Vec<&[u8]> = found.iter().map(|secret| secret.about.as_slice()).collect();
         let keys = [2, 1].map(ReturnKey::about);
-        assert_eq!(about, [b"mx-a.relay.test".as_slice(), &keys[0], &keys[1]]);
+        assert_eq!(about, [b"mx-a.relay.test".as_slice(), &keys[0], &keys[1], DkimKey::ABOUT]);
         assert!(found.iter().all(|secret| secret.sealed == secret.about));
     }
 }

@@ -15,6 +15,7 @@ mod dmarc;
 mod evidence;
 pub mod fuzzing;
 mod header;
+pub mod signing;
 mod silence;
 mod spf;
 mod tags;

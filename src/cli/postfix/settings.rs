@@ -49,7 +49,8 @@ pub(super) fn values(site: &Site, notes: &mut Notes) -> Values {
 
 /// The limit for each domain, if that of Postfix is below that of a host.
 pub(super) fn size_limit(config: &Config, notes: &mut Notes) -> Option<u64> {
-    let theirs = config.of_server("message_size_limit").parse::<u64>().ok().filter(|bytes| *bytes > 0);
+    let theirs =
+        config.of_server("message_size_limit").parse::<u64>().ok().filter(|bytes| *bytes > 0);
     let ours = Limits::default().message_bytes_max;
     if theirs.is_none_or(|theirs| theirs > ours) {
         let cause = "Postfix accepts larger messages; set limits.message_bytes_max on each host";

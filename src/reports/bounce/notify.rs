@@ -15,7 +15,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use mxfleet_base::authentication::{Authenticator, Client};
+use mxfleet_base::authentication::{Authenticator, Client, signing};
 use mxfleet_base::smtp::{
     Address, Authentication, DsnKind, Enhanced, Envelope, Generated, GeneratedKind,
 };
@@ -321,7 +321,7 @@ impl Notifier {
             text: &beginning,
             bytes: message.stored_bytes(),
         };
-        let text = dsn::compose(&report);
+        let text = signing::signed(&self.cluster, &self.hostname, dsn::compose(&report));
         let recipients = reports.iter().map(|report| report.recipient).collect();
         let kind = GeneratedKind::Dsn(kind);
         let generated = Generated { kind, id: key.to_string(), recipients };

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_base::authentication::signing::signed;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::smtp::{
@@ -354,7 +355,8 @@ impl Inbox {
             site: view.settings().get(settings::site::URL).unwrap_or_default(),
         };
         let (text, smtputf8) = (answer.text(), answer.needs_smtputf8());
-        draft.push(text.as_bytes()).await?;
+        let text = signed(&self.notifier.cluster, &self.notifier.hostname, text.into_bytes());
+        draft.push(&text).await?;
         let envelope = self.envelope(std::iter::once(to), text.is_ascii(), smtputf8);
         Ok(Some((draft, forwarding.generated(OperatorMail::Acknowledgement, envelope))))
     }

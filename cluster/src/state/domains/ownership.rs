@@ -97,7 +97,7 @@ pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
         settings: _, hosts: _, authserv_ids: _, names: _, assignments: _, usages: _, traffic: _,
         certificates: _, migrations: _, notices: _, links: _, notifications: _, operators: _,
         losses: _, trace_log: _, failovers: _, availability: _, requests: _, clock: _,
-        applied_index: _,
+        dkim_key: _, applied_index: _,
     } = state;
     domains.former.add(name, owner, *request_time);
     domains.restore_list(name, 0);

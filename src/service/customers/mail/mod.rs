@@ -9,7 +9,7 @@ pub mod template;
 mod tests;
 pub(crate) mod variables;
 
-use mxfleet_cluster::{Customer, OwnerId, State, domain_of, settings};
+use mxfleet_cluster::{Cluster, Customer, OwnerId, State, domain_of, settings};
 
 pub use self::examples::example;
 pub use self::kind::NotificationKind;
@@ -17,6 +17,7 @@ pub use self::notification::{Notification, paragraph};
 pub use self::sandbox::check as check_template;
 pub use self::template::TemplateError;
 use self::variables::{KindVariables, Variables};
+use mxfleet_base::authentication::signing;
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_delivery::worker::QueueManager;
@@ -25,6 +26,8 @@ use mxfleet_spool::{Spool, SpoolError};
 /// Puts notifications into this host's queue. Clones share it.
 #[derive(Clone)]
 pub struct Mailer {
+    /// Has the DKIM key.
+    pub cluster: Cluster,
     /// The queue on disk.
     pub spool: Spool,
     /// The queue in memory.
@@ -155,7 +158,13 @@ impl Mailer {
         let domain = state.settings().get(settings::mx::ZONE).unwrap_or(from.domain());
         notification.id = format!("{}@{domain}", notification.id);
         let service = state.settings().get(settings::site::TITLE);
+        if self.cluster.view().dkim_key().is_none()
+            && let Err(error) = signing::create_key(&self.cluster, "node", None).await
+        {
+            tracing::warn!(%error, "cannot create the DKIM key");
+        }
         let text = notification.render(service, &from, to, wall_time());
+        let text = signing::signed(&self.cluster, &self.hostname, text);
         let smtputf8 = notification::needs_smtputf8(&from, to);
         let mut message = self.spool.begin(text.len() as u64)?;
         message.push(&text).await?;

@@ -43,6 +43,7 @@ impl Bench {
     async fn announced() -> Self {
         let world = World::on(&SimFs::new());
         let mailer = Mailer {
+            cluster: world.cluster.clone(),
             spool: world.spool.clone(),
             deliveries: world.deliveries.clone(),
             hostname: "mx1.relay.test".to_owned(),

@@ -106,6 +106,7 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
         write_out("")?;
         print_customers(&customers, all, output)?;
     }
+    print_unreached(&customers, all)?;
     if row.state == MigrationState::Planned {
         write_out(
             "\nnext: `mxfleet notification preview migration` and `mxfleet notification dkim`, then \
@@ -113,6 +114,27 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
         )?;
     }
     Ok(())
+}
+
+/// The customers whom the operator must reach in another way.
+fn print_unreached(customers: &[&MigrationCustomerRow], all: bool) -> anyhow::Result<()> {
+    let line = |row: &&MigrationCustomerRow| {
+        let why = match row.notified {
+            NotificationState::NoContact => "it has no contact".to_owned(),
+            state => format!("{}: {}", word(state), row.reply.as_ref()?),
+        };
+        Some(format!("  {}: {why}", row.customer))
+    };
+    let mut lines: Vec<String> = customers.iter().filter_map(line).collect();
+    if lines.is_empty() {
+        return Ok(());
+    }
+    let heading = format!("{} not reached", counted(lines.len() as u64, "customer"));
+    lines.truncate(if all { usize::MAX } else { SHOWN_MAX });
+    write_out(&clean(&format!(
+        "\n{heading}; correct the contacts, and run `mxfleet migration remind`:\n{}",
+        lines.join("\n")
+    )))
 }
 
 /// The state of a migration in numbers.
@@ -140,8 +162,10 @@ fn summary(row: &MigrationRow) -> String {
         ));
     }
     lines.push(format!(
-        "emails: {} sent, {} not sent yet, {} customers without a contact",
+        "emails: {} sent, {} failed, {} queued, {} not sent yet, {} customers without a contact",
         notified(NotificationState::Sent),
+        notified(NotificationState::Failed),
+        notified(NotificationState::Queued) + notified(NotificationState::Deferred),
         notified(NotificationState::NotYet),
         notified(NotificationState::NoContact),
     ));

@@ -219,6 +219,10 @@ fn migrations(at: UnixTime) -> Vec<MigrationCommand> {
             customers: vec!["acme".to_owned()],
             without_contact: vec!["bolt".to_owned()],
         },
+        MigrationCommand::Attempted {
+            mail: crate::MigrationMail { migration: 1, round: 1, customer: "acme".to_owned() },
+            result: crate::NotificationResult::Failed(title()),
+        },
         MigrationCommand::Surveyed {
             migration: 1,
             rows: vec![SurveyRow {

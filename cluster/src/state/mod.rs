@@ -90,8 +90,8 @@ pub use incidents::{
 pub use links::{LinkCommand, LinkRequest, LinksView};
 pub use losses::{LossCommand, Losses};
 pub use migrations::{
-    Migration, MigrationCommand, MigrationStage, MigrationStep, MigrationsView, Need, Notified,
-    Survey, SurveyRow,
+    Migration, MigrationCommand, MigrationMail, MigrationStage, MigrationStep, MigrationsView,
+    Need, NotificationResult, Notified, Survey, SurveyRow,
 };
 pub use mta_sts::{MtaStsCommand, MtaStsPolicy, MtaStsView, MtaStsWait};
 pub use names::{

@@ -127,6 +127,8 @@ pub struct MigrationCustomerRow {
     /// Whether it has to change its MX records; `null` if they could not be looked up.
     pub must_act: Option<bool>,
     pub notified: NotificationState,
+    /// The reply or error, if its last notification is deferred or has failed.
+    pub reply: Option<String>,
     pub records: MxRecords,
     /// Domains whose MTA-STS policy does not allow all of its names, or cannot be read.
     pub disallowed_by: Vec<String>,
@@ -148,6 +150,13 @@ pub enum NotificationState {
     NotYet,
     #[serde(rename = "no contact")]
     NoContact,
+    /// No attempt to deliver its last notification is known.
+    Queued,
+    /// There will be another attempt.
+    Deferred,
+    /// It has reached no contact.
+    Failed,
+    /// A server has accepted it for a contact.
     Sent,
 }
 

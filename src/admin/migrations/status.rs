@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Customer, CustomerStatus, Fleet, FleetHost, Migration, MigrationStage, MigrationStep, Need,
-    Notified, State, Survey, UnixTime, some_of,
+    NotificationResult, Notified, State, Survey, UnixTime, some_of,
 };
 use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::mx::mta_sts;
@@ -111,10 +111,15 @@ fn policies_wait_for(state: &State, migration: &Migration, now: UnixTime) -> Opt
 }
 
 fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
-    let notified = match step.notified {
-        Notified::No => NotificationState::NotYet,
-        Notified::NoContact => NotificationState::NoContact,
-        Notified::Yes { .. } => NotificationState::Sent,
+    let (notified, reply) = match (step.notified, step.result().cloned()) {
+        (Notified::No, _) => (NotificationState::NotYet, None),
+        (Notified::NoContact, _) => (NotificationState::NoContact, None),
+        (Notified::Yes { .. }, result) => match result {
+            None => (NotificationState::Queued, None),
+            Some(NotificationResult::Deferred(why)) => (NotificationState::Deferred, Some(why)),
+            Some(NotificationResult::Failed(why)) => (NotificationState::Failed, Some(why)),
+            Some(NotificationResult::Sent) => (NotificationState::Sent, None),
+        },
     };
     let records = match step.survey {
         Survey::Unknown => MxRecords::Unknown,
@@ -128,6 +133,7 @@ fn customer_row(customer: &str, step: &MigrationStep) -> MigrationCustomerRow {
         after: step.after.clone(),
         must_act: None,
         notified,
+        reply,
         records,
         disallowed_by: step.disallowed_by.clone(),
         would_break: false,

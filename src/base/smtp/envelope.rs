@@ -41,6 +41,9 @@ pub struct Envelope {
     /// Set on notifications to customers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_notification: bool,
+    /// Set on notifications about a migration, whose results the fleet records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Box<mxfleet_cluster::MigrationMail>>,
     /// Header fields with which this relay reports the results of filters, each with its CRLF.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_fields: String,
@@ -105,6 +108,7 @@ impl Envelope {
             authentication: None,
             generated: None,
             is_notification: false,
+            migration: None,
             filter_fields: String::new(),
             insertions: Vec::new(),
             origin: Origin { helo: host.to_owned(), received_at_us, ..Origin::default() },
@@ -138,6 +142,7 @@ impl Envelope {
             authentication: None,
             generated: None,
             is_notification: false,
+            migration: None,
             filter_fields: String::new(),
             insertions: Vec::new(),
             origin: Origin::default(),

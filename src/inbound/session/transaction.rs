@@ -159,6 +159,7 @@ impl Incoming {
             authentication,
             generated: None,
             is_notification: false,
+            migration: None,
             filter_fields: String::new(),
             insertions: Vec::new(),
             origin: Origin {

@@ -9,6 +9,7 @@ pub(crate) mod budget;
 pub(crate) mod dsn;
 mod generated;
 mod local;
+mod migration;
 pub mod notify;
 mod original;
 pub(crate) mod policy;

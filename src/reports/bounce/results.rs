@@ -103,6 +103,9 @@ impl Reporter for ResultReporter {
     }
 
     fn attempted(&self, attempt: &Attempt, result: &RecipientResult) {
+        if let Some(mail) = &attempt.message.envelope.migration {
+            super::migration::report(&self.cluster, mail, &result.verdict);
+        }
         let generated = attempt.message.envelope.generated.as_ref();
         let Some(GeneratedKind::Role(part)) = generated.map(|generated| &generated.kind) else {
             return;

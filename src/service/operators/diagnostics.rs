@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use mxfleet_base::smtp::{Address, Authentication, field};
 use mxfleet_base::system::clock::moment;
 use mxfleet_cluster::{
-    Customer, CustomerStatus, Domain, DomainOptions, MigrationStep, Notified, Survey, UnixTime,
+    Customer, CustomerStatus, Domain, DomainOptions, MigrationStep, NotificationResult, Notified,
+    Survey, UnixTime,
 };
 
 /// Maximum number of customers for an author who is a contact of several.
@@ -150,6 +151,9 @@ fn migration(out: &mut Lines, number: u64, step: &MigrationStep) {
     let notified = match step.notified {
         Notified::No => "not notified yet".to_owned(),
         Notified::NoContact => "not notified: it has no contact".to_owned(),
+        Notified::Yes { at } if matches!(step.result(), Some(NotificationResult::Failed(_))) => {
+            format!("not reached: the notification of {} has failed", moment(at))
+        }
         Notified::Yes { at } => format!("notified on {}", moment(at)),
     };
     let seen = match step.survey {

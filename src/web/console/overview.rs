@@ -10,7 +10,7 @@ use mxfleet_admin::hosts::{HostCall, HostRow};
 use mxfleet_admin::operators::OperatorCall;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
-use mxfleet_cluster::{MigrationStage, State};
+use mxfleet_cluster::{MigrationStage, NotificationResult, State};
 use serde::Deserialize;
 
 use super::attention::{FleetSignals, Problem};
@@ -118,7 +118,7 @@ fn migration(state: &State) -> Option<Markup> {
         // One that has changed its records is not concerned any more.
         if must_act || step.is_notified() {
             concerned += 1;
-            notified += u64::from(step.is_notified());
+            notified += u64::from(step.result() == Some(&NotificationResult::Sent));
             moved += u64::from(!must_act);
         }
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::support::dns::{NameServer, Software};
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::node::{Node, Setup, http_get};
-use crate::support::sink::Sink;
+use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
 use serde_json::Value;
 
@@ -266,4 +266,30 @@ fn every_customer_gets_its_notification_although_leaders_are_killed() {
         ids.values().all(|ids| ids.len() == 1),
         "a repeated notification has the same ID: {ids:?}"
     );
+}
+
+#[test]
+fn the_status_names_the_customers_who_were_not_reached() {
+    let dns = NameServer::start(Software::Bind, &[("other.test", "")]);
+    let sink = Sink::scripted(|step| match step {
+        Step::Rcpt(to) if to.contains("ops@bolt") => Action::Reply("550 5.1.1 has left".into()),
+        Step::Rcpt(to) if to.contains("gone@") => Action::Reply("550 5.1.1 has left".into()),
+        Step::Rcpt(to) if to.contains("ops@slow") => Action::Reply("450 4.2.0 greylisted".into()),
+        _ => Action::Default,
+    });
+    let fleet = fleet(&dns);
+    let node = &fleet.nodes[1];
+    add_customers(node, &sink, &["acme", "bolt", "slow"]);
+    let contacts = ["--contact", "ops@acme.test", "--contact", "gone@acme.test"];
+    node.admin(&[&["customer", "set", "acme"], &contacts[..]].concat());
+    plan(node, "35d");
+    announce(node);
+    let states = || ["acme", "bolt", "slow"].map(|id| status(node)[id]["notified"].clone());
+    eventually("the results", SOON, || states() == ["sent", "failed", "deferred"]);
+    let shown = node.admin(&["migration", "status"]);
+    assert!(shown.contains("1 sent, 1 failed, 1 queued"), "{shown}");
+    assert!(shown.contains("  bolt: failed: 550 5.1.1 has left"), "{shown}");
+    node.admin(&["customer", "set", "bolt", "--contact", "it@bolt.test"]);
+    node.admin(&["migration", "remind"]);
+    await_notification(node, "bolt");
 }

@@ -265,9 +265,11 @@ fn every_customer_is_notified(service: &Service) {
     let ends = format!("{}s", ENDS.as_secs());
     node.admin(&[&words[..], &["--ends", &ends]].concat());
     node.admin(&["migration", "announce"]);
-    eventually("every active customer is notified", LONG, || {
+    let is_broken = |id: &str| BROKEN.iter().any(|customer| format!("c{customer}") == id);
+    let result = |id: &str| if is_broken(id) { "failed" } else { "sent" };
+    eventually("a result for every active customer", LONG, || {
         let steps = service.steps();
-        steps.iter().all(|(id, row)| row["notified"] == "sent" || !id.starts_with('c'))
+        steps.iter().all(|(id, row)| row["notified"] == result(id) || !id.starts_with('c'))
     });
     let steps = service.steps();
     assert!(steps.iter().all(|(id, row)| row["notified"] != "sent" || id.starts_with('c')));

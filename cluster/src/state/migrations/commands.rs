@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{plan, plan_steps};
 use super::queries::record_surveys;
-use super::{Migration, MigrationStage, MigrationStep, Notified, Survey, SurveyRow};
+use super::{
+    Migration, MigrationMail, MigrationStage, MigrationStep, NotificationResult, Notified, Survey,
+    SurveyRow,
+};
 use crate::clocks::UnixTime;
 use crate::state::names::{edit, remove_from_dns};
 use crate::state::text::{counted, some_of};
@@ -63,6 +66,8 @@ pub enum MigrationCommand {
     Cancel,
     /// Update the notice because the date has come but customers still use the old names.
     Overdue,
+    /// Record the result of delivering a notification.
+    Attempted { mail: MigrationMail, result: NotificationResult },
 }
 
 impl MigrationCommand {
@@ -80,7 +85,7 @@ impl MigrationCommand {
             Self::Finish { force: false } => "migration finish".to_owned(),
             Self::Cancel => "migration cancel".to_owned(),
             Self::Overdue => "migration overdue: customers use old names".to_owned(),
-            Self::Notified { .. } | Self::Surveyed { .. } => return None,
+            Self::Notified { .. } | Self::Attempted { .. } | Self::Surveyed { .. } => return None,
         })
     }
 
@@ -89,6 +94,7 @@ impl MigrationCommand {
         match self {
             Self::Plan { text, .. } | Self::Announce { text, .. } => text,
             Self::Notified { .. }
+            | Self::Attempted { .. }
             | Self::Surveyed { .. }
             | Self::Remind
             | Self::Finish { .. }
@@ -107,6 +113,7 @@ impl MigrationCommand {
                 Ok(record_notifications(state, (*migration, *round), customers, without_contact))
             }
             Self::Surveyed { migration, rows } => Ok(record_surveys(state, *migration, rows)),
+            Self::Attempted { mail, result } => Ok(record_result(state, mail, result)),
             Self::Remind => remind(state),
             Self::Finish { force } => finish(state, *force),
             Self::Cancel => cancel(state),
@@ -175,6 +182,27 @@ fn record_notifications(
         changed += 1;
     }
     changed
+}
+
+/// The result may arrive before the record that the notification is queued.
+fn record_result(state: &mut State, mail: &MigrationMail, result: &NotificationResult) -> u64 {
+    let step = state.migrations.step(&mail.customer).filter(|_| state.is_new_result(mail, result));
+    let Some(step) = step.cloned() else { return 0 };
+    let delivery = Some((mail.round, result.clone()));
+    state.migrations.put_step(&mail.customer, MigrationStep { delivery, ..step });
+    1
+}
+
+impl State {
+    /// Whether this result of a notification would change what is known about its customer.
+    pub fn is_new_result(&self, mail: &MigrationMail, result: &NotificationResult) -> bool {
+        let is_newer = |(round, known): &(u32, NotificationResult)| {
+            (mail.round, result.rank()) > (*round, known.rank())
+        };
+        let step = self.migrations.step(&mail.customer);
+        self.migrations.newest().is_some_and(|newest| newest.id == mail.migration)
+            && step.is_some_and(|step| step.delivery.as_ref().is_none_or(is_newer))
+    }
 }
 
 fn remind(state: &mut State) -> Outcome {

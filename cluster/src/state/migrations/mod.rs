@@ -76,6 +76,8 @@ pub struct MigrationStep {
     pub notified: Notified,
     /// The last round of notifications that included it, counted from 1; 0 is none.
     pub round: u32,
+    /// The last result of delivering a notification, with the round of that notification.
+    pub delivery: Option<(u32, NotificationResult)>,
     /// What its MX records contained when they were last checked.
     pub survey: Survey,
     /// New names that its MX records contained then.
@@ -94,6 +96,38 @@ pub enum Notified {
     NoContact,
     /// Its last notification is queued.
     Yes { at: UnixTime },
+}
+
+/// Identifies a notification about a migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationMail {
+    /// The ID of the migration.
+    pub migration: u64,
+    /// The round, counted from 1.
+    pub round: u32,
+    pub customer: String,
+}
+
+/// The result of delivering a notification to the contacts of a customer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NotificationResult {
+    /// An attempt was deferred with this reply or error.
+    Deferred(String),
+    /// It has failed for a contact with this reply or error, and has reached no other one.
+    Failed(String),
+    /// A server has accepted it for a contact.
+    Sent,
+}
+
+impl NotificationResult {
+    /// Results of several attempts and contacts arrive in any order. The highest rank counts.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Deferred(_) => 0,
+            Self::Failed(_) => 1,
+            Self::Sent => 2,
+        }
+    }
 }
 
 /// What a customer's MX records contained when they were last checked.
@@ -123,7 +157,12 @@ pub struct SurveyRow {
 }
 
 impl MigrationStep {
-    /// Whether a notification about the migration was sent to the customer.
+    /// What became of the last notification; `None` before the first attempt.
+    pub fn result(&self) -> Option<&NotificationResult> {
+        self.delivery.as_ref().filter(|(round, _)| *round >= self.round).map(|(_, result)| result)
+    }
+
+    /// Whether a notification about the migration was queued for the customer.
     pub fn is_notified(&self) -> bool {
         matches!(self.notified, Notified::Yes { .. })
     }

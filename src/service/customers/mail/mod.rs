@@ -9,7 +9,7 @@ pub mod template;
 mod tests;
 pub(crate) mod variables;
 
-use mxfleet_cluster::{Cluster, Customer, OwnerId, State, domain_of, settings};
+use mxfleet_cluster::{Cluster, Customer, MigrationMail, State, domain_of, settings};
 
 pub use self::examples::example;
 pub use self::kind::NotificationKind;
@@ -79,6 +79,8 @@ pub struct Draft {
     /// See [`Notification::id`].
     pub id: String,
     pub variables: Variables,
+    /// Set if it is about a migration.
+    pub migration: Option<MigrationMail>,
 }
 
 impl Draft {
@@ -98,7 +100,7 @@ impl Draft {
             replies_are_read: are_replies_read(state),
             facts,
         };
-        Self { kind, id, variables }
+        Self { kind, id, variables, migration: None }
     }
 
     /// The notification that a template makes of it.
@@ -141,16 +143,15 @@ impl Mailer {
         if !are_notifications_on(state) {
             return Err(MailError::Off);
         }
-        let customer = state.customers().owner(&draft.variables.customer_id);
-        self.queue_as_is(state, to, Some(customer), draft.notification(state)?).await
+        self.queue_as_is(state, to, Some(draft), draft.notification(state)?).await
     }
 
-    /// The same for any text, and even during a pilot.
+    /// The same for any text, and even during a pilot. `draft` is what it was made of.
     pub async fn queue_as_is(
         &self,
         state: &State,
         to: &[Address],
-        customer: Option<OwnerId>,
+        draft: Option<&Draft>,
         mut notification: Notification,
     ) -> Result<(), MailError> {
         let from = self.sender(state)?;
@@ -168,9 +169,12 @@ impl Mailer {
         let smtputf8 = notification::needs_smtputf8(&from, to);
         let mut message = self.spool.begin(text.len() as u64)?;
         message.push(&text).await?;
+        let customer = draft.map(|draft| state.customers().owner(&draft.variables.customer_id));
+        let migration = draft.and_then(|draft| draft.migration.clone()).map(Box::new);
         let envelope = Envelope::own(to, &self.hostname, wall_us(), text.is_ascii(), smtputf8)
             .with_owners(state, customer);
-        let queued = message.commit(Envelope { is_notification: true, ..envelope }).await?;
+        let queued =
+            message.commit(Envelope { is_notification: true, migration, ..envelope }).await?;
         self.deliveries.accept(queued);
         Ok(())
     }

@@ -6,7 +6,12 @@ use super::variables::{DomainRecords, Record};
 use super::*;
 
 fn draft(kind: NotificationKind, case: usize) -> Draft {
-    Draft { kind, id: "i".to_owned(), variables: examples::cases(kind)[case].clone() }
+    Draft {
+        kind,
+        migration: None,
+        id: "i".to_owned(),
+        variables: examples::cases(kind)[case].clone(),
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! What a notification about a migration contains. Pure.
 
-use mxfleet_cluster::{Customer, Migration, MigrationStage, MigrationStep, Route, State};
+use mxfleet_cluster::{
+    Customer, Migration, MigrationMail, MigrationStage, MigrationStep, Route, State,
+};
 
 use super::adoption::Lookups;
 use crate::customers::mail::variables::{self, DomainRecords, KindVariables, Record, Time};
@@ -51,5 +53,7 @@ pub fn draft(state: &State, migration: &Migration, customer: &Customer, found: &
         list.push(DomainRecords { name: name.clone(), is_backup, records });
     }
     let id = format!("migration-{}.{}.{}", migration.id, migration.rounds, customer.id);
-    Draft::new(kind, id, state, customer, KindVariables::Migration(facts))
+    let draft = Draft::new(kind, id, state, customer, KindVariables::Migration(facts));
+    let (round, customer) = (migration.rounds, customer.id.clone());
+    Draft { migration: Some(MigrationMail { migration: migration.id, round, customer }), ..draft }
 }

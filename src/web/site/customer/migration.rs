@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 use mxfleet_cluster::{
-    Migration, MigrationStage, MigrationStep, Need, Notified, State as Tables, Survey, UnixTime,
+    Migration, MigrationStage, MigrationStep, Need, NotificationResult, Notified, State as Tables,
+    Survey, UnixTime,
 };
 use mxfleet_service::mx::mta_sts::ask_to_wait;
 
@@ -104,6 +105,9 @@ fn policy(step: &MigrationStep) -> Markup {
 fn notified(step: &MigrationStep) -> Markup {
     html! {
         @match step.notified {
+            Notified::Yes { at } if matches!(step.result(), Some(NotificationResult::Failed(_))) => {
+                "Our message of " (time(at)) " about it could not be delivered to your contacts."
+            }
             Notified::Yes { at } => { "We sent you a message about it on " (time(at)) "." }
             Notified::NoContact => "We could not notify you: we have no contact address of yours.",
             Notified::No => "We will send you a message about it.",

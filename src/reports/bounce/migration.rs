@@ -1,0 +1,36 @@
+//! Records what became of notifications about a migration, which have no sender to bounce to.
+
+use std::time::Duration;
+
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Cluster, MigrationCommand, MigrationMail, NotificationResult};
+use mxfleet_delivery::verdict::Verdict;
+use mxfleet_delivery::worker::excerpt;
+
+/// The pause while the fleet has no quorum.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// Report a result in the background, so that deliveries never wait for a quorum. If this host
+/// stops first, the notification is still shown as queued, and so never as sent by mistake.
+pub(super) fn report(cluster: &Cluster, mail: &MigrationMail, verdict: &Verdict) {
+    let result = match verdict {
+        Verdict::Delivered { .. } => NotificationResult::Sent,
+        Verdict::Retry { failure, .. } => {
+            NotificationResult::Deferred(excerpt(failure.text.clone()))
+        }
+        Verdict::Fail { failure, .. } => NotificationResult::Failed(excerpt(failure.text.clone())),
+    };
+    let is_deferred = matches!(result, NotificationResult::Deferred(_));
+    let (cluster, mail) = (cluster.clone(), mail.clone());
+    tokio::spawn(async move {
+        while cluster.view().is_new_result(&mail, &result) {
+            let command =
+                MigrationCommand::Attempted { mail: mail.clone(), result: result.clone() };
+            // The next attempt reports a deferral again.
+            if cluster.change("migration", wall_time(), command).await.is_ok() || is_deferred {
+                return;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    });
+}

@@ -58,6 +58,12 @@ const WITHOUT_EFFECT: &str = "\
     smtpd_sasl_local_domain smtpd_sasl_security_options broken_sasl_auth_clients \
     master_service_disable";
 
+/// Not converted, and able to change where mail arrives.
+const DIVERTING: &str = "\
+    always_bcc recipient_bcc_maps sender_bcc_maps smtp_generic_maps smtpd_command_filter \
+    sender_dependent_relayhost_maps sender_dependent_default_transport_maps masquerade_classes \
+    smtp_host_lookup smtp_dns_reply_filter";
+
 fn has(list: &str, name: &str) -> bool {
     list.split(' ').any(|item| item == name)
 }
@@ -115,6 +121,12 @@ fn reason(name: &str, value: &str) -> Option<(Risk, &'static str)> {
         "smtpd_forbid_bare_newline" if ["yes", "normalize"].contains(&value) => None,
         "smtp_tls_CApath" if value == "/etc/ssl/certs" => None,
         _ if has(WITHOUT_EFFECT, name) => None,
+        _ if has(DIVERTING, name) => {
+            Some((Risk::Mail, "Postfix may deliver to other recipients or servers than the fleet"))
+        }
+        _ if name == "soft_bounce" || name.ends_with("reject_code") && value.starts_with('4') => {
+            Some((Risk::Mail, "Postfix defers mail that the fleet may reject"))
+        }
         "smtp_sasl_auth_enable" => Some((Risk::Mail, "the fleet does not log in to next hops")),
         "smtpd_tls_cert_file"
         | "smtpd_tls_chain_files"

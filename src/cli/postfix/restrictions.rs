@@ -58,6 +58,8 @@ pub(super) struct Walk<'a> {
     pub(super) reached: BTreeMap<Step, &'a str>,
     /// The checks that were passed over, because the fleet lacks some of their exemptions.
     pub(super) unconverted: BTreeSet<Place>,
+    /// The entries that send the mail, or a copy, to another recipient or server.
+    pub(super) diverted: BTreeSet<Place>,
     /// The exemptions so far in the current list.
     exemptions: Criteria,
 }
@@ -97,7 +99,7 @@ impl Restrictions {
         }
         let permits = |value: &str| match Action::of(value) {
             Action::Permit => true,
-            Action::Reject | Action::Dunno | Action::Unsupported => false,
+            Action::Reject | Action::Dunno | Action::Divert | Action::Unsupported => false,
             Action::Restrictions => {
                 let of_classes = words(value).into_iter().map(|class| config.of_server(class));
                 of_classes.chain([value]).any(exemptions::may_permit)
@@ -140,7 +142,7 @@ impl Restrictions {
         let depth = depth.checked_sub(1)?;
         let is_foreign = matches!(probe, Probe::Foreign(_));
         let is_recipient = is_foreign || matches!(probe, Probe::Recipient(_));
-        // Whether the list has permitted other recipients, so that `reject` concerns recipients.
+        // If the list permits other recipients and nobody else, `reject` concerns recipients.
         let mut selects_recipients = false;
         for step in steps {
             if exemptions::kept_for(step).is_some_and(|kept| !walk.keeps(kept)) {
@@ -152,7 +154,9 @@ impl Restrictions {
             let reject = || Some(End::Reject(Place::new(list, &step.to_string())));
             let end = match step {
                 Step::Permit => return Some(End::Permit),
-                Step::Reject if selects_recipients || is_foreign => {
+                Step::Reject
+                    if is_foreign || selects_recipients && walk.keeps(&[Criterion::Recipient]) =>
+                {
                     return if is_recipient { reject() } else { None };
                 }
                 Step::Reject if walk.entry.is_some() && steps.len() == 1 => reject(),
@@ -222,6 +226,10 @@ impl Restrictions {
                 None
             }
             Action::Dunno => None,
+            Action::Divert => {
+                walk.diverted.insert(place);
+                None
+            }
             Action::Unsupported => {
                 let action = words(&value).first()?.to_ascii_uppercase();
                 walk.reached.insert(Step::Other(format!("the action {action}")), list);

@@ -102,6 +102,7 @@ fn keys(site: &Site, notes: &mut Notes) -> Keys {
 
 const NO_PATTERN: &str = "the fleet has no rules for such a key";
 const EXEMPTED: &str = "a check is left out, because the fleet lacks some exemptions before it";
+const DIVERTED: &str = "the fleet has no actions FILTER, REDIRECT and BCC";
 
 struct Converter<'a> {
     site: &'a Site,
@@ -173,5 +174,6 @@ impl Converter<'_> {
 }
 
 fn unconverted(walk: &Walk<'_>) -> impl Iterator<Item = Note> {
-    walk.unconverted.iter().map(|place| place.note(Risk::Other, EXEMPTED))
+    let diverted = walk.diverted.iter().map(|place| place.note(Risk::Mail, DIVERTED));
+    diverted.chain(walk.unconverted.iter().map(|place| place.note(Risk::Other, EXEMPTED)))
 }

@@ -35,7 +35,9 @@ pub(super) enum Action {
     Permit,
     Reject,
     Dunno,
-    /// One that the fleet does not have, such as `HOLD`.
+    /// The mail, or a copy, goes to another recipient or server.
+    Divert,
+    /// Another one that the fleet does not have, such as `HOLD`.
     Unsupported,
     Restrictions,
 }
@@ -50,8 +52,10 @@ impl Action {
             _ if is_number(value) => Self::Permit,
             "REJECT" => Self::Reject,
             code if is_number(code) && code.starts_with('5') => Self::Reject,
-            "BCC" | "DEFER" | "DEFER_IF_PERMIT" | "DEFER_IF_REJECT" | "DISCARD" | "FILTER"
-            | "HOLD" | "PREPEND" | "REDIRECT" => Self::Unsupported,
+            "BCC" | "FILTER" | "REDIRECT" => Self::Divert,
+            "DEFER" | "DEFER_IF_PERMIT" | "DEFER_IF_REJECT" | "DISCARD" | "HOLD" | "PREPEND" => {
+                Self::Unsupported
+            }
             code if is_number(code) => Self::Unsupported,
             _ => Self::Restrictions,
         }

@@ -64,7 +64,7 @@ fn a_list_that_may_be_incomplete_is_replaced_by_callouts_and_no_secret_is_printe
         ("the source is used", "/users"),
         ("the name of a DNS list has a key", "reject_rbl_client ***.zen.dq.example.net"),
         ("the fleet has no such restriction", "check_policy_service inet:[::1]:10023"),
-        ("the parameter is not converted", "main.cf: soft_bounce"),
+        ("MAIL AT RISK: Postfix defers mail", "main.cf: soft_bounce"),
         ("MAIL AT RISK: the fleet does not log in", "main.cf: smtp_sasl_auth_enable"),
     ] {
         assert!(errors.contains(cause), "{cause} is not in:\n{errors}");
@@ -87,6 +87,32 @@ fn a_table_that_cannot_be_read_is_an_error() {
     let done = import(&folder, None);
     assert!(done.status.code() == Some(1) && done.stdout.is_empty(), "{done:?}");
     assert!(stderr(&done).contains("cannot read the table mysql:"), "{done:?}");
+}
+
+const RELAY: &str = "relay_domains = a.test b.test\nrelayhost = [192.0.2.1]\n";
+
+#[test]
+fn a_final_reject_is_no_recipient_list_if_some_clients_are_exempt() {
+    let accepted = |exemption: &str| {
+        let list = format!("{exemption} check_recipient_access inline:{{abuse@=OK}}, reject");
+        let folder = site(&format!("{RELAY}smtpd_recipient_restrictions = {list}\n"), "");
+        let node = applied(&folder, &import(&folder, None));
+        node.json(&["explain", "rcpt", "jane@b.test"])["accepted"].clone()
+    };
+    assert_eq!(["", "check_client_access inline:{192.0.2.9=OK},"].map(accepted), [false, true]);
+}
+
+#[test]
+fn the_exit_code_shows_whether_mail_would_arrive_elsewhere() {
+    for (line, code) in [
+        ("smtpd_soft_error_limit = 5", 0),
+        ("always_bcc = archive@a.test", 3),
+        ("smtp_generic_maps = inline:{@b.test=@internal.test}", 3),
+        ("smtpd_recipient_restrictions = inline:{ {old@a.test = REDIRECT new@a.test} }", 3),
+    ] {
+        let done = import(&site(&format!("{RELAY}{line}\n"), ""), None);
+        assert_eq!(done.status.code(), Some(code), "{line}: {}", stderr(&done));
+    }
 }
 
 #[test]

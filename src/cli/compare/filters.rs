@@ -77,8 +77,14 @@ impl Filters {
 
     /// Join the parts.
     pub(super) fn finish(&mut self) -> Vec<Seen> {
-        let (waiting, mut seen) = (std::mem::take(&mut self.waiting), Vec::new());
+        let (mut waiting, mut seen) = (std::mem::take(&mut self.waiting), Vec::new());
         self.count = 0;
+        for Parts { entered, returned } in waiting.values_mut() {
+            // A next hop that gets both parts is no filter: they are different messages.
+            let last: HashSet<_> = returned.iter().map(|part| &part.delivery.relay).collect();
+            let direct = entered.extract_if(.., |part| last.contains(&part.delivery.relay));
+            seen.extend(direct.map(Part::seen));
+        }
         let joined = waiting.values().filter(|parts| !parts.returned.is_empty());
         self.known
             .extend(joined.flat_map(|parts| &parts.entered).map(|p| p.delivery.relay.clone()));

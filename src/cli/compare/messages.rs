@@ -162,6 +162,16 @@ mod tests {
     }
 
     #[test]
+    fn a_local_message_with_the_same_addresses_does_not_make_a_mail_store_a_filter() {
+        let store =
+            |id, to| format!("lmtp {id}: to=<{to}>, relay=m[127.0.0.1]:24, status=sent (ok)");
+        let local = "pickup B2: uid=0 from=<a>\nqmgr B2: from=<a@partner.test>, size=9, nrcpt=1";
+        let [jane, joe] = ["jane@box.test", "joe@box.test"].map(|to| store("A1", to));
+        let found = deliveries(&[ARRIVAL, &jane, &joe, local, &store("B2", "jane@box.test")]);
+        assert_eq!(found.iter().filter(|one| *one != "skipped").count(), 2, "{found:?}");
+    }
+
+    #[test]
     fn mail_of_local_programs_is_skipped_and_a_client_behind_a_proxy_is_unknown() {
         assert_eq!(deliveries(&["pickup B2: uid=0 from=<root>", DELIVERY]), ["skipped"]);
         let behind_proxy = deliveries(&["smtpd B2: client=localhost[127.0.0.1]", DELIVERY]);

@@ -33,8 +33,8 @@ use super::{EXIT_DIFFERS, Output};
 /// The options of `compare`.
 #[derive(Debug, Args)]
 #[command(after_help = "Nothing is sent or counted, and only routes are looked up in DNS. So DNS \
-    lists, filters and callouts are not compared. Exits with 0 only if deliveries were compared and \
-    all would arrive alike, and with 3 if not.\n\n\
+    lists, filters, callouts and TLS are not compared. Exits with 0 only if deliveries were compared \
+    and all would arrive alike, and with 3 if not.\n\n\
     Examples:\n  \
     mxfleet compare /var/log/mail.log*\n  \
     journalctl -u 'postfix*' | mxfleet compare -")]

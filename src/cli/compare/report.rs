@@ -140,7 +140,7 @@ impl Report {
         ] {
             lines.extend((count > 0).then(|| format!("{} {what}.", deliveries(count))));
         }
-        lines.push("DNS lists, sender domains and filters were not compared.".to_owned());
+        lines.push("DNS lists, sender domains, filters and TLS were not compared.".to_owned());
         lines.join("\n")
     }
 }

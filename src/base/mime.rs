@@ -181,6 +181,13 @@ impl TextCollector {
     }
 }
 
+/// The decoded value of a field, if it has encoded words (RFC 2047).
+pub(crate) fn decode_words(value: &[u8]) -> Option<String> {
+    memmem::find(value, b"=?")?;
+    let line = [value, b"\n"].concat();
+    Some(parsed(&line, |field| field.parse_unstructured()).into_text()?.into())
+}
+
 /// Further encoded words become plain text, so that they cannot hide an address behind them.
 fn parsed(
     value: &[u8],

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::header::fields;
+use crate::mime::decode_words;
 use crate::smtp::address::domain_to_ascii;
 
 /// The longest domain in UTF-8. IDNA takes quadratic time for longer texts.
@@ -14,6 +15,8 @@ const DOMAIN_BYTES_MAX: usize = 1024;
 const CANDIDATES_MAX: usize = 4;
 /// Their addresses. For each one, the rest of its field may be read.
 const ADDRESSES_MAX: usize = 20;
+/// Parents of an invalid name that are tried, as many as in the tree walk of DMARC.
+const PARENTS_MAX: usize = 7;
 
 /// The domain as A-label; `None` if there is no author, or if there are several in different
 /// domains, of which mail programs may show any (RFC 9989 section 5.3.1).
@@ -38,21 +41,30 @@ pub(super) fn domain(header: &[u8]) -> Option<String> {
 }
 
 /// The domains that a mail program may show if there is no [`domain`]: all that follow an `@` in a
-/// From field, also in quotes. `None` if there are too many to check.
+/// From field, also in quotes and encoded words. `None` if there are too many to check.
 pub(super) fn candidates(header: &[u8]) -> Option<BTreeSet<String>> {
-    let values = fields(header).filter(|field| field.is("From")).map(|field| field.value);
+    let values = || fields(header).filter(|field| field.is("From")).map(|field| field.value);
+    let decoded: Vec<String> = values().filter_map(decode_words).collect();
+    let values = values().chain(decoded.iter().map(String::as_bytes));
     let after_each = |value| memchr::memchr_iter(b'@', value).map(move |at| &value[at + 1..]);
     let mut found = BTreeSet::new();
     for (number, rest) in values.flat_map(after_each).enumerate() {
         let is_in_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b".-".contains(byte);
         let plain = rest.iter().take_while(is_in_name).copied().collect();
         let readings = [Some(plain), take_domain(&mut { rest })].into_iter().flatten();
-        found.extend(readings.filter_map(|name| to_ascii(std::str::from_utf8(&name).ok()?)));
+        found.extend(readings.filter_map(|name| nearest_domain(&String::from_utf8_lossy(&name))));
         if number >= ADDRESSES_MAX || found.len() > CANDIDATES_MAX {
             return None;
         }
     }
     Some(found)
+}
+
+/// The name, or else its longest valid parent: a reader takes `-a.bank.test` for the bank.
+fn nearest_domain(name: &str) -> Option<String> {
+    let name = name.trim_end_matches('.');
+    let dots: Vec<usize> = name.rmatch_indices('.').take(PARENTS_MAX).map(|(at, _)| at).collect();
+    to_ascii(name).or_else(|| dots.iter().rev().find_map(|at| to_ascii(name.get(at + 1..)?)))
 }
 
 /// The A-label of a domain from a stranger, with or without a final dot.
@@ -130,6 +142,21 @@ mod tests {
             assert_eq!(domain(header).as_deref(), Some("acme.test"), "{start}");
         }
         assert_eq!(domain("From: a@Bücher.test").as_deref(), Some("xn--bcher-kva.test"));
+    }
+
+    #[test]
+    fn an_invalid_or_encoded_address_does_not_hide_the_domain_that_a_reader_sees() {
+        for from in [
+            "ceo@-a.bank.test",
+            "ceo@xn--a.bank.test",
+            "ceo@.bank.test",
+            "ceo@bank.test..",
+            "ceo@=?utf-8?q?bank.test?=",
+            "=?utf-8?b?Q0VPIDxjZW9AYmFuay50ZXN0Pg==?=",
+        ] {
+            let found = super::candidates(format!("From: {from}\r\n\r\n").as_bytes()).unwrap();
+            assert!(found.contains("bank.test"), "{from}: {found:?}");
+        }
     }
 
     #[test]

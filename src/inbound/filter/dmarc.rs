@@ -18,7 +18,9 @@ pub(super) fn apply(
     let results = envelope.authentication.as_ref();
     let Some(dmarc) = results.and_then(|results| results.dmarc.as_ref()) else { return Ok(()) };
     let why = || match dmarc.from.as_str() {
-        "" => "the message has several authors, and fails the DMARC policy of one".to_owned(),
+        "" => {
+            "the message fails the DMARC policy of a domain in its ambiguous From field".to_owned()
+        }
         from => format!("the message fails the DMARC policy of {from}"),
     };
     match (mode, dmarc.disposition()) {

@@ -114,10 +114,11 @@ pub fn names_greylisting(reply: &Reply) -> bool {
 /// Exchange rejects the whole message if one of them is unknown.
 pub(crate) fn names_a_recipient(reply: &Reply) -> bool {
     let text = reply.text().to_ascii_lowercase();
-    // RFC 3463: a destination address, a mailbox, or too many recipients.
+    // RFC 3463: a destination address, a mailbox, or too many recipients. With x.2.3, Google rejects
+    // a large message for all recipients.
     matches!(
         reply.enhanced,
-        Some(Enhanced(_, 1, 0..=6 | 10) | Enhanced(_, 2, _) | Enhanced(_, 5, 3))
+        Some(Enhanced(_, 1, 0..=6 | 10) | Enhanced(_, 2, 0..=2 | 4) | Enhanced(_, 5, 3))
     ) || ["recipient", "rcpt", "user", "mailbox", "quota"].iter().any(|word| text.contains(word))
 }
 

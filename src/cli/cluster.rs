@@ -24,6 +24,8 @@ use super::{Output, input};
 
 /// The most characters of a change or an error in the audit log; JSON has the whole text.
 const AUDIT_TEXT_CHARS_MAX: usize = 100;
+/// What follows each command for a stopped node.
+const START: &str = "start the node (with systemd: `systemctl start mxfleet`)";
 
 /// Members, backup and recovery of the fleet.
 #[derive(Debug, Subcommand)]
@@ -101,24 +103,24 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
     match verb {
         OfflineVerb::Init { .. } => {
             Cluster::init(&place, name)?;
-            eprintln!("created a fleet with the host {name}; start it with `mxfleet run`");
+            eprintln!("created a fleet with the host {name}; {START}");
         }
         OfflineVerb::Join { peer, token_file, .. } => {
             let token: Token = read_token(token_file.as_deref())?.parse()?;
             Cluster::join(&place, name, *peer, &token).await?;
-            eprintln!("{name} has joined the fleet; start it with `mxfleet run`");
+            eprintln!("{name} has joined the fleet; {START}");
         }
         OfflineVerb::Restore { file, .. } => {
             let (place, name, file) = (place, name.clone(), file.clone());
             let restore = move || Cluster::restore(&place, &file, &name);
             let orphaned = tokio::task::spawn_blocking(restore).await??;
-            eprintln!("created a fleet from the backup; start this host with `mxfleet run`");
+            eprintln!("created a fleet from the backup; {START}");
             warn_of_orphans(&orphaned);
         }
         OfflineVerb::Recover { .. } => {
             let recovered = tokio::task::spawn_blocking(move || Cluster::recover(&place)).await??;
             write_json(&recovered)?;
-            eprintln!("this host is now the only member; start it with `mxfleet run`");
+            eprintln!("this host is now the only member; {START}");
             warn_of_orphans(&recovered.orphaned);
         }
     }

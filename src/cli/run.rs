@@ -76,6 +76,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
         Err(error) if error.downcast_ref().is_some_and(FleetError::is_permanent) => {
             EXIT_CONFIG.into()
         }
+        Err(error) if error.is::<node::Permanent>() => EXIT_CONFIG.into(),
         Err(_) => EXIT_FAILED.into(),
     }
 }

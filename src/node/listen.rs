@@ -12,6 +12,8 @@ use rustix::io::Errno;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
 
+use super::Permanent;
+
 /// The open listeners.
 pub(super) struct Listeners {
     pub(super) smtp: Vec<TcpListener>,
@@ -24,57 +26,47 @@ pub(super) struct Listeners {
     pub(super) metrics: Option<TcpListener>,
 }
 
-/// Open the listeners of the configuration. Sockets that a supervisor passes under the names
-/// `smtp`, `http`, `console` and `metrics` replace the configured addresses.
+/// Open the listeners of the configuration, which is the only source of their addresses. A socket
+/// that a supervisor passes is used if it has one of these addresses, and is an error otherwise.
 pub(super) fn listen(
     config: &Config,
     mut inherited: Inherited,
     inbound: &Handle,
 ) -> anyhow::Result<Listeners> {
+    let console = config.console.as_ref().map(|console| console.listen);
+    let others = [config.http, console, config.metrics].into_iter().flatten();
+    let all: Vec<SocketAddr> = config.smtp.listen.iter().copied().chain(others).collect();
+    if let Some(address) = inherited.addresses().find(|address| !all.contains(address)) {
+        anyhow::bail!(Permanent(format!(
+            "the supervisor has passed a socket for {address}, but the configuration has no \
+             listener with this address"
+        )));
+    }
+    let mut bind = |address: Option<SocketAddr>, purpose: &str| {
+        let Some(address) = address else { return Ok(None) };
+        let listener = match inherited.remove(address) {
+            Some(passed) => connection::inherit(passed).map(Some),
+            None => open(address, &all),
+        };
+        listener.with_context(|| format!("cannot listen for {purpose} on {address}"))
+    };
     let entered = inbound.enter();
     let mut smtp = Vec::new();
-    for listener in inherited.named("smtp") {
-        smtp.push(connection::inherit(listener).context("cannot use the passed socket for SMTP")?);
-    }
-    let to_bind = if smtp.is_empty() { config.smtp.listen.as_slice() } else { &[] };
-    for address in to_bind {
-        let listener = open(*address, to_bind);
-        let listener = listener.with_context(|| format!("cannot listen for SMTP on {address}"))?;
-        smtp.extend(listener);
+    for address in &config.smtp.listen {
+        smtp.extend(bind(Some(*address), "SMTP")?);
     }
     drop(entered);
     let socket = &config.admin_socket;
     let admin = mxfleet_admin::bind(socket)
         .with_context(|| format!("cannot listen for admin calls on {}", socket.display()))?;
-    let http = bind(inherited.named("http"), config.http, "HTTP")?;
-    let console = config.console.as_ref().map(|console| console.listen);
-    let console = bind(inherited.named("console"), console, "the web console")?;
-    let metrics = bind(inherited.named("metrics"), config.metrics, "metrics")?;
-    if let Some(name) = inherited.left().first() {
-        anyhow::bail!(
-            "a socket has the name {name:?}; valid names are smtp, http, console and metrics"
-        );
-    }
+    let http = bind(config.http, "HTTP")?;
+    let console = bind(console, "the web console")?;
+    let metrics = bind(config.metrics, "metrics")?;
     let http_networks = Networks {
         proxies: config.http_proxies.clone(),
         exempt: config.smtp.exempt_networks.clone(),
     };
     Ok(Listeners { smtp, inbound: inbound.clone(), admin, http, http_networks, console, metrics })
-}
-
-fn bind(
-    inherited: Vec<std::net::TcpListener>,
-    address: Option<SocketAddr>,
-    purpose: &str,
-) -> anyhow::Result<Option<TcpListener>> {
-    if let Some(listener) = inherited.into_iter().next() {
-        let listener = connection::inherit(listener)
-            .with_context(|| format!("cannot use the passed socket for {purpose}"))?;
-        return Ok(Some(listener));
-    }
-    let Some(address) = address else { return Ok(None) };
-    let listener = open(address, &[address]);
-    listener.with_context(|| format!("cannot listen for {purpose} on {address}"))
 }
 
 /// Listen on an address. On a host without IPv6, `0.0.0.0` replaces `[::]`; there is no listener if

@@ -46,6 +46,11 @@ const DISK_TESTS_MAX: u32 = 5;
 
 type Tasks = JoinSet<anyhow::Result<()>>;
 
+/// An error that a restart does not cure, so that a supervisor should not try one.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Permanent(String);
+
 /// Run a node until SIGTERM or SIGINT, then shut it down. `file`: the configuration file.
 /// `inherited`: sockets that a supervisor has opened.
 ///
@@ -80,7 +85,7 @@ async fn serve(
     tokio::select! {
         // First, so that a program which is too old for that state does not open the spool.
         biased;
-        error = joined.cluster.failed() => anyhow::bail!(error),
+        error = joined.cluster.failed() => anyhow::bail!(Permanent(error)),
         () = catch_up(&joined.cluster, &config.limits) => {}
         () = signals.stop() => return Ok(()),
     }
@@ -320,7 +325,7 @@ async fn wait_for_signal(
                 file.reload(renewal, &node.dns, &node.dns_command, &node.log);
                 supervisor.ready("accepting mail");
             }
-            error = node.cluster.failed() => anyhow::bail!(error),
+            error = node.cluster.failed() => anyhow::bail!(Permanent(error)),
             error = &mut disk_failure => anyhow::bail!("Raft and the spool have failed: {error}"),
             Some(ended) = tasks.join_next() => {
                 ended.context("a task panicked")??;

@@ -30,7 +30,6 @@ fn the_debian_package_is_complete_and_works() {
         "./usr/share/mxfleet/dns/powerdns",
         "./etc/mxfleet/mxfleet.toml",
         "./lib/systemd/system/mxfleet.service",
-        "./lib/systemd/system/mxfleet.socket",
         "./usr/lib/sysusers.d/mxfleet.conf",
         "./etc/logrotate.d/mxfleet",
         "./usr/share/man/man1/mxfleet.1.gz",

@@ -102,7 +102,7 @@ impl Console {
     }
 }
 
-/// How the web console is reached. The default is for a socket that a supervisor passes.
+/// How the web console is reached.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConsoleAccess {
     /// Whether it uses HTTPS, with the certificates of `[smtp]`.

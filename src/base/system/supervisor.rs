@@ -1,6 +1,7 @@
 //! The interface to the process that started the node, usually systemd: sockets that it has opened
 //! (`sd_listen_fds(3)`), and notifications about the state of the node (`sd_notify(3)`).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt as _;
@@ -9,38 +10,30 @@ use std::time::Duration;
 
 use listenfd::ListenFd;
 
-/// Sockets that the supervisor has opened, by name.
+/// Sockets that the supervisor has opened, by their addresses.
 #[derive(Debug, Default)]
-pub struct Inherited {
-    tcp: Vec<(String, TcpListener)>,
-}
+pub struct Inherited(BTreeMap<std::net::SocketAddr, TcpListener>);
 
 impl Inherited {
     /// Take the sockets. Must be called once, before there are other threads.
     pub fn take() -> io::Result<Self> {
-        let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
-        let mut fds = ListenFd::from_env();
-        let names = names.split(':').map(str::to_owned).chain(std::iter::repeat(String::new()));
-        let mut tcp = Vec::new();
-        for (at, name) in names.take(fds.len()).enumerate() {
-            let Some(listener) = fds.take_tcp_listener(at)? else { continue };
-            listener.set_nonblocking(true)?;
-            tcp.push((name, listener));
+        let (mut fds, mut sockets) = (ListenFd::from_env(), BTreeMap::new());
+        for at in 0..fds.len() {
+            if let Some(listener) = fds.take_tcp_listener(at)? {
+                sockets.insert(listener.local_addr()?, listener);
+            }
         }
-        Ok(Self { tcp })
+        Ok(Self(sockets))
     }
 
-    /// The sockets with this name.
-    pub fn named(&mut self, name: &str) -> Vec<TcpListener> {
-        let (named, others) =
-            std::mem::take(&mut self.tcp).into_iter().partition(|(known, _)| known == name);
-        self.tcp = others;
-        named.into_iter().map(|(_, listener)| listener).collect()
+    /// The socket with this address.
+    pub fn remove(&mut self, address: std::net::SocketAddr) -> Option<TcpListener> {
+        self.0.remove(&address)
     }
 
-    /// The names of the sockets that were not used.
-    pub fn left(&self) -> Vec<&str> {
-        self.tcp.iter().map(|(name, _)| name.as_str()).collect()
+    /// The addresses of the remaining sockets.
+    pub fn addresses(&self) -> impl Iterator<Item = std::net::SocketAddr> {
+        self.0.keys().copied()
     }
 }
 

@@ -82,12 +82,10 @@ fn every_command_of_the_move_from_postfix_works() {
         eventually("a delivery in the log", SOON, sent);
         hosts.run(host, "gzip < /var/log/mail.log > /var/log/mail.log.2.gz");
     }
-    let [pilot, notifications_off, import, apply, compare, test, cut_over, go_back, finish] =
-        &guide[..]
+    let [notifications_off, import, apply, compare, test, cut_over, go_back, finish] = &guide[..]
     else {
         panic!("the guide has other blocks: {guide:#?}");
     };
-    pilot.run(hosts);
     for mut block in blocks("install.md") {
         block.script = block.script.replace("0.0.0.0:25", "0.0.0.0:2525");
         block.run(hosts);

@@ -43,7 +43,7 @@ fn a_fourth_and_a_fifth_node_join_under_load_and_a_voter_is_removed() {
     fleet.nodes[leader].admin(&remove);
     eventually("the end of a removed node", SOON, || !fleet.nodes[voter].is_running());
     let status = fleet.nodes[voter].process().wait();
-    assert_eq!(status.code(), Some(1));
+    assert_eq!(status.code(), Some(78));
     let words = fleet.nodes[voter].process().output();
     assert!(words.contains(&format!("{name} was removed from the fleet")), "{words}");
     fleet.await_voters(3);
@@ -159,7 +159,7 @@ fn a_fleet_is_recovered_from_one_survivor_and_grows_again() {
     let newcomer = joined(&survivor, &on_loopback("mx4"));
     // A lost host that returns is not part of the new fleet and logs that.
     fleet.nodes[0].begin();
-    assert_eq!(fleet.nodes[0].process().wait().code(), Some(1));
+    assert_eq!(fleet.nodes[0].process().wait().code(), Some(78));
     let words = fleet.nodes[0].process().output();
     assert!(words.contains("was removed from the fleet"), "{words}");
     let mut fleet = Fleet { nodes: vec![survivor, newcomer] };
@@ -181,7 +181,7 @@ fn closed_sink() -> (Sink, Arc<AtomicBool>) {
 /// Let a host that was removed join again as a new one, with its spool.
 fn join_again(removed: &mut Node, through: &Node) {
     removed.begin();
-    assert_eq!(removed.process().wait().code(), Some(1));
+    assert_eq!(removed.process().wait().code(), Some(78));
     let words = removed.process().output();
     let cluster = removed.folder().join("data/cluster");
     assert!(words.contains(&format!("move {} away", cluster.display())), "{words}");

@@ -15,16 +15,12 @@ fn unit(name: &str) -> PathBuf {
 }
 
 #[test]
-fn port_25_comes_from_the_socket_unit_and_the_node_is_unprivileged() {
-    let socket = std::fs::read_to_string(unit("mxfleet.socket")).unwrap();
-    assert!(socket.contains("FileDescriptorName=smtp\n"), "{socket}");
+fn an_unprivileged_node_uses_a_passed_socket_for_port_25() {
     let port_25: SocketAddr = "127.25.25.25:25".parse().unwrap();
     let setup = Setup {
-        // The configured address is different and must not be bound.
-        listen: vec![free_address()],
+        listen: vec![port_25],
         wrapper: [
             "systemd-socket-activate",
-            "--fdname=smtp",
             &format!("--listen={port_25}"),
             "setpriv",
             "--reuid=65534",
@@ -52,22 +48,21 @@ fn port_25_comes_from_the_socket_unit_and_the_node_is_unprivileged() {
     let reply = Smtp::greeted(port_25).deliver("a@b.test", &["user@acme.test"], b"x\r\n");
     assert_eq!(reply.code, 250, "{reply:?}");
     sink.await_count(1, SOON);
-    assert!(std::net::TcpStream::connect(setup.listen[0]).is_err());
     assert!(node.terminate().success());
 }
 
 #[test]
-fn an_unknown_socket_name_gets_a_clear_error() {
+fn a_passed_socket_that_the_configuration_lacks_is_refused() {
     let address = free_address();
     let listen = format!("--listen={address}");
-    let wrapper = ["systemd-socket-activate", "--fdname=smpt", &listen];
+    let wrapper = ["systemd-socket-activate", &listen];
     let setup = Setup { wrapper: wrapper.map(str::to_owned).to_vec(), ..Setup::default() };
     let mut node = Node::stopped(&setup);
     node.begin();
     crate::support::await_listening(address);
     eventually("its end", SOON, || !node.is_running());
     let words = node.process().output();
-    assert!(words.contains("\"smpt\"; valid names are smtp, http, console and metrics"), "{words}");
+    assert!(words.contains(&format!("a socket for {address}, but the configuration")), "{words}");
 }
 
 #[test]
@@ -77,21 +72,10 @@ fn the_systemd_unit_is_valid_and_locked_down() {
     for setting in ["\nMemoryMax=", "\nUMask=0077\n"] {
         assert!(service.contains(setting), "{setting}");
     }
-    for name in ["mxfleet.service", "mxfleet.socket"] {
-        let text = std::fs::read_to_string(unit(name)).unwrap();
-        let text = text.replace("/usr/bin/mxfleet", PROGRAM);
-        std::fs::write(folder.path().join(name), text).unwrap();
-    }
-    let place = |name: &str| folder.path().join(name).display().to_string();
-    let (service, socket) = (place("mxfleet.service"), place("mxfleet.socket"));
-    let verified = attempt("systemd-analyze", &["verify", "--man=no", &service, &socket]);
-    // An older systemd reports and ignores unknown settings, which the unit allows for.
-    let faults: Vec<String> = stderr(&verified)
-        .lines()
-        .filter(|line| !line.contains("Failed to parse service type, ignoring: notify-reload"))
-        .map(str::to_owned)
-        .collect();
-    assert!(faults.is_empty(), "{faults:?}");
+    let text = service.replace("/usr/bin/mxfleet", PROGRAM);
+    let service = folder.path().join("mxfleet.service").display().to_string();
+    std::fs::write(&service, text).unwrap();
+    assert_eq!(stderr(&attempt("systemd-analyze", &["verify", "--man=no", &service])), "");
     let report = output("systemd-analyze", &["security", "--offline=true", "--no-pager", &service]);
     let level = report.split("exposure level for mxfleet.service: ").nth(1).unwrap();
     let level: f64 = level.split_whitespace().next().unwrap().parse().unwrap();

@@ -28,16 +28,3 @@
     mode: "0640"
     validate: mxfleet check-config %s
   register: mxfleet_config
-
-- name: Create the folder for the addresses of the socket
-  ansible.builtin.file:
-    path: /etc/systemd/system/mxfleet.socket.d
-    state: directory
-    mode: "0755"
-
-- name: Write the addresses of the socket
-  ansible.builtin.template:
-    src: listen.conf.j2
-    dest: /etc/systemd/system/mxfleet.socket.d/listen.conf
-    mode: "0644"
-  register: mxfleet_socket

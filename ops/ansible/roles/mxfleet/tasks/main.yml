@@ -44,14 +44,9 @@
       {% if groups[mxfleet_group] | length > 2 %}
       mxfleet host ok-to-stop {{ mxfleet_name | quote }} --wait 10m
       {% endif %}
-      {% if mxfleet_socket is changed %}
-      systemctl stop mxfleet.socket mxfleet.service
-      systemctl start mxfleet.socket mxfleet.service
-      {% else %}
       systemctl restart mxfleet.service
-      {% endif %}
   throttle: 1
-  when: mxfleet_identity.stat.exists and (mxfleet_config is changed or mxfleet_socket is changed)
+  when: mxfleet_identity.stat.exists and mxfleet_config is changed
   changed_when: true
 
 - name: Wait until the host accepts mail

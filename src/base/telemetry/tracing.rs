@@ -7,7 +7,9 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 
 use super::line_writer::{LineWriter, Target};
 use super::metrics::METRICS;
@@ -23,7 +25,13 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The running log.
 #[derive(Debug, Clone)]
-pub struct NodeLog(Arc<LineWriter>);
+pub struct NodeLog {
+    writer: Arc<LineWriter>,
+    /// Whether lines begin with their priority, which the journal of systemd reads.
+    is_journal: bool,
+    /// The level of the lines that this handle writes.
+    level: Level,
+}
 
 /// Start logging. `lines_max` lines may wait for a slow reader. From now on, a panic is logged, and
 /// ends the process unless it is contained.
@@ -31,15 +39,14 @@ pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
     let target = Target::Stream(Box::new(io::stderr()));
     // Nothing can report that this log is too slow, except the log itself when it works again.
     let writer = LineWriter::start("the log of the node", target, lines_max, || {})?;
-    let log = NodeLog(Arc::new(writer));
+    let log = NodeLog { writer: Arc::new(writer), is_journal: is_journal(), level: Level::ERROR };
     let filter =
         EnvFilter::try_from_env("MXFLEET_LOG").unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
-    let lines = log.clone();
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // It would write errors to standard error, and panic if that fails.
         .log_internal_errors(false)
-        .with_writer(move || lines.clone());
+        .with_writer(log.clone());
     let started = match format {
         LogFormat::Text => builder.with_ansi(false).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
@@ -61,21 +68,56 @@ pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
 }
 
 impl NodeLog {
-    /// Write a line without time and level.
+    /// Write an error without time and level.
     pub fn line(&self, text: &str) {
-        self.0.send(format!("{text}\n"));
+        self.send(format!("{text}\n"));
+    }
+
+    fn send(&self, lines: String) {
+        self.writer.send(if self.is_journal { with_priority(self.level, &lines) } else { lines });
     }
 
     /// Wait until the last lines are written, unless nobody reads them.
     pub fn flush(&self) {
-        self.0.flush(FLUSH_TIMEOUT);
+        self.writer.flush(FLUSH_TIMEOUT);
+    }
+}
+
+/// Whether standard error leads to the journal (`systemd.exec(5)`). Child processes inherit the
+/// variable, so the file must be compared.
+fn is_journal() -> bool {
+    let own =
+        rustix::fs::fstat(io::stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
+    own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
+}
+
+/// Lines with the prefixes of `sd-daemon(3)`.
+fn with_priority(level: Level, lines: &str) -> String {
+    let priority = match level {
+        Level::ERROR => 3,
+        Level::WARN => 4,
+        Level::INFO => 6,
+        Level::DEBUG | Level::TRACE => 7,
+    };
+    lines.lines().map(|line| format!("<{priority}>{line}\n")).collect()
+}
+
+impl MakeWriter<'_> for NodeLog {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        self.clone()
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self { level: *event.level(), ..self.clone() }
     }
 }
 
 /// Each write is a whole event.
 impl Write for NodeLog {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        self.0.send(String::from_utf8_lossy(event).into_owned());
+        self.send(String::from_utf8_lossy(event).into_owned());
         Ok(event.len())
     }
 

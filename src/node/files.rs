@@ -1,6 +1,8 @@
 //! Checks the files that a configuration refers to, before they are needed.
 
+use std::ffi::CString;
 use std::fs::Metadata;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
@@ -8,13 +10,56 @@ use mxfleet_base::config::Config;
 use mxfleet_delivery::client::read_password;
 use mxfleet_inbound::connection::TlsIdentity;
 use mxfleet_service::mx;
+use nix::unistd::{User, getgrouplist};
+use rustix::process::{Gid, Uid};
 
 use super::build::acme_account_file;
 use super::reload::certificate_files;
 
-/// The problems of all certificates, and of the key and the program that change DNS. Files with
-/// secrets must not be readable by others.
+/// The problems of the files, as the node would find them. Files with secrets must not be readable
+/// by others.
 pub fn problems(config: &Config) -> Vec<String> {
+    let owner = std::fs::metadata(&config.node.data_dir).map_or(0, |folder| folder.uid());
+    let mut problems = unusable(config);
+    if problems.is_empty() && owner != 0 && rustix::process::geteuid().is_root() {
+        problems = unusable_for(owner, config).unwrap_or_else(|error| {
+            vec![format!("cannot check the files as the owner of node.data_dir: {error}")]
+        });
+    }
+    let exposed = secret_files(config).into_iter().filter_map(|path| {
+        // A missing file was reported above, or is not needed yet.
+        let why = exposed(&std::fs::metadata(&path).ok()?, owner)?;
+        Some(format!("{} holds a secret and {why}", path.display()))
+    });
+    problems.extend(exposed);
+    problems
+}
+
+/// Root can read files that the node cannot. So this checks them in a thread with the rights of the
+/// node's user; on Linux, each thread has its own.
+fn unusable_for(uid: u32, config: &Config) -> io::Result<Vec<String>> {
+    let user = User::from_uid(uid.into())?;
+    let (name, groups) = match user {
+        Some(user) => (user.name.clone(), getgrouplist(&CString::new(user.name)?, user.gid)?),
+        None => (uid.to_string(), vec![std::fs::metadata(&config.node.data_dir)?.gid().into()]),
+    };
+    let groups: Vec<Gid> = groups.into_iter().map(|group| Gid::from_raw(group.as_raw())).collect();
+    let check = || {
+        rustix::thread::set_thread_groups(&groups)?;
+        groups.first().copied().map_or(Ok(()), rustix::thread::set_thread_gid)?;
+        rustix::thread::set_thread_uid(Uid::from_raw(uid))?;
+        let advice = format!(
+            "the node runs as the user {name}; add that to the group of the file (`adduser {name} \
+             GROUP`), and let the group read it"
+        );
+        Ok(unusable(config).iter().map(|problem| format!("{problem}; {advice}")).collect())
+    };
+    let checked = std::thread::scope(|scope| scope.spawn(check).join());
+    checked.unwrap_or_else(|_| Err(io::Error::other("the check has failed")))
+}
+
+/// The certificates, keys, passwords and programs that this process cannot use.
+pub(super) fn unusable(config: &Config) -> Vec<String> {
     let certificates = certificate_files(config).into_iter();
     let faults = certificates.filter_map(|pair| TlsIdentity::read(&[pair]).err());
     let mut problems: Vec<String> =
@@ -25,12 +70,6 @@ pub fn problems(config: &Config) -> Vec<String> {
         let fault = read_password(&login.password_file).err()?;
         Some(format!("smarthost.password_file: {}: {fault}", login.password_file.display()))
     }));
-    let exposed = secret_files(config).into_iter().filter_map(|path| {
-        // A missing file was reported above, or is not needed yet.
-        let why = exposed(&std::fs::metadata(&path).ok()?)?;
-        Some(format!("{} holds a secret and {why}", path.display()))
-    });
-    problems.extend(exposed);
     problems
 }
 
@@ -53,8 +92,8 @@ fn secret_files(config: &Config) -> Vec<PathBuf> {
 }
 
 /// Who else may read or change a file with this metadata. The group of a file that belongs to root
-/// may read it, which gives a service a key that it cannot change.
-fn exposed(file: &Metadata) -> Option<String> {
+/// may read it, which gives a service a key that it cannot change. `owner`: the node's user.
+fn exposed(file: &Metadata, owner: u32) -> Option<String> {
     let mode = file.mode() & 0o777;
     let is_service_group = file.uid() == 0 && file.gid() != 0;
     let allowed = if is_service_group { 0o740 } else { 0o700 };
@@ -63,5 +102,10 @@ fn exposed(file: &Metadata) -> Option<String> {
         (false, true) => "its group",
         (false, false) => return None,
     };
-    Some(format!("is open to {who} (mode {mode:04o}); run `chmod {:o}` on it", mode & allowed))
+    let remedy = match file.uid() == 0 && owner != 0 && !is_service_group {
+        // Otherwise the node could no longer read it.
+        true => "give it the group of the node's user, and run `chmod 640` on it".to_owned(),
+        false => format!("run `chmod {:o}` on it", mode & allowed),
+    };
+    Some(format!("is open to {who} (mode {mode:04o}); {remedy}"))
 }

@@ -4,6 +4,7 @@
 //! chunks: one is written while the next is filled, so it needs the memory of two chunks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
@@ -18,6 +19,8 @@ use super::shared::Shared;
 use super::state::{MessageCopy, Queued, RecipientState, updates_for};
 use super::{EntryId, Hold};
 
+/// Nearly all messages are stored before the first check.
+const STALL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Smaller chunks would be mostly headers.
 const CHUNK_BYTES_MIN: usize = 4 * 1024;
 /// Size of an envelope as JSON. A thousand recipients of the greatest length need far less.
@@ -71,6 +74,17 @@ impl Draft {
     /// The queue ID of the message.
     pub fn id(&self) -> EntryId {
         self.id
+    }
+
+    /// Completes when the disk has stalled. Calls on this draft wait for as long as the disk does,
+    /// so a caller that owes a client a reply cancels them then.
+    pub fn stall(&self) -> impl Future<Output = ()> + use<> {
+        let shared = Arc::clone(&self.shared);
+        async move {
+            while !shared.is_stalled() {
+                tokio::time::sleep(STALL_CHECK_EVERY).await;
+            }
+        }
     }
 
     /// Add text as sent by the client: dot-stuffed, with CRLF, without the final dot. Waits if the

@@ -37,6 +37,20 @@ pub enum OpenError {
 #[error("no disk space for another message")]
 pub struct Full;
 
+/// Why the spool takes no messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum DiskFault {
+    /// Only the reserve is free.
+    #[error("the spool's disk is full")]
+    Full,
+    /// No segment can be created.
+    #[error("the spool's disk is failing")]
+    Failing,
+    /// A write or a sync has not finished within [`STALL_AFTER`](crate::STALL_AFTER).
+    #[error("the spool's disk does not finish its writes in time")]
+    Stalled,
+}
+
 /// Why a message was not stored. It will not be delivered, not even after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpoolError {

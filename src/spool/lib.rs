@@ -61,7 +61,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use draft::Draft;
-pub use error::{Full, OpenError, ReadError, SpoolError};
+pub use error::{DiskFault, Full, OpenError, ReadError, SpoolError};
 pub use fs::{OsFs, SpoolFile, SpoolFs};
 pub use hold::Hold;
 pub use id::{EntryId, IdError};
@@ -85,6 +85,10 @@ use self::queue::Request;
 use self::record::EntryChange;
 use self::shared::Shared;
 use self::writer::Writer;
+
+/// A disk that takes this long for a write or a sync is regarded as failing. Network storage needs
+/// less to change its path, and senders should try another host long before their timeout.
+pub const STALL_AFTER: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// Directory and limits of a spool.
 #[derive(Debug, Clone)]
@@ -212,8 +216,19 @@ impl Spool {
 
     /// Whether a message can be stored now.
     pub fn is_writable(&self) -> bool {
+        self.fault().is_none()
+    }
+
+    /// Why no message can be stored now.
+    pub fn fault(&self) -> Option<DiskFault> {
         let shared = &self.handle.shared;
-        shared.is_writable() && shared.space.check(0).is_ok()
+        if shared.is_stalled() {
+            Some(DiskFault::Stalled)
+        } else if shared.space.check(0).is_err() {
+            Some(DiskFault::Full)
+        } else {
+            (!shared.is_writable()).then_some(DiskFault::Failing)
+        }
     }
 
     /// Disk space available for messages.

@@ -6,10 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
-use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 use parking_lot::{Condvar, Mutex};
 
@@ -20,7 +19,7 @@ use super::index::Index;
 use super::queue::Queue;
 use super::replica::Replica;
 use super::space::Space;
-use super::{EntryId, SpoolConfig};
+use super::{EntryId, STALL_AFTER, SpoolConfig};
 
 /// Offsets have 32 bits, and the last record may exceed the size.
 const SEGMENT_BYTES_MAX: u64 = 2 << 30;
@@ -47,6 +46,8 @@ pub(super) struct Shared {
     pub(super) handing_out: AtomicBool,
     pub(super) index: Mutex<Index>,
     writable: AtomicBool,
+    /// When the writer began its present round; `None` while it waits for work.
+    pub(super) busy_since: Mutex<Option<Instant>>,
     /// The lock of the directory, released by [`super::Spool::close`].
     pub(super) lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
 }
@@ -74,6 +75,7 @@ impl Shared {
             handing_out: AtomicBool::new(true),
             index: Mutex::new(index),
             writable: AtomicBool::new(false),
+            busy_since: Mutex::default(),
             lock: Mutex::new(Some(lock)),
             dir,
             fs,
@@ -92,12 +94,16 @@ impl Shared {
     }
 
     pub(super) fn is_writable(&self) -> bool {
-        self.writable.load(Ordering::Relaxed)
+        self.writable.load(Ordering::Relaxed) && !self.is_stalled()
+    }
+
+    /// Whether the writer has waited for the disk for too long. A disk that hangs returns no error.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.busy_since.lock().is_some_and(|since| since.elapsed() >= STALL_AFTER)
     }
 
     pub(super) fn set_writable(&self, writable: bool) {
         self.writable.store(writable, Ordering::Relaxed);
-        METRICS.spool_writable.set(i64::from(writable));
     }
 
     pub(super) fn segment_bytes(&self) -> u32 {

@@ -114,6 +114,7 @@ impl Writer {
         loop {
             let deadline = [self.sync_due, self.retry_at].into_iter().flatten().min();
             self.shared.queue.take(&mut requests, &mut rate, deadline);
+            *self.shared.busy_since.lock() = Some(Instant::now());
             let mut close = None;
             for request in requests.drain(..) {
                 match request {
@@ -122,6 +123,7 @@ impl Writer {
                 }
             }
             self.finish_round(close.is_some());
+            *self.shared.busy_since.lock() = None;
             if let Some(answer) = close {
                 self.shared.set_writable(false);
                 self.shared.queue.close();

@@ -84,6 +84,7 @@ impl Sources {
     /// Set every gauge that is not kept by what it is about.
     fn look(&self) {
         METRICS.ready.set(self.health.is_ready().into());
+        METRICS.spool_writable.set(self.deliveries.spool().is_writable().into());
         METRICS.delivery_paused.set(self.health.is_paused.into());
         METRICS.time_seconds.set((wall_time() - UnixTime::EPOCH).as_secs_f64());
         self.look_at_queue();

@@ -6,7 +6,7 @@ use std::{fmt, io};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
-use mxfleet_spool::{Queued, Spool, TextReader};
+use mxfleet_spool::{DiskFault, Queued, Spool, SpoolError, TextReader};
 
 use crate::filter::Pieces;
 
@@ -86,11 +86,11 @@ impl Draft for mxfleet_spool::Draft {
     }
 
     async fn push(&mut self, text: &[u8]) -> Result<(), NotStored> {
-        Self::push(self, text).await.map_err(|_| NotStored)
+        unless(self.stall(), Self::push(self, text)).await.map_err(|_| NotStored)
     }
 
     async fn text(&mut self) -> io::Result<Box<dyn Pieces>> {
-        match Self::text(self).await {
+        match unless(self.stall(), Self::text(self)).await {
             Ok(reader) => Ok(Box::new(SpoolPieces(reader))),
             Err(error) => Err(io::Error::other(error)),
         }
@@ -101,6 +101,18 @@ impl Draft for mxfleet_spool::Draft {
     }
 
     async fn commit(self, envelope: Envelope) -> Result<Queued, NotStored> {
-        Self::commit(self, envelope).await.map_err(|_| NotStored)
+        unless(self.stall(), Self::commit(self, envelope)).await.map_err(|_| NotStored)
+    }
+}
+
+/// The result of a call on the spool, unless its disk stalls first.
+async fn unless<T>(
+    stall: impl Future<Output = ()>,
+    call: impl Future<Output = Result<T, SpoolError>>,
+) -> Result<T, SpoolError> {
+    tokio::select! {
+        biased;
+        result = call => result,
+        () = stall => Err(SpoolError::Disk(DiskFault::Stalled.to_string())),
     }
 }

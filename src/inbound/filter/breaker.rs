@@ -34,6 +34,27 @@ struct State {
     results: u64,
     /// Until when the filter is not asked.
     paused_until: Option<Instant>,
+    tally: Tally,
+}
+
+/// What a filter has done with messages since the start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// It has accepted, marked or rejected them.
+    pub judged: u64,
+    /// It has deferred them, has failed on them, or was suspended.
+    pub missed: u64,
+}
+
+/// What a filter has done with a message: the label `result` of `filter_checks_total`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CheckResult {
+    Accept,
+    Tag,
+    Reject,
+    Defer,
+    Failed,
+    Skipped,
 }
 
 /// What to do with a message.
@@ -73,7 +94,7 @@ impl Breaker {
             Admission::Skip => false,
         };
         if !is_up {
-            self.count("skipped");
+            self.count(CheckResult::Skipped);
             return Err(Failure::Down);
         }
         let error = match answer(within, ask).await {
@@ -83,7 +104,7 @@ impl Breaker {
             }
             Err(error) => error,
         };
-        self.count("failed");
+        self.count(CheckResult::Failed);
         if !self.passes(within, repeated(within.min(TEST_WAIT), test)).await {
             return Err(Failure::Down);
         }
@@ -92,8 +113,22 @@ impl Breaker {
     }
 
     /// Count a result of the filter.
-    pub(super) fn count(&self, result: &str) {
-        METRICS.filter_checks_total.with_label_values(&[&*self.filter, result]).inc();
+    pub(super) fn count(&self, result: CheckResult) {
+        let (label, is_judged) = match result {
+            CheckResult::Accept => ("accept", true),
+            CheckResult::Tag => ("tag", true),
+            CheckResult::Reject => ("reject", true),
+            CheckResult::Defer => ("defer", false),
+            CheckResult::Failed => ("failed", false),
+            CheckResult::Skipped => ("skipped", false),
+        };
+        METRICS.filter_checks_total.with_label_values(&[&*self.filter, label]).inc();
+        let tally = &mut self.state.lock().tally;
+        *if is_judged { &mut tally.judged } else { &mut tally.missed } += 1;
+    }
+
+    pub(super) fn tally(&self) -> Tally {
+        self.state.lock().tally
     }
 
     /// After a pause, one message tests the filter, and the others are not checked until it has a

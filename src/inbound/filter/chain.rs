@@ -8,6 +8,7 @@ use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{self, FilterKind, FilterMode};
 
 use super::body::NewBody;
+use super::breaker::CheckResult;
 use super::edit::Changes;
 use super::entry::Reader;
 use super::envelope::{self, EnvelopeEdit};
@@ -203,10 +204,10 @@ impl Chain<'_> {
             }
         };
         breaker.count(match &outcome {
-            Ok(Accepted::Clean) => "accept",
-            Ok(Accepted::Spam) => "tag",
-            Err(reply) if reply.is_transient() => "defer",
-            Err(_) => "reject",
+            Ok(Accepted::Clean) => CheckResult::Accept,
+            Ok(Accepted::Spam) => CheckResult::Tag,
+            Err(reply) if reply.is_transient() => CheckResult::Defer,
+            Err(_) => CheckResult::Reject,
         });
         if outcome.map_err(|reply| Refusal { reply, check: FilterKind::Rspamd })? == Accepted::Spam
         {

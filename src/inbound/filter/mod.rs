@@ -22,6 +22,7 @@ mod milter;
 mod reachable;
 mod rspamd;
 mod rules;
+mod sample;
 mod screening;
 mod senders;
 #[cfg(test)]
@@ -47,8 +48,10 @@ use dns_lists::DnsLists;
 use milter::{Milter, Session};
 use rspamd::Rspamd;
 
+pub use breaker::Tally;
 pub use chain::Arrived;
 pub use milter::Link;
+pub use sample::{Filter, FilterFault};
 pub use screening::Screening;
 pub use senders::blocked_by_rules;
 pub use text::{Pieces, Source, whole};
@@ -135,12 +138,12 @@ impl Filters {
 
     /// A new session with each milter of the setting `filter.milters`.
     fn sessions(&self, addresses: &str) -> Vec<Session> {
-        let mut milters = self.milters.lock();
-        let session = |address: &str| {
-            let new = || Arc::new(Milter::new(address, &self.limits));
-            Session::new(Arc::clone(milters.entry(address.to_owned()).or_insert_with(new)))
-        };
-        addresses.split(',').map(str::trim).map(session).collect()
+        addresses.split(',').map(|address| Session::new(self.milter(address.trim()))).collect()
+    }
+
+    fn milter(&self, address: &str) -> Arc<Milter> {
+        let new = || Arc::new(Milter::new(address, &self.limits));
+        Arc::clone(self.milters.lock().entry(address.to_owned()).or_insert_with(new))
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) use self::pool::Milter;
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply};
 
 use self::pool::Ticket;
-use super::breaker::Failure;
+use super::breaker::{CheckResult, Failure};
 use super::envelope;
 use super::error::FilterError;
 use super::text::Text;
@@ -113,15 +113,22 @@ impl Session {
             }
         };
         if result == Ok(Verdict::Accept) {
-            milter.breaker.count("accept");
+            milter.breaker.count(CheckResult::Accept);
         }
         self.judge(result)
+    }
+
+    /// Ask about a sample of our own, which is not counted, and even if the milter is suspended.
+    pub(super) async fn sample(mut self, request: Request<'_, '_>) -> Result<Verdict, FilterError> {
+        self.ask_message(request).await
     }
 
     /// Count a refusal. A milter that goes down with the sender's data may have crashed on it.
     fn judge(&mut self, result: Result<Verdict, Failure>) -> Result<Verdict, Failure> {
         if let Ok(Verdict::Refuse(reply)) = &result {
-            self.milter.breaker.count(if reply.is_transient() { "defer" } else { "reject" });
+            let result =
+                if reply.is_transient() { CheckResult::Defer } else { CheckResult::Reject };
+            self.milter.breaker.count(result);
         }
         match (result, std::mem::take(&mut self.is_reached)) {
             (Err(Failure::Down), true) => Err(Failure::Message("it stopped working")),

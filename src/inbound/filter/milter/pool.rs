@@ -26,7 +26,7 @@ const CLOSE_WAIT: Duration = Duration::from_millis(200);
 /// A milter, which all transactions share.
 pub(in crate::filter) struct Milter {
     address: String,
-    pub(super) breaker: Breaker,
+    pub(in crate::filter) breaker: Breaker,
     turns: Semaphore,
     /// Dialogs that wait for their clients, by ticket.
     idle: Mutex<Idle>,
@@ -78,7 +78,7 @@ impl Milter {
     }
 
     /// The health test.
-    pub(super) async fn test(&self) -> Result<(), FilterError> {
+    pub(in crate::filter) async fn test(&self) -> Result<(), FilterError> {
         self.open().await.map(drop)
     }
 

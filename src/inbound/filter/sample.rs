@@ -1,0 +1,155 @@
+//! Tests whether a filter works, for the health of the host.
+//!
+//! A filter may accept connections and still fail on every message, for example without its virus
+//! scanner. What it does with a sender's message proves nothing, because the sender may intend that.
+//! So the test uses a message of our own, from this host, which greylisting exempts.
+
+use std::fmt;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::command::Mail;
+use mxfleet_base::smtp::{Address, Envelope, date};
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_cluster::settings;
+
+use super::Filters;
+use super::body::NewBody;
+use super::breaker::{Tally, answer};
+use super::edit::Changes;
+use super::error::FilterError;
+use super::milter::{Ending, Link, Opening, Request, Session, Verdict};
+use super::rspamd::{About, Action};
+use super::text::{Pieces, Source, Text, whole};
+
+/// The longest wait for each of the two steps. `doctor` has time for both.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The queue ID of the sample in the logs of filters.
+const ID: &str = "HEALTHCHECK";
+/// The size of a body that a milter may put in place of the sample's.
+const BODY_BYTES_MAX: u64 = 64 << 10;
+
+/// A program that checks the text of messages.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Filter {
+    /// With its address.
+    Milter(String),
+    /// With its URL.
+    Rspamd(String),
+}
+
+impl fmt::Display for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Milter(address) => write!(f, "the milter {address}"),
+            Self::Rspamd(url) => write!(f, "Rspamd at {url}"),
+        }
+    }
+}
+
+/// Why a filter does not work.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FilterFault {
+    /// It fails its health test, so `filter.on_failure` decides about mail.
+    #[error("does not answer: {0}")]
+    Down(String),
+    /// It passes that test, so all mail that it does not judge is deferred.
+    #[error("answers, but does not accept a harmless message: {0}")]
+    Defers(String),
+}
+
+struct Sample(Bytes);
+
+impl Source for Sample {
+    fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>> {
+        Box::pin(async { Ok(whole(self.0.clone())) })
+    }
+}
+
+impl Filters {
+    /// The milters and Rspamd, each with its results so far.
+    pub fn tallies(&self) -> Vec<(Filter, Tally)> {
+        let view = self.cluster.view();
+        let milters = view.settings().get(settings::filter::MILTERS).into_iter();
+        let milters = milters.flat_map(|all| all.split(',')).map(str::trim).map(|address| {
+            (Filter::Milter(address.to_owned()), self.milter(address).breaker.tally())
+        });
+        let rspamd = view.settings().get(settings::filter::RSPAMD);
+        let rspamd =
+            rspamd.map(|url| (Filter::Rspamd(url.to_owned()), self.rspamd_breaker().tally()));
+        milters.chain(rspamd).collect()
+    }
+
+    /// Test whether a filter answers, and `with_sample`, whether it judges a message.
+    pub async fn examine(&self, filter: &Filter, with_sample: bool) -> Result<(), FilterFault> {
+        let wait = self.cluster.view().settings().get(settings::filter::TIMEOUT).min(WAIT_MAX);
+        let greeted = match filter {
+            Filter::Milter(address) => answer(wait, self.milter(address).test()).await,
+            Filter::Rspamd(url) => answer(wait, self.rspamd.test(url)).await,
+        };
+        greeted.map_err(|error| FilterFault::Down(error.to_string()))?;
+        if !with_sample {
+            return Ok(());
+        }
+        match answer(wait, Box::pin(self.deferral(filter))).await {
+            Ok(None) => Ok(()),
+            Ok(Some(reply)) => Err(FilterFault::Defers(reply)),
+            Err(error) => Err(FilterFault::Defers(error.to_string())),
+        }
+    }
+
+    /// The words with which a filter defers the sample, if it does.
+    async fn deferral(&self, filter: &Filter) -> Result<Option<String>, FilterError> {
+        let (hostname, now_us) = (&*self.hostname, wall_us());
+        let address = Address::parse(&format!("postmaster@{hostname}"), true)
+            .map_err(|error| FilterError::invalid(error.to_string()))?;
+        let sample = format!(
+            "From: <{address}>\r\nTo: <{address}>\r\nDate: {}\r\n\
+             Message-ID: <{now_us}.health@{hostname}>\r\nSubject: Health check\r\n\r\n\
+             This message tests the filter, and is not delivered.\r\n",
+            date(now_us)
+        );
+        let (bytes, mut sample) = (sample.len() as u64, Sample(sample.into()));
+        let text = &mut Text::read(&mut sample, bytes).await.map_err(FilterError::Text)?;
+        let mut envelope = Envelope::own([&address], hostname, now_us, true, false);
+        (envelope.mail_from, envelope.origin.ip) =
+            (Some(address), Some(Ipv4Addr::LOCALHOST.into()));
+        match filter {
+            Filter::Milter(milter) => self.ask_milter(milter, &envelope, text).await,
+            Filter::Rspamd(url) => {
+                let about = About { hostname, client_name: None, id: ID, envelope: &envelope };
+                let report = self.rspamd.check(url, about, text).await?;
+                let words = || report.text.clone().unwrap_or_else(|| "soft reject".to_owned());
+                Ok((report.action == Action::Defer).then(words))
+            }
+        }
+    }
+
+    async fn ask_milter(
+        &self,
+        address: &str,
+        envelope: &Envelope,
+        text: &mut Text<'_>,
+    ) -> Result<Option<String>, FilterError> {
+        let local = SocketAddr::from((Ipv4Addr::LOCALHOST, 25));
+        let opening = &Opening {
+            hostname: Arc::clone(&self.hostname),
+            link: Link { client: local, server: local, tls: None },
+            client_name: Some("localhost".to_owned()),
+            helo: self.hostname.to_string(),
+            mail: Mail { from: envelope.mail_from.clone(), parameters: Default::default() },
+        };
+        let (changes, body) = (Changes::default(), NewBody::new(Arc::clone(&self.body_memory)));
+        let ending = &mut Ending { changes, body, body_bytes_max: BODY_BYTES_MAX };
+        let (view, recipients) = (&*self.cluster.view(), &envelope.recipients);
+        let request = Request { view, opening, id: ID, recipients, text, ending };
+        Ok(match Session::new(self.milter(address)).sample(request).await? {
+            Verdict::Refuse(reply) if reply.is_transient() => Some(reply.to_string()),
+            Verdict::Refuse(_) | Verdict::Accept => None,
+        })
+    }
+}

@@ -69,6 +69,7 @@ use mxfleet_inbound::policy::Policy;
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::customers::portal::Portal;
+use mxfleet_service::health::Monitor;
 use mxfleet_service::incidents;
 use mxfleet_service::mx::Surveyor;
 use mxfleet_service::mx::mta_sts::Policies;
@@ -91,6 +92,8 @@ pub struct Admin {
     pub cluster: Cluster,
     /// This node's addresses, which no route may lead to.
     pub own: Arc<HostIdentity>,
+    /// The health of all hosts.
+    pub health: Monitor,
     /// Looks up customers' MX records.
     pub surveyor: Surveyor,
     /// The MTA-STS policies that the fleet hosts.

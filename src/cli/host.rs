@@ -10,6 +10,7 @@ use mxfleet_admin::hosts::{HostCall, HostRow, ServiceState, StopRow, TakeoverRow
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::{Changed, word};
 use mxfleet_cluster::{MemberState, UnixTime};
+use mxfleet_service::health::{HostHealth, Problem};
 
 use super::name::warn_of_shared_hosts;
 use super::output::{clean, counted, exactly_when, or_dash, print_one, when, write_out};
@@ -182,7 +183,8 @@ fn losses(row: &HostRow) -> String {
 }
 
 fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
-    let header = ["HOST", "STATE", "ZONE", "MAIL/DAY", "VERSION", "ADDRESSES", "MX NAMES"];
+    let header =
+        ["HOST", "STATE", "HEALTH", "ZONE", "MAIL/DAY", "VERSION", "ADDRESSES", "MX NAMES"];
     output.print(hosts, &header, |hosts| {
         let row = |host: &HostRow| {
             let addresses: Vec<String> = host.addresses.iter().map(ToString::to_string).collect();
@@ -196,6 +198,7 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
                     }
                     (true, ServiceState::Lost) | (false, _) => word(host.state),
                 },
+                host.health.as_ref().map_or("-", HostHealth::word).to_owned(),
                 or_dash(host.zone.as_ref()),
                 host.load.to_string(),
                 host.version.clone(),
@@ -212,10 +215,19 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
         write_out("\n(in parentheses): MX names that have moved away but may still be cached")?;
     }
     let notes = hosts.iter().flat_map(|host| [note(host), queue(host)]).flatten();
+    let notes = hosts.iter().flat_map(problems).chain(notes);
     for note in notes.chain(hosts.iter().flat_map(|host| &host.takeovers).map(takeover)) {
         write_out(&clean(&format!("\n{note}")))?;
     }
     Ok(())
+}
+
+/// What is wrong with a host, and what to do.
+fn problems(host: &HostRow) -> impl Iterator<Item = String> {
+    let problems = host.health.iter().flat_map(|health| &health.problems);
+    problems.map(|Problem { severity, cause, remedy, .. }| {
+        format!("{} is {}: {cause}. {remedy}", host.name, severity.as_str())
+    })
 }
 
 /// The mail in a host's queue.

@@ -41,6 +41,7 @@ use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::customers::portal::Portal;
+use mxfleet_service::health::{self, Listening, Monitor};
 use mxfleet_service::incidents::{self, Incidents};
 use mxfleet_service::mx::{self, Acme, MxControllers, TrafficMeter};
 use mxfleet_service::operators::Webhook;
@@ -50,8 +51,9 @@ use mxfleet_spool::{OsFs, Queued, Recovered, Spool, SpoolConfig};
 use mxfleet_web::site::{self, Site};
 
 use super::delivery::{self, Delivery};
+use super::files::acme_account_file;
 use super::last_exit;
-use super::reload::load_certificates;
+use super::reload::{ConfigFile, load_certificates};
 
 /// A node whose stages are built but not started.
 pub(super) struct Node {
@@ -119,6 +121,7 @@ impl Node {
     #[expect(clippy::too_many_lines, reason = "the one place that connects all stages")]
     pub(super) fn build(
         config: &Config,
+        file: &ConfigFile,
         joined: JoinedCluster,
     ) -> anyhow::Result<(Self, Recovered)> {
         let JoinedCluster { cluster, node_id, dns } = joined;
@@ -235,6 +238,20 @@ impl Node {
             hostname,
             Arc::clone(&limits),
         );
+        let health = health::Parts {
+            cluster: cluster.clone(),
+            spool: spool.clone(),
+            filters: filters.clone(),
+            copies: copies.clone(),
+            dns: dns.clone(),
+            listening: Listening {
+                listeners: own.listeners.clone(),
+                interfaces: own.addresses.clone(),
+            },
+            is_paused: config.delivery.paused,
+            configuration: file.checker(),
+        };
+        let health = Monitor::new(name, health);
         let queues = QueueHandler {
             queue: queue.clone(),
             copies: copies.clone(),
@@ -283,6 +300,7 @@ impl Node {
             quotas: Arc::new(Quotas::new(&limits)),
             message_bytes_max: limits.message_bytes_max,
             own: Arc::new(own),
+            health: health.clone(),
             surveyor: controllers.surveyor(),
             mta_sts: mta_sts.clone(),
             mailer,
@@ -304,6 +322,7 @@ impl Node {
             site::Parts {
                 cluster: cluster.clone(),
                 copies: copies.clone(),
+                health,
                 probes,
                 portal,
                 quotas: Arc::clone(&admin.quotas),
@@ -451,11 +470,6 @@ fn webhook(config: &Config) -> anyhow::Result<Option<Webhook>> {
 
 fn roots(config: &Config) -> Roots {
     config.delivery.ca_file.clone().map_or(Roots::System, Roots::File)
-}
-
-/// The account with the ACME server, which contains a private key.
-pub(super) fn acme_account_file(config: &Config) -> PathBuf {
-    config.node.data_dir.join("acme-account.json")
 }
 
 fn delivery_log(config: &Config) -> anyhow::Result<DeliveryLog> {

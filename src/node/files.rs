@@ -8,13 +8,10 @@ use std::path::PathBuf;
 
 use mxfleet_base::config::Config;
 use mxfleet_delivery::client::read_password;
-use mxfleet_inbound::connection::TlsIdentity;
+use mxfleet_inbound::connection::{CertificateFiles, TlsIdentity};
 use mxfleet_service::mx;
 use nix::unistd::{User, getgrouplist};
 use rustix::process::{Gid, Uid};
-
-use super::build::acme_account_file;
-use super::reload::certificate_files;
 
 /// The problems of the files, as the node would find them. Files with secrets must not be readable
 /// by others.
@@ -108,4 +105,15 @@ fn exposed(file: &Metadata, owner: u32) -> Option<String> {
         false => format!("run `chmod {:o}` on it", mode & allowed),
     };
     Some(format!("is open to {who} (mode {mode:04o}); {remedy}"))
+}
+
+/// The certificate files of a configuration.
+pub(super) fn certificate_files(config: &Config) -> Vec<CertificateFiles> {
+    let files = config.smtp.certificates.iter();
+    files.map(|c| CertificateFiles { chain: c.cert.clone(), key: c.key.clone() }).collect()
+}
+
+/// The account with the ACME server, which contains a private key.
+pub(super) fn acme_account_file(config: &Config) -> PathBuf {
+    config.node.data_dir.join("acme-account.json")
 }

@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use build::Node;
 use listen::{Listeners, listen};
-use reload::{ConfigFile, certificate_files};
+use reload::ConfigFile;
 use renewal::Renewal;
 
 /// How often the disk is tested after Raft has stopped.
@@ -89,7 +89,7 @@ async fn serve(
         () = catch_up(&joined.cluster, &config.limits) => {}
         () = signals.stop() => return Ok(()),
     }
-    let (node, recovered) = Node::build(&config, joined)?;
+    let (node, recovered) = Node::build(&config, &file, joined)?;
     pid_file::write(data_dir)
         .with_context(|| format!("cannot write into {}", data_dir.display()))?;
     let stop = CancellationToken::new();
@@ -101,7 +101,7 @@ async fn serve(
         outbound.run(token).await;
         Ok(())
     });
-    let renewal = Renewal::new(certificate_files(&config), Arc::clone(&node.tls));
+    let renewal = Renewal::new(files::certificate_files(&config), Arc::clone(&node.tls));
     tasks.spawn(renewal.clone().run(stop.clone()));
     tracing::info!(
         smtp = ?config.smtp.listen,
@@ -202,7 +202,7 @@ impl Node {
             false => Box::pin(self.delivery.clone().run(stop.clone())),
         });
         let (cluster, spool) = (self.cluster.clone(), self.spool.clone());
-        spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool.clone(), stop.clone())));
+        spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool, stop.clone())));
         spawn(Box::pin(self.mx.clone().run(stop.clone())));
         let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
         let is_leaving = move || !serving.is_serving();
@@ -220,8 +220,9 @@ impl Node {
         spawn(Box::pin(self.admin.audit.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));
         spawn(Box::pin(self.incidents.clone().run(stop.clone())));
-        let (serving, draining) = (self.serving.clone(), stop.clone());
-        let health = Health { spool, draining, serving, cluster, is_paused: self.is_paused };
+        let (monitor, serving) = (self.admin.health.clone(), self.serving.clone());
+        spawn(Box::pin(monitor.clone().run(stop.clone())));
+        let health = Health { monitor, draining: stop.clone(), serving, cluster };
         if let Some(listener) = listeners.http {
             let pages = self.site.clone().router();
             let networks = listeners.http_networks.clone();

@@ -1,17 +1,20 @@
 //! Reloads the configuration at SIGHUP, completely or not at all.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use mxfleet_base::config::reload::changes;
+use mxfleet_base::config::reload::{Change, changes};
 use mxfleet_base::config::{self, Config};
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::text_file;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Target};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_inbound::connection::{CertificateFiles, TlsIdentity};
+use mxfleet_inbound::connection::TlsIdentity;
+use mxfleet_service::health::{Check, Problem, Severity};
 use mxfleet_service::mx::DnsCommand;
 
+use super::files::{self, certificate_files};
 use super::renewal::Renewal;
 
 /// The configuration file and its contents when it was last applied.
@@ -25,6 +28,12 @@ impl ConfigFile {
     pub(super) fn new(path: &Path) -> std::io::Result<Self> {
         record(true);
         Ok(Self { path: path.to_owned(), text: text_file::read(path)? })
+    }
+
+    /// A function that returns what the file configures, but is not in effect.
+    pub(super) fn checker(&self) -> Arc<dyn Fn() -> Vec<Problem> + Send + Sync> {
+        let (path, started) = (self.path.clone(), self.text.clone());
+        Arc::new(move || not_in_effect(&path, &started))
     }
 
     /// Read and check the file, and apply what needs no restart. If anything is invalid, nothing
@@ -74,9 +83,7 @@ impl ConfigFile {
         }
         let changes = changes(&self.text, &text);
         for change in &changes {
-            let reopened = change.key == "log.deliveries" && change.new.is_some();
-            let is_now = reopened || change.is_reloaded();
-            let when = if is_now { "now" } else { "after a restart" };
+            let when = if is_applied(change) { "now" } else { "after a restart" };
             tracing::info!("configuration changed, effective {when}: {change}");
         }
         if changes.is_empty() {
@@ -87,6 +94,43 @@ impl ConfigFile {
     }
 }
 
+/// What the file at `path` configures, but is not in effect. `started`: its text at the start of the
+/// node. Blocks.
+fn not_in_effect(path: &Path, started: &str) -> Vec<Problem> {
+    let problem = |cause, remedy| Severity::Degraded.of(Check::Configuration, cause, remedy);
+    let read = text_file::read(path).map_err(|error| error.to_string()).and_then(|text| {
+        let first = |all: Vec<_>| all.first().map(ToString::to_string).unwrap_or_default();
+        Ok((config::check(&text).map_err(first)?, text))
+    });
+    let (config, text) = match read {
+        Ok(read) => read,
+        Err(why) => {
+            let cause = format!("the node would not start with {}: {why}", path.display());
+            return vec![problem(
+                cause,
+                "Correct the file until `mxfleet check-config` approves it.",
+            )];
+        }
+    };
+    let remedy = "Correct the file, let the node's user read it, and reload the node.";
+    let unusable = files::unusable(&config).into_iter();
+    let unusable = unusable.map(|why| problem(format!("a file cannot be used: {why}"), remedy));
+    let waiting = changes(started, &text).into_iter().filter(|change| !is_applied(change));
+    let waiting: Vec<String> = waiting.map(|change| change.key).collect();
+    let restart = (!waiting.is_empty()).then(|| {
+        problem(
+            format!("the change of {} is not in effect", waiting.join(", ")),
+            "Restart the node.",
+        )
+    });
+    unusable.chain(restart).collect()
+}
+
+/// Whether a reload applies a change.
+fn is_applied(change: &Change) -> bool {
+    change.is_reloaded() || (change.key == "log.deliveries" && change.new.is_some())
+}
+
 /// Load the certificates at startup. Without an unusable one, the node can still accept mail; the
 /// alert for failed reloads reports it.
 pub(super) fn load_certificates(config: &Config, tls: &TlsIdentity) {
@@ -94,12 +138,6 @@ pub(super) fn load_certificates(config: &Config, tls: &TlsIdentity) {
         record(false);
         tracing::error!("smtp.certificates: {error}; continuing without this certificate");
     }
-}
-
-/// The certificate files of a configuration.
-pub(super) fn certificate_files(config: &Config) -> Vec<CertificateFiles> {
-    let files = config.smtp.certificates.iter();
-    files.map(|c| CertificateFiles { chain: c.cert.clone(), key: c.key.clone() }).collect()
 }
 
 /// Record the result in the metrics.

@@ -6,6 +6,7 @@
 //! Waiting clients receive a reply only when that header is durable, or no segment can be created.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use mxfleet_base::telemetry::metrics::METRICS;
@@ -27,6 +28,7 @@ impl Writer {
         }
         tracing::error!(segment = cut.segment, end = cut.end, in_sync, %error,
             "the spool's disk failed; unsynced messages are deferred and the segment is abandoned");
+        self.shared.errors.fetch_add(1, Ordering::Relaxed);
         self.shared.set_writable(false);
         active.seal(&self.shared, in_sync);
         self.cuts.push(cut);

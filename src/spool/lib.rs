@@ -231,6 +231,11 @@ impl Spool {
         }
     }
 
+    /// The number of writes and syncs that have failed since the start.
+    pub fn disk_errors(&self) -> u64 {
+        self.handle.shared.errors.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Disk space available for messages.
     pub fn room_bytes(&self) -> u64 {
         self.handle.shared.space.room_bytes()

@@ -35,6 +35,8 @@ pub(super) struct Shared {
     pub(super) space: Space,
     pub(super) fresh: Arc<FreshCache>,
     pub(super) quarantined: AtomicU64,
+    /// Writes and syncs that have failed since the start.
+    pub(super) errors: AtomicU64,
     /// Entries that were moved to the quarantine since the start.
     pub(super) damaged: Mutex<HashSet<EntryId>>,
     /// Copies new messages to another host.
@@ -68,6 +70,7 @@ impl Shared {
             space: Space::new(Arc::clone(&fs), dir.clone(), limits.disk_reserve_bytes),
             fresh: FreshCache::new(limits.fresh_cache_bytes_max),
             quarantined: AtomicU64::new(quarantined.len() as u64),
+            errors: AtomicU64::new(0),
             damaged: Mutex::new(quarantined.iter().filter_map(|id| id.parse().ok()).collect()),
             replica: OnceLock::new(),
             storing: Mutex::default(),

@@ -1,6 +1,6 @@
-//! The times in which a host was lost, or the fleet had no quorum, for the status page.
+//! The times in which a host or the whole service accepted no mail, for the status page.
 //!
-//! Those of hosts follow from the table of losses. A time without a quorum can be recorded only
+//! Most follow from the losses and the health of hosts. A time without a quorum can be recorded only
 //! after its end, by the leader that ends it.
 //!
 //! **Invariant:** the table has every downtime since [`Availability::since`].
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, HostId, HostState, Outcome, State, settings};
+use super::{Command, HostId, Outcome, State, settings};
 use crate::clocks::UnixTime;
 
 /// Downtimes that are kept: five on each day that the status page shows. They take 50 KiB at most.
@@ -18,12 +18,12 @@ const DOWNTIMES_MAX: usize = 450;
 /// Less than this remains of a loss of the quorum that is known, or ended as the record began.
 const REMAINDER_MIN: Duration = Duration::from_secs(5);
 
-/// A time in which a host was lost, or the fleet had no quorum.
+/// A time in which a host was lost or failing, all were, or the fleet had no quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Downtime {
     /// Its number, which is never used again.
     pub id: u64,
-    /// The ID and name of the host; `None` if the fleet had no quorum.
+    /// The ID and name of the host; `None` for the whole service.
     pub host: Option<(HostId, String)>,
     pub starts_at: UnixTime,
     /// Its end, in the same unit; `None` while it lasts.
@@ -83,17 +83,18 @@ impl Availability {
         }
     }
 
-    /// Let exactly the hosts that are `lost` have a downtime that lasts.
-    fn follow(&mut self, mut lost: Vec<(HostId, String)>, silence: Duration, now: UnixTime) {
+    /// Let exactly the hosts that are `out` have a downtime that lasts; `None` is the service. Each
+    /// comes with the time that it took to notice.
+    fn follow(&mut self, mut out: Vec<(Option<(HostId, String)>, Duration)>, now: UnixTime) {
         let since = *self.since.get_or_insert(now);
         for row in Arc::make_mut(&mut self.rows).iter_mut().filter(|row| row.ends_at.is_none()) {
-            match lost.iter().position(|host| row.host.as_ref() == Some(host)) {
-                Some(known) => drop(lost.remove(known)),
+            match out.iter().position(|(host, _)| row.host == *host) {
+                Some(known) => drop(out.remove(known)),
                 None => row.ends_at = Some(now.max(row.starts_at)),
             }
         }
-        for host in lost {
-            self.add(Some(host), (now - silence).max(since), None);
+        for (host, delay) in out {
+            self.add(host, (now - delay).max(since), None);
         }
     }
 }
@@ -117,13 +118,15 @@ impl State {
         {
             return;
         }
-        let lost = self.hosts.iter().filter(|host| {
-            self.losses.epoch(host.id).is_some() && !matches!(host.state, HostState::Retired { .. })
-        });
-        let lost = lost.map(|host| (host.id, host.name.clone())).collect();
         // A host has been silent for this time when it is declared lost.
         let silence = self.settings.get(settings::host::LOST_AFTER);
-        self.availability.follow(lost, silence, self.request_time);
+        let hosts = self.hosts.iter().filter(|host| !host.is_retired());
+        let (out, others): (Vec<_>, Vec<_>) = hosts.partition(|host| self.is_out(host.id));
+        let delay = |id| self.losses.epoch(id).map_or(Duration::ZERO, |_| silence);
+        let out = out.iter().map(|host| (Some((host.id, host.name.clone())), delay(host.id)));
+        let service = others.is_empty().then_some((None, Duration::ZERO));
+        let out = out.chain(service).collect();
+        self.availability.follow(out, self.request_time);
     }
 }
 
@@ -139,21 +142,22 @@ mod tests {
 
     #[test]
     fn a_downtime_lasts_from_the_first_silence_until_the_host_is_not_lost() {
-        let (mut table, mx2) = (Availability::default(), || vec![(2, "mx2".to_owned())]);
+        let (mut table, mx2) =
+            (Availability::default(), || vec![(Some((2, "mx2".to_owned())), 30 * MILLISECOND)]);
         assert_eq!(table.part(), None);
-        table.follow(Vec::new(), 30 * MILLISECOND, at_ms(1000));
-        table.follow(mx2(), 30 * MILLISECOND, at_ms(2000));
-        table.follow(mx2(), 30 * MILLISECOND, at_ms(2500));
+        table.follow(Vec::new(), at_ms(1000));
+        table.follow(mx2(), at_ms(2000));
+        table.follow(mx2(), at_ms(2500));
         assert_eq!(spans(&table), [(1970, None)]);
-        table.follow(Vec::new(), 30 * MILLISECOND, at_ms(3000));
-        table.follow(mx2(), 30 * MILLISECOND, at_ms(4000));
+        table.follow(Vec::new(), at_ms(3000));
+        table.follow(mx2(), at_ms(4000));
         assert_eq!(spans(&table), [(1970, Some(3000)), (3970, None)]);
     }
 
     #[test]
     fn a_loss_of_the_quorum_is_recorded_once_and_not_before_the_record_began() {
         let mut table = Availability::default();
-        table.follow(Vec::new(), 30 * MILLISECOND, at_ms(1000));
+        table.follow(Vec::new(), at_ms(1000));
         assert_eq!(table.add_quorum_loss(at_ms(500), at_ms(20_000)), Ok(1));
         assert_eq!(table.add_quorum_loss(at_ms(1500), at_ms(21_000)), Ok(0));
         assert_eq!(spans(&table), [(1000, Some(20_000))]);
@@ -162,7 +166,7 @@ mod tests {
     #[test]
     fn the_record_begins_after_the_downtimes_that_were_deleted() {
         let mut table = Availability::default();
-        table.follow(vec![(2, "mx2".to_owned())], 30 * MILLISECOND, EPOCH);
+        table.follow(vec![(Some((2, "mx2".to_owned())), 30 * MILLISECOND)], EPOCH);
         for start in (1..=DOWNTIMES_MAX as u64).map(|number| UnixTime::from_secs(number * 10)) {
             table.add_quorum_loss(start, start + 6 * SECOND).unwrap();
         }

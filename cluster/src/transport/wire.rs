@@ -51,6 +51,8 @@ impl Topic {
     pub const STATS: Self = Self(12);
     /// The rejections on a node that do not count for the blacklist.
     pub const UNCOUNTED: Self = Self(13);
+    /// The health of a node.
+    pub const HEALTH: Self = Self(14);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

@@ -12,6 +12,7 @@ use clap::Subcommand;
 use futures_util::future::OptionFuture;
 use mxfleet_cluster::duration::{millis, parse_duration};
 use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, UnixTime};
+use mxfleet_service::health::HostHealth;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -129,6 +130,8 @@ pub struct HostRow {
     pub id: HostId,
     pub state: ServiceState,
     pub answers: MemberState,
+    /// Whether it accepts and delivers mail; `null` if it does not answer.
+    pub health: Option<HostHealth>,
     /// Its failure zone.
     pub zone: Option<String>,
     /// The addresses that are published in DNS.
@@ -221,7 +224,7 @@ pub enum DrainStep {
 
 answers! {
     HostCall(admin: &Admin, options: &CallOptions);
-    List => Vec<HostRow> = rows::rows(&admin.view(), &members(admin).await?);
+    List => Vec<HostRow> = rows::rows(admin, &members(admin).await?);
     Show { name } => HostRow = show(admin, &name).await?;
     OkToStop { name, .. } => StopRow = stop::check(admin, name).await?;
     Set { name, addresses, outbound, zone } => Changed = {
@@ -263,7 +266,7 @@ answers! {
 
 async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
     let members = members(admin).await?;
-    let row = rows::rows(&admin.view(), &members).into_iter().find(|row| row.name == name);
+    let row = rows::rows(admin, &members).into_iter().find(|row| row.name == name);
     let row = row.ok_or_else(|| ApiError::no_such("host", name, "host list"))?;
     let may_answer = row.answers != MemberState::Down;
     let queue = OptionFuture::from(may_answer.then(|| queue_of_host(admin, name)));

@@ -5,20 +5,26 @@ use mxfleet_cluster::{
     Drain, Fleet, Host, HostId, HostState, Member, MemberState, MxName, State, UnixTime,
 };
 
+use super::super::Admin;
 use super::super::availability::Availability;
 use super::super::names::waits_for;
 use super::super::time::render;
 use super::votes::vote_waits_for;
 use super::{DrainRow, DrainStep, HostRow, ServiceState};
 
-pub(super) fn rows(state: &State, members: &[Member]) -> Vec<HostRow> {
+pub(super) fn rows(admin: &Admin, members: &[Member]) -> Vec<HostRow> {
+    let (state, mut healths) = (&*admin.view(), admin.health.fleet());
     let fleet = Fleet::observed(state, wall_time());
     let load = |host: &Host| {
         let index = fleet.hosts.iter().position(|row| row.name == host.name);
         let names = fleet.names.iter().filter(|name| name.host.is_some() && name.host == index);
         names.map(|name| name.load).sum()
     };
-    state.hosts().iter().map(|host| host_row(state, members, host, load(host))).collect()
+    let row = |host: &Host| HostRow {
+        health: healths.remove(&host.name),
+        ..host_row(state, members, host, load(host))
+    };
+    state.hosts().iter().map(row).collect()
 }
 
 fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRow {
@@ -47,6 +53,7 @@ fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRo
         id: host.id,
         state: service,
         answers,
+        health: None,
         zone: host.zone.clone(),
         addresses: host.addresses.clone(),
         delivery_addresses: host.delivery_addresses(),

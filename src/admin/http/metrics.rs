@@ -16,6 +16,7 @@ use mxfleet_cluster::{CLUSTER_VERSION, Cluster, Difference, Gauges, Host, HostSt
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_inbound::connection::TlsIdentity;
 use mxfleet_inbound::policy::Policy;
+use mxfleet_service::health::{Problem, Severity};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -85,7 +86,7 @@ impl Sources {
     fn look(&self) {
         METRICS.ready.set(self.health.is_ready().into());
         METRICS.spool_writable.set(self.deliveries.spool().is_writable().into());
-        METRICS.delivery_paused.set(self.health.is_paused.into());
+        self.look_at_health();
         METRICS.time_seconds.set((wall_time() - UnixTime::EPOCH).as_secs_f64());
         self.look_at_queue();
         self.look_at_refusals();
@@ -104,6 +105,16 @@ impl Sources {
         look_at_rotation(&state, wall_time());
         look_at_runtime("main", &Handle::current());
         look_at_runtime("inbound", &self.inbound);
+    }
+
+    fn look_at_health(&self) {
+        let problems = self.health.monitor.own().problems;
+        let is_paused = problems.iter().any(|problem| problem.severity == Severity::Paused);
+        METRICS.delivery_paused.set(is_paused.into());
+        METRICS.host_problem.reset();
+        for Problem { check, severity, .. } in problems {
+            METRICS.host_problem.with_label_values(&[check.as_str(), severity.as_str()]).set(1);
+        }
     }
 
     fn look_at_queue(&self) {

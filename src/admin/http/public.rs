@@ -18,7 +18,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::system::gate::{Gate, Rules};
 use mxfleet_cluster::Cluster;
 use mxfleet_inbound::connection::{Serving, TlsIdentity};
-use mxfleet_spool::Spool;
+use mxfleet_service::health::{Check, HostHealth, Monitor, Problem, Severity};
 use serde::Serialize;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -41,14 +41,12 @@ const SECURITY: &[(&str, &str)] = &[
 /// What the health checks examine.
 #[derive(Clone)]
 pub struct Health {
-    /// The local disk.
-    pub spool: Spool,
+    /// The health of the host.
+    pub monitor: Monitor,
     /// Cancelled when the node begins to stop.
     pub draining: CancellationToken,
     /// Whether this host is in service.
     pub serving: Serving,
-    /// The option `delivery.paused`.
-    pub is_paused: bool,
     /// Whether the replicated state is up to date.
     pub cluster: Cluster,
 }
@@ -56,7 +54,7 @@ pub struct Health {
 #[derive(Debug, Serialize)]
 struct Ready {
     ready: bool,
-    why: &'static str,
+    why: String,
 }
 
 /// Which clients the public listener treats differently.
@@ -142,30 +140,18 @@ impl Health {
 
     /// Whether this node accepts mail.
     pub fn is_ready(&self) -> bool {
-        self.state().0
+        self.state(true).0
     }
 
-    /// What needs an operator. It fails no check: it may affect all hosts, and a supervisor or a
-    /// load balancer would then stop the mail that still flows.
-    fn impairment(&self) -> Option<&'static str> {
-        if self.is_paused {
-            return Some("the node accepts mail, but delivers none: delivery.paused is set");
-        }
-        self.cluster.raft_failure().map(|_| {
-            "Raft has stopped on this host, which relays mail from its last state; see `mxfleet \
-             cluster status`"
-        })
-    }
-
-    fn state(&self) -> (bool, &'static str) {
-        if self.draining.is_cancelled() {
+    /// Whether it is ready, and why. Details name files and addresses.
+    fn state(&self, with_details: bool) -> (bool, String) {
+        let health = self.monitor.own();
+        let (is_ready, why) = if self.draining.is_cancelled() {
             (false, "the node is stopping and accepts no new mail")
-        } else if !self.serving.is_serving() {
+        } else if !health.is_failing() && !self.serving.is_serving() {
             (false, "this host is drained or retired and accepts no new mail")
-        } else if !self.spool.is_writable() {
-            (false, "the spool's disk is full or failing; mail is deferred with 452")
-        } else if let Some(impairment) = self.impairment() {
-            (true, impairment)
+        } else if let Some(problems) = describe(&health, with_details) {
+            return (!health.is_failing(), problems);
         } else if !self.cluster.is_current() {
             // Ready nevertheless: without a quorum this affects every host, and mail must flow.
             (
@@ -175,16 +161,45 @@ impl Health {
             )
         } else {
             (true, "the node accepts mail")
-        }
+        };
+        (is_ready, why.to_owned())
     }
 }
 
-async fn alive(State(health): State<Health>) -> String {
-    format!("{}\n", health.impairment().unwrap_or("the process runs"))
+/// The problems of a host in one line; `None` if it has none.
+fn describe(health: &HostHealth, with_details: bool) -> Option<String> {
+    let effect = match health.severity()? {
+        Severity::Failing => "the node accepts no mail",
+        Severity::Paused => "the node delivers no mail",
+        Severity::Degraded => "the node accepts mail",
+    };
+    let cause = |problem: &Problem| match problem.check {
+        Check::Port | Check::Filter | Check::Configuration if !with_details => {
+            format!("it has a problem with its {}", problem.check.as_str())
+        }
+        _ => problem.cause.clone(),
+    };
+    let mut causes: Vec<String> = health.problems.iter().map(cause).collect();
+    causes.dedup();
+    Some(format!("{effect}; {}", causes.join("; ")))
 }
 
-async fn ready(State(health): State<Health>) -> Response {
-    let (ready, why) = health.state();
+/// Only programs on this host get details. Anybody can ask the public listener, also through a
+/// proxy here.
+fn is_local(request: &Request) -> bool {
+    let visitor = request.extensions().get::<Visitor>();
+    visitor.is_some_and(|visitor| visitor.0.is_loopback())
+        && !request.headers().contains_key("x-forwarded-for")
+}
+
+/// It never fails, because a restart cures none of a host's problems.
+async fn alive(State(health): State<Health>, request: Request) -> String {
+    let problems = describe(&health.monitor.own(), is_local(&request));
+    format!("{}\n", problems.as_deref().unwrap_or("the process runs"))
+}
+
+async fn ready(State(health): State<Health>, request: Request) -> Response {
+    let (ready, why) = health.state(is_local(&request));
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     // The line break helps people who use curl.
     let line = format!("{}\n", serde_json::json!(Ready { ready, why }));

@@ -104,6 +104,10 @@ declare! {
         "Domains that had mail accepted until recently and have nearly all of it rejected now; the \
          log names them";
     ready: gauge(), "1 if this node accepts mail, as /readyz reports";
+    host_problem: gauges(&["check", "health"]),
+        "1 for each problem of this host, by check (port, disk, filter, resolver, copies, \
+         delivery, cluster, configuration) and by its effect on the health (failing, paused, \
+         degraded)";
 
     // The spool.
     spool_messages: gauges(&["state"]), "Messages in the spool by state: queued, held, quarantined";

@@ -260,6 +260,11 @@ impl Copies {
         self.inner.ledger.lock().holders(id).is_empty() && self.inner.has_others()
     }
 
+    /// Whether no other host can store the copy of a new message.
+    pub fn lacks_holder(&self) -> bool {
+        self.inner.choose_holder(&[], CopyRule::Prefer).is_none()
+    }
+
     /// Whether no host that answers has a copy about which this one has yet to decide. Until then,
     /// an empty queue does not show that this host can leave.
     pub fn is_settled(&self) -> bool {

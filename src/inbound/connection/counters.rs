@@ -2,6 +2,7 @@
 //! too much for each reply.
 
 use std::sync::LazyLock;
+use std::sync::atomic::AtomicU64;
 
 use mxfleet_base::telemetry::metrics::METRICS;
 use prometheus::IntCounter;
@@ -15,6 +16,8 @@ const CODES: [u16; 19] =
 pub(super) static COUNTERS: LazyLock<Counters> = LazyLock::new(Counters::new);
 
 pub(super) struct Counters {
+    /// All connections, whatever becomes of them.
+    pub(super) arrivals: AtomicU64,
     pub(super) accepted: IntCounter,
     pub(super) busy: IntCounter,
     pub(super) network_busy: IntCounter,
@@ -33,6 +36,7 @@ impl Counters {
             METRICS.tls_handshakes_total.with_label_values(&["in", version, result])
         };
         Self {
+            arrivals: AtomicU64::new(0),
             accepted: connections("accepted"),
             busy: connections("busy"),
             network_busy: connections("network_busy"),

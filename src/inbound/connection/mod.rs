@@ -23,6 +23,7 @@ mod wire;
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
@@ -276,6 +277,11 @@ impl<I: Intake> Inbound<I> {
     }
 }
 
+/// The number of connections that have reached this node since its start.
+pub fn arrivals() -> u64 {
+    COUNTERS.arrivals.load(Ordering::Relaxed)
+}
+
 fn gate_rules(limits: &Limits, exempt: Vec<IpNet>) -> Rules {
     let percent = |share: usize| limits.sessions_max.saturating_mul(share.min(100)) / 100;
     Rules {
@@ -330,6 +336,7 @@ async fn accept_until<I: Intake>(
         match accepted {
             Ok((stream, peer)) => {
                 failing = false;
+                COUNTERS.arrivals.fetch_add(1, Ordering::Relaxed);
                 admit(inbound, stream, peer, stop, sessions);
             }
             Err(error) if is_about_one_client(&error) => {}

@@ -170,6 +170,11 @@ impl FleetSignals<'_> {
 fn host(row: &HostRow) -> Option<Problem> {
     let href = format!("/hosts/{}", query_value(&row.name));
     let (level, words) = hosts::condition(row);
+    let problem = row.health.as_ref().and_then(|health| health.problems.first());
+    if let Some(problem) = problem.filter(|_| level != Level::Planned) {
+        let detail = format!("The cause: {}.", problem.cause);
+        return Some(Problem::new(level, format!("Host {} is {words}", row.name), &href, &detail));
+    }
     if level == Level::Issue {
         let detail = match row.names.as_slice() {
             [] => "No MX name points to it.".to_owned(),

@@ -9,6 +9,7 @@ use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState,
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::word;
 use mxfleet_cluster::{MemberState, NameStatus};
+use mxfleet_service::health::{HostHealth, Severity};
 
 use super::session::Session;
 use super::{Console, Failure, Shown, page};
@@ -68,9 +69,15 @@ async fn show(session: Session, Path(name): Path<String>) -> Shown {
         .column("By", |row| html! { (row.by) })
         .count("Messages", |row| row.messages)
         .count("Possible duplicates", |row| row.possible_duplicates);
-    let (level, words) = condition(&host);
+    let (overall, words) = condition(&host);
     let content = html! {
-        (heading(&[("/hosts", "Hosts")], &host.name, &status(level, words)))
+        (heading(&[("/hosts", "Hosts")], &host.name, &status(overall, words)))
+        @for problem in host.health.iter().flat_map(|health| &health.problems) {
+            (alert(level(problem.severity), &html! {
+                p { strong { "Problem: " } (problem.cause) "." }
+                p { (problem.remedy) }
+            }))
+        }
         @if let Some(what) = &host.vote_waits_for {
             @let text = format!("Keep it running: it still votes, and waits for {what}.");
             (alert(Level::Planned, &html! { (text) }))
@@ -83,17 +90,26 @@ async fn show(session: Session, Path(name): Path<String>) -> Shown {
     Ok(page(&session, &host.name, "/hosts", &content))
 }
 
-/// One word for the state of a host and for whether it answers.
+/// One word for the state of a host, its health, and whether it answers.
 pub(super) fn condition(host: &HostRow) -> (Level, &'static str) {
+    let severity = host.health.as_ref().and_then(HostHealth::severity);
     match (host.state, host.answers) {
         (ServiceState::Retired, _) => (Level::Planned, "retired"),
         (ServiceState::Lost, _) => (Level::Issue, "lost"),
+        _ if let Some(severity) = severity => (level(severity), severity.as_str()),
         (ServiceState::InService | ServiceState::Draining, MemberState::Down) => {
             (Level::Issue, "down")
         }
         (ServiceState::Draining, _) => (Level::Planned, "draining"),
         (ServiceState::InService, MemberState::Unknown) => (Level::Reduced, "unknown"),
         (ServiceState::InService, MemberState::Up) => (Level::Good, "in service"),
+    }
+}
+
+pub(super) fn level(severity: Severity) -> Level {
+    match severity {
+        Severity::Failing | Severity::Paused => Level::Issue,
+        Severity::Degraded => Level::Reduced,
     }
 }
 

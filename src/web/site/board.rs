@@ -11,6 +11,7 @@ use mxfleet_cluster::{
     settings,
 };
 use mxfleet_fleet::copies::CopyStatus;
+use mxfleet_service::health::{Check, FleetHealth, HostHealth, Problem, Severity};
 use serde::Serialize;
 
 use super::uptime::Uptime;
@@ -31,6 +32,8 @@ pub(super) struct Snapshot {
     pub(super) state: Arc<State>,
     /// All members of the fleet.
     pub(super) members: Vec<Member>,
+    /// The health of those that answer.
+    pub(super) health: FleetHealth,
     /// Messages without a copy, and takeovers.
     pub(super) copies: CopyStatus,
     /// The name of this node.
@@ -65,6 +68,9 @@ pub(super) struct Server {
     /// The other hosts cannot reach it.
     #[serde(skip)]
     is_down: bool,
+    /// It answers, but accepts or delivers no mail.
+    #[serde(skip)]
+    fault: Option<Severity>,
     /// Its queued messages that have no copy on another server.
     pub(super) messages_without_copy: u64,
     /// The MX names that point to it.
@@ -133,8 +139,12 @@ impl Board {
 
     /// Senders try all MX names of a domain, so one server that works is enough for it.
     fn may_delay_mail(&self) -> bool {
-        let Snapshot { state, members, now, .. } = &self.snapshot;
-        let is_up = |id| members.iter().any(|one| one.id == id && one.state == MemberState::Up);
+        let Snapshot { state, members, health, now, .. } = &self.snapshot;
+        let accepts = |one: &Member| {
+            one.state == MemberState::Up
+                && !health.get(&one.name).is_some_and(HostHealth::is_failing)
+        };
+        let is_up = |id| members.iter().any(|one| one.id == id && accepts(one));
         let names =
             state.names().iter().filter(|row| row.desired_host().is_some_and(|id| !is_up(id)));
         let silent: BTreeSet<&str> = names.map(|row| row.name.as_str()).collect();
@@ -144,6 +154,7 @@ impl Board {
         // Work on the whole service is announced because it has an effect.
         self.open().any(|notice| !notice.is_planned() || notice.component.is_none())
             || self.stale().is_some()
+            || self.servers.iter().any(|server| server.fault == Some(Severity::Paused))
             || state.names().orphaned(*now).next().is_some()
             || members.iter().any(|one| one.state == MemberState::Unknown)
             || !state.hosts().iter().any(|host| host.is_in_service() && is_up(host.id))
@@ -230,6 +241,9 @@ impl Board {
                 format!("{} points to a server that no longer exists", row.name),
             );
         }
+        if let Some(fault) = self.fault() {
+            return fault;
+        }
         let down: Vec<&str> = self.named(|server| server.is_down).collect();
         match down[..] {
             [] => {}
@@ -255,6 +269,21 @@ impl Board {
         }
     }
 
+    /// The summary if servers answer, but accept or deliver no mail.
+    fn fault(&self) -> Option<(Level, String)> {
+        let worst = self.servers.iter().filter_map(|server| server.fault).min()?;
+        let verb = if worst == Severity::Failing { "accept" } else { "deliver" };
+        // Those that are down do neither.
+        let names: Vec<&str> = self.named(|one| one.fault == Some(worst) || one.is_down).collect();
+        Some(match names[..] {
+            _ if names.len() == self.servers.len() => {
+                (Level::Issue, format!("No server can {verb} mail"))
+            }
+            [one] => (Level::Reduced, format!("{one} cannot {verb} mail")),
+            _ => (Level::Reduced, format!("{} servers cannot {verb} mail", names.len())),
+        })
+    }
+
     fn named(&self, is_one: impl Fn(&Server) -> bool) -> impl Iterator<Item = &str> {
         self.servers.iter().filter(move |server| is_one(server)).map(|server| server.name.as_str())
     }
@@ -263,13 +292,15 @@ impl Board {
 /// The title of an outage, and what it means for mail.
 pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
     match (&outage.host, outage.ends_at) {
-        (Some((_, name)), None) => {
-            (format!("{name} is down"), "The other servers accept and deliver mail.")
-        }
+        (Some((_, name)), None) => (format!("{name} is down"), "Senders try the other servers."),
         (Some((_, name)), Some(_)) => {
-            (format!("{name} was down"), "The other servers accepted and delivered mail.")
+            (format!("{name} was down"), "Senders tried the other servers.")
         }
-        (None, _) => (
+        (None, None) => (
+            "The service is interrupted".to_owned(),
+            "No server accepts mail. Senders keep it, and try again.",
+        ),
+        (None, Some(_)) => (
             "The service was interrupted".to_owned(),
             "Too many servers were down or cut off. Mail may have been delayed.",
         ),
@@ -292,8 +323,11 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
         .filter(|row| !matches!(row.status(), NameStatus::Planned | NameStatus::Removed))
         .map(|row| Name { name: row.name.clone(), remark: remark(snapshot, row) })
         .collect();
+    let health = snapshot.health.get(&host.name).filter(|health| !health.relays());
+    let problem = health.and_then(|health| health.problems.first());
     let (level, condition) = match (&host.state, member.state) {
         (HostState::Retired { .. }, _) => return None,
+        _ if let Some(problem) = problem => (Level::Reduced, condition(problem)),
         (_, MemberState::Down) if snapshot.state.losses().epoch(host.id).is_some() => {
             (Level::Reduced, "Not responding; others deliver its mail")
         }
@@ -302,12 +336,12 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
         (HostState::Draining(_), _) => (Level::Planned, "Being taken out of service"),
         (HostState::InService, _) => (Level::Good, "Accepts mail"),
     };
-    let is_down = member.state == MemberState::Down;
+    let (is_down, fault) = (member.state == MemberState::Down, problem.map(|one| one.severity));
     let messages_without_copy = snapshot.copies.without_copy.get(&host.id).copied().unwrap_or(0);
     let name = host.name.clone();
     let uptime = Uptime::of(&snapshot.state, Some(host), snapshot.confirmed_at(), snapshot.now);
     let mut server =
-        Server { name, level, condition, is_down, messages_without_copy, names, uptime };
+        Server { name, level, condition, is_down, fault, messages_without_copy, names, uptime };
     let about = |notice: &&Notice| {
         notice.status(snapshot.now) == NoticeStatus::Open
             && !notice.is_decided
@@ -322,8 +356,21 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     } else if planned {
         // The notice announces that it may be down.
         (server.level, server.condition, server.is_down) = (Level::Planned, "Planned work", false);
+        server.fault = fault.filter(|fault| *fault == Severity::Paused);
     }
     Some(server)
+}
+
+/// The problem of a server that relays no mail, in words for the public.
+fn condition(problem: &Problem) -> &'static str {
+    match problem.check {
+        _ if problem.severity == Severity::Paused => "Accepts mail; delivery is paused",
+        Check::Port => "Cannot accept mail: not reachable",
+        Check::Disk | Check::Copies => "Cannot accept mail: storage problem",
+        Check::Filter => "Cannot accept mail: filter problem",
+        Check::Resolver => "Cannot accept mail: DNS problem",
+        Check::Delivery | Check::Cluster | Check::Configuration => "Cannot accept mail",
+    }
 }
 
 impl Server {

@@ -39,6 +39,7 @@ use mxfleet_cluster::Cluster;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::peers::QueryAll;
 use mxfleet_service::customers::portal::Portal;
+use mxfleet_service::health::Monitor;
 use mxfleet_service::mx::mta_sts::Policies;
 use mxfleet_service::probe::Probes;
 use serde::Deserialize;
@@ -77,6 +78,8 @@ pub struct Parts {
     pub cluster: Cluster,
     /// The copies of queued mail.
     pub copies: Copies,
+    /// The health of all hosts.
+    pub health: Monitor,
     /// Tests customers' servers from every node.
     pub probes: Probes,
     /// Login links of customers.
@@ -96,9 +99,8 @@ pub struct Parts {
 impl Site {
     /// The site of the node `name`.
     pub fn new(name: &str, parts: Parts) -> Self {
-        let Parts { cluster, copies, probes, portal, quotas, traces, stats, audit, policies } =
-            parts;
-        let pages = Renderer::new(cluster.clone(), copies, name);
+        let Parts { cluster, probes, portal, quotas, traces, stats, audit, policies, .. } = parts;
+        let pages = Renderer::new(cluster.clone(), parts.copies, parts.health, name);
         let work = customer::Concurrency::default();
         Self {
             shared: Shared {

@@ -12,6 +12,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::Cluster;
 use mxfleet_fleet::copies::{Copies, CopyStatus};
 use mxfleet_service::customers::onboarding::DeliveryHosts;
+use mxfleet_service::health::Monitor;
 use tokio_util::sync::CancellationToken;
 
 use super::board::{Board, Snapshot};
@@ -86,21 +87,28 @@ impl Documents {
 pub(super) struct Renderer {
     cluster: Cluster,
     copies: Copies,
+    health: Monitor,
     last: Arc<ArcSwap<Documents>>,
 }
 
 impl Renderer {
     /// The first documents have no members.
-    pub(super) fn new(cluster: Cluster, copies: Copies, from: &str) -> Self {
+    pub(super) fn new(cluster: Cluster, copies: Copies, health: Monitor, from: &str) -> Self {
         let snapshot = Snapshot {
             state: cluster.view(),
             members: Vec::new(),
+            health: health.fleet(),
             copies: CopyStatus::default(),
             from: from.to_owned(),
             agreed_ago: None,
             now: wall_time(),
         };
-        Self { cluster, copies, last: Arc::new(ArcSwap::from_pointee(Documents::render(snapshot))) }
+        Self {
+            cluster,
+            copies,
+            health,
+            last: Arc::new(ArcSwap::from_pointee(Documents::render(snapshot))),
+        }
     }
 
     pub(super) fn last(&self) -> Arc<Documents> {
@@ -126,9 +134,9 @@ impl Renderer {
         // Only in tests is there a state without members.
         let members = self.cluster.members().await.unwrap_or_default();
         let agreed = self.cluster.gauges().ok().and_then(|gauges| gauges.state_age);
-        let state = self.cluster.view();
+        let (state, health) = (self.cluster.view(), self.health.fleet());
         let snapshot =
-            Snapshot { state, members, copies, from, agreed_ago: agreed, now: wall_time() };
+            Snapshot { state, members, health, copies, from, agreed_ago: agreed, now: wall_time() };
         self.last.store(Arc::new(Documents::render(snapshot)));
     }
 }

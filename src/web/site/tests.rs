@@ -52,7 +52,15 @@ fn board(state: Arc<State>, up: MemberState, agreed_ago: Option<Duration>) -> Bo
     });
     let (members, from) = (members.collect(), "mx1".to_owned());
     let copies = CopyStatus::default();
-    Board::new(Snapshot { members, copies, from, agreed_ago, now: NOW, state })
+    Board::new(Snapshot {
+        members,
+        health: Default::default(),
+        copies,
+        from,
+        agreed_ago,
+        now: NOW,
+        state,
+    })
 }
 
 /// Level, sentence, and the condition of the host.

@@ -34,7 +34,10 @@ impl FailoverCommand {
             Self::Leave { host, moves } => {
                 let moves: Vec<_> =
                     moves.iter().map(|(name, to)| format!("{name} to {to}")).collect();
-                Some(format!("move the MX names of lost host {host}: {}", moves.join(", ")))
+                Some(format!(
+                    "move the MX names of {host}, which accepts no mail: {}",
+                    moves.join(", ")
+                ))
             }
             Self::Return { host } => Some(format!("return the MX names of {host} to it")),
         }
@@ -67,8 +70,8 @@ fn observe(state: &mut State, host: &str, health: Health) -> Outcome {
 
 fn leave(state: &mut State, host: &str, moves: &[(String, String)]) -> Outcome {
     let (id, now) = (state.hosts.require(host)?.id, state.clock);
-    if state.losses.epoch(id).is_none() {
-        return Err(CommandError::conflict(format!("host {host} is not lost")));
+    if !state.is_out(id) {
+        return Err(CommandError::conflict(format!("host {host} is not lost or failing")));
     }
     for (name, to) in moves {
         let target = require_available(state, to)?;
@@ -119,9 +122,9 @@ fn redirect(row: &mut MxName, host: HostId, now: UnixTime) {
 /// The ID of a host that can receive names.
 fn require_available(state: &State, host: &str) -> Result<HostId, CommandError> {
     let id = state.hosts.require_target(host)?.id;
-    match state.losses.epoch(id) {
-        None => Ok(id),
-        Some(_) => Err(CommandError::conflict(format!("host {host} is lost"))),
+    match state.is_out(id) {
+        false => Ok(id),
+        true => Err(CommandError::conflict(format!("host {host} is lost or failing"))),
     }
 }
 

@@ -79,10 +79,10 @@ impl FailoversView<'_> {
 
     fn health(self, host: &Host, up: &BTreeSet<HostId>) -> Health {
         let serves = self.state.hosts.require_target(&host.name).is_ok();
-        match self.state.losses.epoch(host.id) {
-            Some(_) => Health::Lost,
-            None if serves && up.contains(&host.id) => Health::Healthy,
-            None => Health::Unready,
+        match self.state.is_out(host.id) {
+            true => Health::Lost,
+            false if serves && up.contains(&host.id) => Health::Healthy,
+            false => Health::Unready,
         }
     }
 

@@ -1,4 +1,4 @@
-//! MX names leave a host that stays lost, and return when it has been healthy for a while.
+//! MX names leave a host that stays lost or failing, and return when it has been healthy for a while.
 //!
 //! The leader records since when a host is lost or healthy, so that these times survive a change of
 //! the leader and any host can show them. `due.rs` decides what follows from them.
@@ -28,7 +28,7 @@ const UNSTABLE_FOR: Duration = days(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
-    /// No host can reach it.
+    /// No host can reach it, or it cannot accept mail.
     Lost,
     /// It is not lost, but does not answer the leader or is out of service.
     Unready,

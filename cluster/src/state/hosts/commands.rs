@@ -78,6 +78,13 @@ pub enum HostCommand {
         /// The new host of each of its names; only with `force`.
         moves: Vec<(String, String)>,
     },
+    /// The leader records whether a host can accept mail.
+    ReportHealth {
+        /// The host's ID.
+        id: HostId,
+        /// Whether it cannot.
+        is_failing: bool,
+    },
 }
 
 impl HostCommand {
@@ -98,7 +105,9 @@ impl HostCommand {
             Self::Resume { name } => format!("host resume {name}"),
             Self::Retire { name, force: true, .. } => format!("host retire {name} --force"),
             Self::Retire { name, force: false, .. } => format!("host retire {name}"),
-            Self::QueueRemaining { .. } | Self::ReportOutbound { .. } => return None,
+            Self::QueueRemaining { .. }
+            | Self::ReportOutbound { .. }
+            | Self::ReportHealth { .. } => return None,
         })
     }
 
@@ -109,6 +118,9 @@ impl HostCommand {
             Self::SetZone { name, zone } => state.hosts.set_zone(name, zone.as_deref()),
             Self::ReportOutbound { id, hostname, addresses } => {
                 state.hosts.report_outbound(*id, hostname, addresses)
+            }
+            Self::ReportHealth { id, is_failing } => {
+                state.hosts.edit(*id, |host| host.is_failing = *is_failing)
             }
             Self::Drain { name, deadline, moves } => drain(state, name, *deadline, moves),
             Self::Resume { name } => resume(state, name),

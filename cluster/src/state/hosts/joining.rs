@@ -129,6 +129,7 @@ impl Hosts {
             zone: None,
             outbound: Outbound::default(),
             state: HostState::InService,
+            is_failing: false,
             key: new.key,
         };
         Arc::make_mut(&mut self.rows).insert(host.id, host);

@@ -67,6 +67,8 @@ pub struct Host {
     pub outbound: Outbound,
     /// Whether it is in service.
     pub state: HostState,
+    /// Whether it runs but cannot accept mail, as it has last reported to the leader.
+    pub is_failing: bool,
     /// SHA-256 of its public key. It never changes: a host that joins again gets another ID.
     pub(crate) key: Hash,
 }
@@ -119,6 +121,11 @@ impl Host {
     /// Whether it accepts mail and is not being drained.
     pub fn is_in_service(&self) -> bool {
         self.state == HostState::InService
+    }
+
+    /// Whether it may be switched off.
+    pub fn is_retired(&self) -> bool {
+        matches!(self.state, HostState::Retired { .. })
     }
 }
 
@@ -268,6 +275,12 @@ impl State {
             HostState::Draining(_) => self.names().leading_to(host, now).next().is_some(),
             HostState::Retired { .. } => false,
         })
+    }
+
+    /// Whether mail that is sent to a host is not accepted there, against the operators' intent: it
+    /// is lost, or failing.
+    pub fn is_out(&self, host: HostId) -> bool {
+        self.losses.epoch(host).is_some() || self.hosts.get(host).is_some_and(|row| row.is_failing)
     }
 
     /// Recover a fleet of which only host `id` is left; outside of the log.

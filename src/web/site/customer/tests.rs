@@ -152,7 +152,15 @@ fn domain_page(login: &Login, typed: Typed, agreed_ago: Duration) -> String {
     .render(login, &records);
     let (state, from) = (Arc::clone(&login.tables), "mx1".to_owned());
     let ((members, copies), agreed_ago) = (Default::default(), Some(agreed_ago));
-    let board = Board::new(Snapshot { state, members, copies, from, agreed_ago, now: NOW });
+    let board = Board::new(Snapshot {
+        state,
+        members,
+        health: Default::default(),
+        copies,
+        from,
+        agreed_ago,
+        now: NOW,
+    });
     let frame = Frame { board: &board, login, title: "acme.test", place: "", done: None };
     frame.around(&head, &content).into_string()
 }

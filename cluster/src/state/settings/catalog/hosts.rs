@@ -71,8 +71,8 @@ super::settings! {
         FAILOVER_AFTER: Option<Duration> {
             name: "mx.failover_after", default: "15m",
             kind: SettingKind::DurationOrOff { min: SECOND, max: days(7) },
-            about: "how long a host must be lost before its MX names move to other hosts; they \
-                    return when it has been healthy for twice this time",
+            about: "how long a host must be lost or failing before its MX names move to other \
+                    hosts; they return when it has been healthy for twice this time",
             caution: "too low: names move whenever a machine reboots; too high or `off`: senders \
                       try the lost host first, and mail is delayed",
         }

@@ -1,0 +1,224 @@
+//! The health of this host.
+//!
+//! **Invariant:** no sender can make a host fail. What happens to senders' mail is only a reason
+//! for a test, which contains nothing that they chose. A failed test does not count while mail
+//! passes, because a flood may have delayed it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use mxfleet_base::resolver::Dns;
+use mxfleet_cluster::settings::{self, CopyRule, FilterFailure, FilterMode, UnknownDomain};
+use mxfleet_cluster::{Cluster, State};
+use mxfleet_fleet::copies::Copies;
+use mxfleet_inbound::filter::{Filter, FilterFault, Filters, Tally};
+use mxfleet_spool::{DiskFault, STALL_AFTER, Spool, SpoolError};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::Severity::{Degraded, Failing, Paused};
+use super::{Check, HostHealth, Listening, Problem};
+
+/// How often the disk is looked at.
+const DISK_EVERY: Duration = Duration::from_secs(1);
+/// How often a part is tested while there is a doubt about it.
+const TEST_EVERY: Duration = Duration::from_secs(3);
+/// How often filters are tested without one. A host without mail would not notice otherwise.
+const ROUTINE_EVERY: Duration = Duration::from_secs(30);
+/// How often the files of the configuration, and the resolver, are checked.
+const FILES_EVERY: Duration = Duration::from_secs(10);
+
+/// What the health of a host depends on.
+pub struct Parts {
+    pub cluster: Cluster,
+    pub spool: Spool,
+    pub filters: Filters,
+    pub copies: Copies,
+    /// The resolver.
+    pub dns: Dns,
+    pub listening: Listening,
+    /// The option `delivery.paused`.
+    pub is_paused: bool,
+    /// Reads the configuration, and returns what is not in effect. Blocks.
+    pub configuration: Arc<dyn Fn() -> Vec<Problem> + Send + Sync>,
+}
+
+/// Tests this host.
+pub(crate) struct Local {
+    pub(crate) parts: Parts,
+    /// The results of the tests that take time.
+    results: Mutex<BTreeMap<Check, Vec<Problem>>>,
+}
+
+impl Local {
+    pub(super) fn new(parts: Parts) -> Self {
+        Self { parts, results: Mutex::default() }
+    }
+
+    /// The health now. Cheap.
+    pub(super) fn health(&self) -> HostHealth {
+        let Parts { cluster, spool, copies, is_paused, .. } = &self.parts;
+        let mut problems: Vec<Problem> = self.results.lock().values().flatten().cloned().collect();
+        if let Some(fault) = spool.fault() {
+            problems.retain(|problem| problem.check != Check::Disk);
+            problems.push(disk_problem(fault));
+        }
+        let rule = cluster.view().settings().get(settings::spool::COPIES);
+        if rule == CopyRule::Require && copies.lacks_holder() {
+            let cause = "no other host can store copies of mail, and spool.copies is `require`";
+            let remedy =
+                "Repair the other hosts, or run `mxfleet settings set spool.copies prefer`.";
+            problems.push(Failing.of(Check::Copies, cause, remedy));
+        }
+        if *is_paused {
+            let cause = "delivery.paused is set";
+            let remedy = "Remove that option from the configuration, and restart the node.";
+            problems.push(Paused.of(Check::Delivery, cause, remedy));
+        }
+        if cluster.raft_failure().is_some() {
+            let cause = "Raft has stopped on this host, which relays mail from its last state";
+            let remedy = "Run `mxfleet cluster status` there, and follow the runbook RaftStopped.";
+            problems.push(Degraded.of(Check::Cluster, cause, remedy));
+        }
+        problems.sort();
+        HostHealth { problems }
+    }
+
+    pub(super) fn set(&self, check: Check, problems: impl IntoIterator<Item = Problem>) {
+        self.results.lock().insert(check, problems.into_iter().collect());
+    }
+
+    /// Test the host forever. `is_reported`: whether any host has a problem of this kind. This one
+    /// may have it too, and MX names must not move here because it has had no mail to notice that.
+    pub(super) async fn run(&self, is_reported: impl Fn(Check) -> bool) {
+        let (filters, files) = (self.watch_filters(&is_reported), self.watch_files());
+        tokio::join!(self.watch_disk(), filters, self.watch_resolver(), files);
+    }
+
+    /// The spool recovers after each error, and a very slow disk finishes each write at last. So
+    /// after either, a test decides.
+    async fn watch_disk(&self) {
+        let (spool, mut errors, mut has_doubt) = (&self.parts.spool, 0, false);
+        loop {
+            has_doubt |= std::mem::replace(&mut errors, spool.disk_errors()) != errors;
+            match spool.fault() {
+                Some(DiskFault::Stalled) => {
+                    has_doubt = true;
+                    self.set(Check::Disk, [disk_problem(DiskFault::Stalled)]);
+                }
+                None if has_doubt => has_doubt = !self.test_disk().await,
+                None | Some(DiskFault::Full | DiskFault::Failing) => {}
+            }
+            sleep(DISK_EVERY).await;
+        }
+    }
+
+    /// Returns whether the disk has passed.
+    async fn test_disk(&self) -> bool {
+        let fault = match timeout(STALL_AFTER, self.parts.spool.test_disk()).await {
+            Ok(Ok(())) => None,
+            Ok(Err(SpoolError::Full)) => Some(DiskFault::Full),
+            Ok(Err(_)) => Some(DiskFault::Failing),
+            Err(_) => Some(DiskFault::Stalled),
+        };
+        self.set(Check::Disk, fault.map(disk_problem));
+        fault.is_none()
+    }
+
+    async fn watch_filters(&self, is_reported: &impl Fn(Check) -> bool) {
+        let (mut before, mut tested) = (HashMap::<Filter, Tally>::new(), Instant::now());
+        loop {
+            sleep(TEST_EVERY).await;
+            let now: HashMap<Filter, Tally> = self.parts.filters.tallies().into_iter().collect();
+            let is_doubtful = |(filter, tally): (&Filter, &Tally)| {
+                let before = before.get(filter).copied().unwrap_or_default();
+                tally.missed > before.missed && tally.judged == before.judged
+            };
+            let has_doubt = is_reported(Check::Filter) || now.iter().any(is_doubtful);
+            before = now;
+            if has_doubt || tested.elapsed() >= ROUTINE_EVERY {
+                self.test_filters(has_doubt).await;
+                tested = Instant::now();
+            }
+        }
+    }
+
+    /// Test all filters; see [`Filters::examine`].
+    pub(crate) async fn test_filters(&self, with_sample: bool) {
+        let Parts { filters, cluster, .. } = &self.parts;
+        let test = async |(filter, before): (Filter, Tally)| {
+            let fault = filters.examine(&filter, with_sample).await.err()?;
+            let (_, after) = filters.tallies().into_iter().find(|(one, _)| *one == filter)?;
+            (after.judged == before.judged)
+                .then(|| filter_problem(&cluster.view(), &filter, &fault))
+        };
+        let problems = join_all(filters.tallies().into_iter().map(test)).await;
+        self.set(Check::Filter, problems.into_iter().flatten());
+    }
+
+    /// Mail is accepted without the resolver, unless the domains of senders are checked.
+    async fn watch_resolver(&self) {
+        let (Parts { cluster, dns, .. }, mut replies) = (&self.parts, 0);
+        loop {
+            sleep(FILES_EVERY).await;
+            let is_needed = cluster.view().filters().unknown_domain != UnknownDomain::Accept;
+            let is_silent = is_needed && dns.replies() == replies && !dns.responds().await;
+            let cause = "no name server answers, so sender.unknown_domain defers all mail";
+            let is_down = is_silent && dns.replies() == replies;
+            self.set(
+                Check::Resolver,
+                is_down.then(|| Failing.of(Check::Resolver, cause, RESOLVER)),
+            );
+            replies = dns.replies();
+        }
+    }
+
+    async fn watch_files(&self) {
+        loop {
+            self.test_files().await;
+            sleep(FILES_EVERY).await;
+        }
+    }
+
+    pub(crate) async fn test_files(&self) {
+        let check = Arc::clone(&self.parts.configuration);
+        // It fails only when the node stops.
+        if let Ok(problems) = tokio::task::spawn_blocking(move || check()).await {
+            self.set(Check::Configuration, problems);
+        }
+    }
+}
+
+/// The remedy for a resolver that does not work.
+pub(crate) const RESOLVER: &str =
+    "Repair the resolver, or name others in `[dns] servers` and reload the node.";
+
+fn disk_problem(fault: DiskFault) -> Problem {
+    let remedy = match fault {
+        DiskFault::Full => "Free space in node.data_dir, or enlarge its file system.",
+        DiskFault::Failing | DiskFault::Stalled => {
+            "Look for errors of the disk with `dmesg`. Repair it, or drain the host."
+        }
+    };
+    Failing.of(Check::Disk, fault.to_string(), remedy)
+}
+
+/// Only the fleet's settings count: the option of one domain does not make a host fail.
+fn filter_problem(state: &State, filter: &Filter, fault: &FilterFault) -> Problem {
+    let settings = state.settings();
+    let is_deferred = match fault {
+        _ if settings.get(settings::filter::MODE) == FilterMode::Off => false,
+        FilterFault::Down(_) => settings.get(settings::filter::ON_FAILURE) == FilterFailure::Defer,
+        FilterFault::Defers(_) => true,
+    };
+    let remedy = "Start the filter, read its log, and check that the node's user may open its \
+                  socket (`adduser mxfleet GROUP`).";
+    match is_deferred {
+        true => Failing.of(Check::Filter, format!("mail is deferred: {filter} {fault}"), remedy),
+        false => {
+            Degraded.of(Check::Filter, format!("mail is not filtered: {filter} {fault}"), remedy)
+        }
+    }
+}

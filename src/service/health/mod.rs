@@ -1,0 +1,207 @@
+//! The health of each host: whether it accepts and delivers mail, and if not, why.
+//!
+//! Each host tests itself (`local.rs`, `port.rs`) and asks all others for their results, so that
+//! its pages need no quorum. The leader records which hosts are failing: their MX names leave
+//! them, and the time counts as downtime.
+
+pub(crate) mod local;
+mod port;
+mod problem;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{HostCommand, Topic};
+use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
+use mxfleet_inbound::connection::arrivals;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use self::local::Local;
+pub use self::local::Parts;
+pub use self::port::Listening;
+use self::port::Reachability;
+pub use self::problem::{Check, HostHealth, Problem, Severity};
+
+/// How often all hosts are asked, and how long they have to answer.
+const POLL_EVERY: Duration = Duration::from_secs(2);
+/// How often the port is probed while no client arrives.
+const PROBE_EVERY: Duration = Duration::from_secs(8);
+/// Hosts that are asked for one probe. The first may have a problem of its own.
+const PROBERS_MAX: usize = 2;
+/// The remedy for a port that cannot be reached.
+pub(crate) const PORT: &str = "Check the firewall, that `[smtp] listen` has port 25, and the addresses in `mxfleet host list`.";
+/// For the log of commands.
+const ACTOR: &str = "fleet";
+
+/// The health of the hosts that answer, by name.
+pub type FleetHealth = BTreeMap<String, HostHealth>;
+
+/// Knows the health of all hosts. Clones share it.
+#[derive(Clone)]
+pub struct Monitor {
+    /// The name of this host.
+    name: Arc<str>,
+    hosts: QueryAll<Local>,
+    polled: Arc<Mutex<FleetHealth>>,
+}
+
+/// A query to a host.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HealthQuery {
+    /// What is your health?
+    Health,
+    /// Does a server answer you at one of these addresses? If not, the query is refused.
+    Probe(Vec<SocketAddr>),
+}
+
+impl QueryHandler for Local {
+    const TOPIC: Topic = Topic::HEALTH;
+    type Query = HealthQuery;
+    type Answer = HostHealth;
+
+    async fn answer(&self, query: HealthQuery) -> Result<HostHealth, String> {
+        if let HealthQuery::Probe(addresses) = query {
+            let results = join_all(addresses.into_iter().map(port::probe)).await;
+            results.into_iter().reduce(Result::or).unwrap_or(Ok(()))?;
+        }
+        Ok(self.health())
+    }
+}
+
+impl Monitor {
+    /// For the node with this name. It tests nothing until [`Monitor::run`].
+    pub fn new(name: &str, parts: Parts) -> Self {
+        let hosts = QueryAll::new(parts.cluster.clone(), name, Local::new(parts));
+        Self { name: name.into(), hosts, polled: Arc::default() }
+    }
+
+    pub(crate) fn local(&self) -> &Local {
+        self.hosts.local()
+    }
+
+    /// The health of this host.
+    pub fn own(&self) -> HostHealth {
+        self.local().health()
+    }
+
+    /// The health of all hosts that have answered in the last seconds.
+    pub fn fleet(&self) -> FleetHealth {
+        let mut all = self.polled.lock().clone();
+        all.insert(self.name.to_string(), self.own());
+        all
+    }
+
+    /// Run until `stop`.
+    pub async fn run(self, stop: CancellationToken) {
+        let is_reported = |check| {
+            self.fleet().values().flat_map(|host| &host.problems).any(|one| one.check == check)
+        };
+        let work =
+            async { tokio::join!(self.local().run(is_reported), self.watch_port(), self.poll()) };
+        stop.run_until_cancelled(work).await;
+    }
+
+    async fn poll(&self) {
+        let mut logged = HostHealth::default();
+        loop {
+            let mut answers = self.hosts.ask(&HealthQuery::Health, POLL_EVERY).receiver;
+            while let Some(NodeAnswer { node, answer }) = answers.recv().await {
+                match answer {
+                    Ok(health) => self.polled.lock().insert(node, health),
+                    Err(_) => self.polled.lock().remove(&node),
+                };
+            }
+            let state = self.local().parts.cluster.view();
+            let is_asked =
+                |name: &String| state.hosts().named(name).is_some_and(|host| !host.is_retired());
+            self.polled.lock().retain(|name, _| is_asked(name));
+            let own = self.own();
+            log_change(&std::mem::replace(&mut logged, own.clone()), &own);
+            tokio::join!(self.record(), sleep(POLL_EVERY));
+        }
+    }
+
+    /// As the leader, record the hosts that have begun or ceased to fail.
+    async fn record(&self) {
+        let (cluster, fleet) = (&self.local().parts.cluster, self.fleet());
+        for host in cluster.view().hosts().iter().filter(|_| cluster.is_leader()) {
+            let is_failing = fleet.get(&host.name).map_or(host.is_failing, HostHealth::is_failing);
+            if is_failing != host.is_failing {
+                let report = HostCommand::ReportHealth { id: host.id, is_failing };
+                if let Err(error) = cluster.change(ACTOR, wall_time(), report).await {
+                    return tracing::debug!(%error, "the health of a host is recorded later");
+                }
+            }
+        }
+    }
+
+    async fn watch_port(&self) {
+        let (mut port, mut seen) = (Reachability::default(), arrivals());
+        loop {
+            sleep(PROBE_EVERY).await;
+            if port.needs_probe(arrivals() > seen) {
+                let probed = self.probe().await;
+                let is_closed = port.record(probed.is_ok(), arrivals() > seen);
+                let problem = probed.err().filter(|_| is_closed).map(|why| {
+                    let cause = format!("no client reaches the SMTP port: {why}");
+                    Severity::Failing.of(Check::Port, cause, PORT)
+                });
+                self.local().set(Check::Port, problem);
+            }
+            seen = arrivals();
+        }
+    }
+
+    /// Let one host after the other connect to this one, until one succeeds. An error is the reason
+    /// of the first. A host without others connects to itself.
+    async fn probe(&self) -> Result<(), String> {
+        let Parts { cluster, listening, .. } = &self.local().parts;
+        let state = cluster.view();
+        let own = state.hosts().named(&self.name).filter(|host| host.is_in_service());
+        let addresses = own.map(|host| listening.watched(host)).unwrap_or_default();
+        if addresses.is_empty() {
+            return Ok(());
+        }
+        let mut probers: Vec<String> = self.fleet().into_keys().collect();
+        if probers.len() > 1 {
+            probers.retain(|name| **name != *self.name);
+        }
+        let (query, mut failure) = (HealthQuery::Probe(addresses), None);
+        for name in probers.iter().take(PROBERS_MAX) {
+            let Some(mut asked) = self.hosts.ask_host(name, &query, 2 * port::TIMEOUT) else {
+                continue;
+            };
+            match asked.receiver.recv().await.map(|reply| reply.answer) {
+                Some(Ok(_)) => return Ok(()),
+                Some(Err(error @ QueryError::Refused(_))) => {
+                    failure = failure.or(Some(format!("{name} {error}")))
+                }
+                Some(Err(QueryError::Silent | QueryError::Late(_))) | None => {}
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+}
+
+/// Log the problems that are new, and that the host accepts mail again.
+fn log_change(before: &HostHealth, now: &HostHealth) {
+    let kind = |problem: &Problem| (problem.check, problem.severity);
+    let is_new = |problem: &&Problem| !before.problems.iter().any(|old| kind(old) == kind(problem));
+    for Problem { severity, cause, remedy, .. } in now.problems.iter().filter(is_new) {
+        match severity {
+            Severity::Failing => tracing::error!("this host accepts no mail: {cause}. {remedy}"),
+            Severity::Paused | Severity::Degraded => tracing::warn!("{cause}. {remedy}"),
+        }
+    }
+    if before.is_failing() && !now.is_failing() {
+        tracing::info!("this host accepts mail again");
+    }
+}

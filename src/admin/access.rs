@@ -104,6 +104,7 @@ pub fn needed(call: &Call) -> Permission {
             ClusterCall::Token { .. }
             | ClusterCall::Remove { .. }
             | ClusterCall::Prefer { .. }
+            | ClusterCall::Activate
             | ClusterCall::Finalize
             | ClusterCall::RotateCa
             | ClusterCall::Backup { .. } => Socket,

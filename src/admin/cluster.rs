@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use mxfleet_cluster::duration::{millis, parse_duration};
-use mxfleet_cluster::{Member, Status};
+use mxfleet_cluster::{ClusterCommand, Member, Status};
 use mxfleet_reports::bounce::verp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,12 @@ pub enum ClusterCall {
         /// Name of the host
         name: String,
     },
+    /// Put a fleet that was restored from a backup into service
+    #[command(
+        after_help = "Until then it is on standby: it accepts and delivers no mail, changes no DNS \
+        records, orders no certificates and notifies no customers. Stop the old fleet first."
+    )]
+    Activate,
     /// Finish an upgrade: enable the new version's features, and give up the way back
     #[command(
         after_help = "Run this when all hosts have run the new version for long enough that \
@@ -124,6 +130,7 @@ answers! {
     };
     Prefer { name } => Changed =
         admin.cluster.prefer_voter(&name, &options.actor).await.map(|_| changed(1))?;
+    Activate => Changed = admin.change(ClusterCommand::Activate, options).await?;
     Finalize => Changed = {
         let raised = admin.cluster.finalize(&options.actor).await?;
         changed(raised.is_some().into())

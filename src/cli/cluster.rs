@@ -114,7 +114,10 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
             let (place, name, file) = (place, name.clone(), file.clone());
             let restore = move || Cluster::restore(&place, &file, &name);
             let orphaned = tokio::task::spawn_blocking(restore).await??;
-            eprintln!("created a fleet from the backup; {START}");
+            eprintln!(
+                "created a fleet from the backup; {START}. The fleet is on standby, and does nothing to \
+                 the outside world until you run `mxfleet cluster activate`"
+            );
             warn_of_orphans(&orphaned);
         }
         OfflineVerb::Recover { .. } => {
@@ -181,6 +184,13 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
                  its disk was stolen, also run `mxfleet cluster rotate-ca`"
             )
         }
+        ClusterCall::Activate => {
+            let changed: Changed = client.call(&Call::Cluster(call))?;
+            return output.changed_if_any(
+                &changed,
+                "the fleet is in service; check it with `mxfleet doctor`",
+            );
+        }
         ClusterCall::Finalize => {
             let changed: Changed = client.call(&Call::Cluster(call))?;
             let message = match changed.changed {
@@ -230,6 +240,9 @@ fn status(status: &Status, output: Output) -> anyhow::Result<()> {
         "leader {leader}, term {term}, applied index {applied_index}, cluster version {version}\n"
     ))?;
     members(&status.members, output)?;
+    if status.is_standby {
+        write_out("the fleet is on standby; `mxfleet cluster activate` puts it into service\n")?;
+    }
     if let Some(why) = &status.raft_failure {
         write_out(&format!(
             "Raft has stopped on {node}: {why}\n\

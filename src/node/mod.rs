@@ -197,15 +197,22 @@ impl Node {
                 Ok(())
             });
         };
-        spawn(match self.is_paused {
-            true => Box::pin(self.delivery.clone().pause(stop.clone())),
-            false => Box::pin(self.delivery.clone().run(stop.clone())),
-        });
+        let (delivery, cluster) = (self.delivery.clone(), self.cluster.clone());
+        let (is_paused, token) = (self.is_paused, stop.clone());
+        spawn(Box::pin(async move {
+            let is_active = token.run_until_cancelled(cluster.wait_until_active()).await.is_some();
+            if is_active && !is_paused {
+                delivery.run(token).await
+            } else {
+                delivery.pause(token).await
+            }
+        }));
         let (cluster, spool) = (self.cluster.clone(), self.spool.clone());
         spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool, stop.clone())));
         spawn(Box::pin(self.mx.clone().run(stop.clone())));
         let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
-        let is_leaving = move || !serving.is_serving();
+        let fleet = cluster.clone();
+        let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
         spawn(Box::pin(self.copies.clone().run(queue, is_leaving, stop.clone())));
         spawn(Box::pin(self.trace_log.clone().run(stop.clone())));
         spawn(Box::pin(mxfleet_fleet::stats::run(

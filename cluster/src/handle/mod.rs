@@ -200,6 +200,18 @@ impl Cluster {
         self.node().map_or(true, |node| node.is_leader() && !node.has_wrong_clock())
     }
 
+    /// Whether this node acts for the fleet on the outside world, such as DNS and customers: it is
+    /// the leader, and the fleet is not on standby.
+    pub fn acts_for_fleet(&self) -> bool {
+        self.is_leader() && !self.view().hosts().is_standby()
+    }
+
+    /// Waits until the fleet is not on standby.
+    pub async fn wait_until_active(&self) {
+        let mut applied = self.watch();
+        while self.view().hosts().is_standby() && applied.changed().await.is_ok() {}
+    }
+
     /// The address at which this node listens for others.
     pub fn address(&self) -> Option<SocketAddr> {
         self.node().ok().map(|node| node.endpoint.local_address())

@@ -38,6 +38,8 @@ pub struct Status {
     pub cluster_version: Option<u16>,
     /// The upgrade that is not finalized, if there is one.
     pub upgrade: Option<Upgrade>,
+    /// Whether the fleet was restored from a backup, and has not been put into service.
+    pub is_standby: bool,
     /// All members, in order of ID.
     pub members: Vec<Member>,
     /// The hosts whose state the leader has found to differ.
@@ -111,6 +113,7 @@ impl Cluster {
             applied_index: state.applied_index(),
             cluster_version: state.hosts().cluster_version(),
             upgrade: Upgrade::of(state.hosts()),
+            is_standby: state.hosts().is_standby(),
             state_digest: match self.shared.view.digest(state).await {
                 Ok(digest) => hex::encode(&digest.hash),
                 Err(error) => format!("failed: {error}"),

@@ -7,7 +7,8 @@ use crate::state::{ClusterCommand, Command, HostCommand, MigrationCommand};
 /// As the leader, apply the commands whose time has come, such as the end of an MX name.
 pub(super) async fn apply_due(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
-    if !node.is_leader() {
+    // On standby, nobody has seen whether customers still use a name.
+    if !node.is_leader() || cluster.view().hosts().is_standby() {
         return;
     }
     let (state, now) = (cluster.view(), node.passed());

@@ -203,7 +203,6 @@ impl QueueManager {
     /// In place of [`QueueManager::run`]: process no message until `stop`. Operators can still
     /// list, hold and delete them.
     pub async fn pause(&self, stop: CancellationToken) {
-        tracing::warn!("delivery is paused by the option delivery.paused; mail is only queued");
         self.report_suspects().await;
         let mut ticks = clock::ticks(REREAD_PAUSE);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {

@@ -77,6 +77,11 @@ impl Local {
             let remedy = "Remove that option from the configuration, and restart the node.";
             problems.push(Paused.of(Check::Delivery, cause, remedy));
         }
+        if cluster.view().hosts().is_standby() {
+            let cause = "the fleet was restored from a backup, and is on standby";
+            let remedy = "If it is to replace the old fleet, run `mxfleet cluster activate`.";
+            problems.push(Failing.of(Check::Cluster, cause, remedy));
+        }
         if cluster.raft_failure().is_some() {
             let cause = "Raft has stopped on this host, which relays mail from its last state";
             let remedy = "Run `mxfleet cluster status` there, and follow the runbook RaftStopped.";

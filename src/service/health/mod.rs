@@ -132,7 +132,7 @@ impl Monitor {
     /// As the leader, record the hosts that have begun or ceased to fail.
     async fn record(&self) {
         let (cluster, fleet) = (&self.local().parts.cluster, self.fleet());
-        for host in cluster.view().hosts().iter().filter(|_| cluster.is_leader()) {
+        for host in cluster.view().hosts().iter().filter(|_| cluster.acts_for_fleet()) {
             let is_failing = fleet.get(&host.name).map_or(host.is_failing, HostHealth::is_failing);
             if is_failing != host.is_failing {
                 let report = HostCommand::ReportHealth { id: host.id, is_failing };

@@ -32,7 +32,7 @@ impl IncidentNotifier {
         loop {
             let state = self.cluster.view();
             let (after, interval) = timing(&state);
-            if self.cluster.is_leader() {
+            if self.cluster.acts_for_fleet() {
                 let agreed = self.cluster.clock(wall_time()).agreed();
                 // Nothing is recorded meanwhile, so incidents that outlast a pilot are due then.
                 let new = match are_notifications_on(&state) {
@@ -107,7 +107,7 @@ impl IncidentNotifier {
         to: &[Address],
         notification: Draft,
     ) -> bool {
-        if to.is_empty() || !self.cluster.is_leader() {
+        if to.is_empty() || !self.cluster.acts_for_fleet() {
             return false;
         }
         let queued = self.mailer.queue(state, to, &notification).await;

@@ -369,7 +369,8 @@ fn condition(problem: &Problem) -> &'static str {
         Check::Disk | Check::Copies => "Cannot accept mail: storage problem",
         Check::Filter => "Cannot accept mail: filter problem",
         Check::Resolver => "Cannot accept mail: DNS problem",
-        Check::Delivery | Check::Cluster | Check::Configuration => "Cannot accept mail",
+        Check::Cluster => "On standby",
+        Check::Delivery | Check::Configuration => "Cannot accept mail",
     }
 }
 

@@ -80,6 +80,8 @@ pub enum ClusterCommand {
         /// The host.
         name: String,
     },
+    /// Put a restored fleet into service.
+    Activate,
 }
 
 /// A secret that was sealed again.
@@ -101,6 +103,7 @@ impl ClusterCommand {
             Self::Remove { name, force: true } => format!("cluster remove {name} --force"),
             Self::Remove { name, force: false } => format!("cluster remove {name}"),
             Self::RemoveCompromised { name } => format!("cluster remove {name} --compromised"),
+            Self::Activate => "cluster activate".to_owned(),
             Self::RaiseVersion { to } => format!("cluster version {to}"),
             Self::ReplaceAuthority { .. } => "cluster rotate-ca".to_owned(),
             Self::Announce { .. } | Self::ResealSecrets { .. } => return None,
@@ -144,6 +147,7 @@ impl ClusterCommand {
                 state.operators.revoke_all(now);
                 Ok(removed)
             }
+            Self::Activate => Ok(std::mem::take(&mut state.hosts.is_standby).into()),
             Self::RaiseVersion { to } => state.hosts.raise_version(*to),
             Self::ReplaceAuthority { certificate } => state.hosts.replace_authority(certificate),
             Self::ResealSecrets { secrets } => Ok(reseal(state, secrets)),

@@ -146,12 +146,20 @@ pub struct Hosts {
     published: Arc<BTreeMap<IpAddr, UnixTime>>,
     /// When the delivery addresses last changed.
     delivery_changed_at: UnixTime,
+    /// The fleet was restored from a backup, and has not been put into service.
+    is_standby: bool,
 }
 
 impl Hosts {
     /// All hosts, in order of ID.
     pub fn iter(&self) -> impl Iterator<Item = &Host> {
         self.rows.values()
+    }
+
+    /// Whether the fleet was restored from a backup, and has not been put into service. The fleet
+    /// that made the backup may still run, so this one must not act on the outside world.
+    pub fn is_standby(&self) -> bool {
+        self.is_standby
     }
 
     /// The host with this ID.
@@ -271,6 +279,7 @@ impl State {
     /// it.
     pub fn accepts_mail(&self, host: HostId, now: UnixTime) -> bool {
         self.hosts.get(host).is_some_and(|row| match row.state {
+            _ if self.hosts.is_standby => false,
             HostState::InService => true,
             HostState::Draining(_) => self.names().leading_to(host, now).next().is_some(),
             HostState::Retired { .. } => false,
@@ -292,6 +301,7 @@ impl State {
     /// Restore a fleet of which no host is left, with a new one; outside of the log.
     pub(crate) fn restore_with(&mut self, host: &NewHost) -> Result<HostId, CommandError> {
         self.keep_only(0);
+        self.hosts.is_standby = true;
         self.hosts.add_first(host, self.clock)
     }
 }

@@ -49,16 +49,16 @@ pub enum MailError {
     #[error("mail to customers has no sender; set service.address")]
     NoSender,
     /// An operator has switched notifications off.
-    #[error("the setting service.notifications is off")]
+    #[error("the setting service.notifications is off, or the fleet is on standby")]
     Off,
     /// Not even the built-in template works.
     #[error("the built-in template of the notification {} fails", .0.name())]
     Template(NotificationKind),
 }
 
-/// Whether the fleet writes to customers at all. During a pilot, it does not.
+/// Whether the fleet writes to customers at all. During a pilot and on standby, it does not.
 pub fn are_notifications_on(state: &State) -> bool {
-    state.settings().get(settings::service::NOTIFICATIONS) == "on"
+    state.settings().get(settings::service::NOTIFICATIONS) == "on" && !state.hosts().is_standby()
 }
 
 /// Whether people read the replies to notifications: their sender is an address outside the fleet,

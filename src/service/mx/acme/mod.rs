@@ -118,7 +118,9 @@ impl CertificateIssuer {
             sleep(CHECK_EVERY).await;
             let state = self.cluster.view();
             let directory = state.settings().get(settings::mx::ACME_DIRECTORY);
-            let Some(directory) = directory.filter(|_| self.cluster.is_leader()) else { continue };
+            let Some(directory) = directory.filter(|_| self.cluster.acts_for_fleet()) else {
+                continue;
+            };
             let uses = Some((directory.to_owned(), self.dns.target(&state)));
             if uses != used {
                 (paused, used) = (HashMap::new(), uses); // the new settings may work
@@ -142,7 +144,7 @@ impl CertificateIssuer {
     /// Whether this node should still get this certificate from this server.
     fn is_wanted(&self, directory: &str, new: &NewCertificate) -> bool {
         let state = self.cluster.view();
-        self.cluster.is_leader()
+        self.cluster.acts_for_fleet()
             && state.settings().get(settings::mx::ACME_DIRECTORY) == Some(directory)
             && due(&state, wall_time()).any(|name| new.names.iter().any(|own| own == name))
     }

@@ -94,7 +94,7 @@ impl DnsController {
 
     /// Reconcile if this node leads and the desired records are new or a retry is due.
     async fn check(&self, memory: &mut Option<Memory>) {
-        if !self.access.cluster.is_leader() {
+        if !self.access.cluster.acts_for_fleet() {
             *memory = None;
             METRICS.dns_out_of_sync.set(0);
             return;
@@ -126,7 +126,7 @@ impl DnsController {
         let since = same.map_or_else(Instant::now, |last| last.since);
         let (watched, ownership) = (keys::watched(&state, now), Ownership::of(&state));
         let synced = publisher.sync(&state, &desired, &watched, &ownership).await;
-        if !self.access.cluster.is_leader() {
+        if !self.access.cluster.acts_for_fleet() {
             return; // the next leader may have changed what was observed
         }
         let in_sync = synced.errors.is_empty();

@@ -140,7 +140,7 @@ impl Primary<'_> {
     /// Reading the server may have taken long. If the next leader changes the records after this
     /// check, the prerequisites of the update fail.
     async fn send_as_leader(&self, update: Message) -> Result<(), ExchangeError> {
-        if !self.cluster.is_leader() {
+        if !self.cluster.acts_for_fleet() {
             return Err(ExchangeError::NotLeader);
         }
         send_update(self.server, update, self.key, wall_time().secs()).await

@@ -172,7 +172,7 @@ impl Publisher {
             return due;
         }
         let _turn = self.access.command.turn().await;
-        if !self.access.cluster.is_leader() {
+        if !self.access.cluster.acts_for_fleet() {
             return Sets::new();
         }
         let run = program.run(zone, &due).await;

@@ -40,7 +40,7 @@ impl MigrationNotifier {
     pub(in crate::mx) async fn run(self) {
         loop {
             let has_more =
-                match self.cluster.is_leader() && are_notifications_on(&self.cluster.view()) {
+                match self.cluster.acts_for_fleet() && are_notifications_on(&self.cluster.view()) {
                     true => self.notify_next().await,
                     false => Ok(false),
                 };
@@ -62,7 +62,7 @@ impl MigrationNotifier {
         let Some(migration) = ready(&state) else { return Ok(false) };
         let (mut customers, mut without_contact) = (Vec::new(), Vec::new());
         let mut queued = Ok(());
-        for customer in due::due(&state, migration).take_while(|_| self.cluster.is_leader()) {
+        for customer in due::due(&state, migration).take_while(|_| self.cluster.acts_for_fleet()) {
             let Some(lookups) = findings.get(&customer.id) else { continue };
             let to = contacts(customer);
             if to.is_empty() {

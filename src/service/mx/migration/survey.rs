@@ -78,7 +78,7 @@ impl Surveyor {
         loop {
             sleep(CHECK_EVERY).await;
             let state = self.cluster.view();
-            if !self.cluster.is_leader() || names(&state).next().is_none() {
+            if !self.cluster.acts_for_fleet() || names(&state).next().is_none() {
                 last = None;
                 continue;
             }

@@ -34,7 +34,8 @@ impl Policies {
         loop {
             sleep(CHECK_EVERY).await;
             let state = self.cluster.view();
-            let Some(newest) = state.mta_sts().id().filter(|_| self.cluster.is_leader()) else {
+            let Some(newest) = state.mta_sts().id().filter(|_| self.cluster.acts_for_fleet())
+            else {
                 continue;
             };
             let recorded = state.mta_sts().published_id();
@@ -60,7 +61,7 @@ impl Policies {
                 (changes, since) = (HashMap::new(), Instant::now());
             }
             let state = self.cluster.view();
-            if state.mta_sts().id().is_none() || !self.cluster.is_leader() {
+            if state.mta_sts().id().is_none() || !self.cluster.acts_for_fleet() {
                 continue;
             }
             let is_calm = |domain: &&str| changes.get(*domain).is_none_or(|n| *n < CHANGES_MAX);

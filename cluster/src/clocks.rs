@@ -140,8 +140,8 @@ impl AgreedTime {
     }
 }
 
-/// The newest time of any command that the state has applied. It never goes back, so it may be
-/// ahead of the agreed time.
+/// The newest time of any command that the state has applied. It goes back only by a large step,
+/// so it may be minutes ahead of the agreed time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StateTime(pub(crate) UnixTime);
 

@@ -128,7 +128,7 @@ impl Node {
         let limits = Arc::new(config.limits.clone());
         let hostname = &config.node.hostname;
         let fleet = cluster.clone();
-        let clock: Clock = Arc::new(move || fleet.clock(wall_time()).agreed().time());
+        let clock: Clock = Arc::new(move || fleet.settled_time(wall_time()));
         let stats = stats(&config.node.data_dir, &cluster, &limits);
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, Arc::clone(&clock))?;

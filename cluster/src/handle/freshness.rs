@@ -53,6 +53,17 @@ impl Cluster {
         }
     }
 
+    /// A time that has certainly passed, even if all clocks have just jumped ahead: for what is
+    /// deleted or ended for good. This host's clock shows `wall_time`.
+    pub fn settled_time(&self, wall_time: UnixTime) -> UnixTime {
+        self.node().map_or(wall_time, |_| self.shared.view.time.settled())
+    }
+
+    /// The time of this host's clock, unless other hosts agree that it is wrong.
+    pub fn corrected_time(&self, wall_time: UnixTime) -> UnixTime {
+        self.shared.view.time.correct(wall_time)
+    }
+
     /// Compare this host's clock, which shows `wall_time`, with the fleet's. A detached state agrees
     /// with any clock.
     pub fn clock(&self, wall_time: UnixTime) -> FleetClock {

@@ -2,6 +2,7 @@
 
 use super::ACTOR;
 use crate::handle::Cluster;
+use crate::node::propose::STAMP_OFF_MAX;
 use crate::state::{ClusterCommand, Command, HostCommand, MigrationCommand};
 
 /// As the leader, apply the commands whose time has come, such as the end of an MX name.
@@ -11,7 +12,7 @@ pub(super) async fn apply_due(cluster: &Cluster) {
     if !node.is_leader() || cluster.view().hosts().is_standby() {
         return;
     }
-    let (state, now) = (cluster.view(), node.passed());
+    let (state, now) = (cluster.view(), node.passed().min(cluster.settled_time(node.now())));
     let membership = node.raft.metrics().borrow().membership_config.membership().clone();
     let votes = |name: &str| {
         let host = state.hosts().named(name);
@@ -54,10 +55,13 @@ pub(super) async fn announce(cluster: &Cluster) {
 }
 
 /// As the leader, advance the fleet's clock and delete expired rows. Other commands advance the
-/// clock, too, but delete nothing, so this must not depend on them.
+/// clock, too, but delete nothing, so this must not depend on them. It waits while the time may be
+/// wrong.
 pub(super) async fn tick(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
+    let is_settled = cluster.settled_time(node.now()) + STAMP_OFF_MAX >= node.now();
     if node.is_leader()
+        && is_settled
         && let Err(error) = cluster.change(ACTOR, node.passed(), Command::Tick).await
     {
         tracing::debug!(%error, "expired rows are deleted a minute later");

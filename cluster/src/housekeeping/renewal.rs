@@ -9,6 +9,7 @@ use rcgen::KeyPair;
 use rustls::pki_types::PrivateKeyDer;
 
 use crate::clocks::UnixTime;
+use crate::duration::HOUR;
 use crate::handle::Cluster;
 use crate::identity::Identity;
 use crate::identity::authority::{self, Authority, NODE_LIFE, RENEW_BEFORE};
@@ -17,10 +18,10 @@ use crate::node::Node;
 /// Renew the certificate if it is time. Returns whether it was renewed.
 pub(crate) fn renew(cluster: &Cluster) -> bool {
     let Ok(node) = cluster.node() else { return false };
-    let now = (node.config.clock)();
-    let certified_at = *node.certified_at.lock();
-    let ends_at = certified_at + NODE_LIFE;
-    if now + RENEW_BEFORE < ends_at {
+    let (now, certified_at) = (node.now(), *node.certified_at.lock());
+    // One that was signed while the clock was ahead is not valid yet.
+    let is_valid = certified_at <= now + HOUR;
+    if is_valid && now + RENEW_BEFORE < certified_at + NODE_LIFE {
         return false;
     }
     let Some(ca) = node.keyring.authority(&node.keyring.certificate()) else {

@@ -35,7 +35,7 @@ const WAITING_MAX: usize = 4096;
 /// The maximum number of uncommitted entries. Meanwhile, the next batch fills.
 const FLIGHTS_MAX: usize = 4;
 /// The leader replaces timestamps that are further off.
-const STAMP_OFF_MAX: Duration = Duration::from_mins(5);
+pub(crate) const STAMP_OFF_MAX: Duration = Duration::from_mins(5);
 
 /// Why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

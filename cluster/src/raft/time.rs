@@ -25,8 +25,8 @@ const SKEW_MAX: Duration = Duration::from_mins(5);
 /// How far a majority of clocks that agree can set the agreed time back. Hosts without a battery
 /// that boot together agree, too, but are further behind.
 const SET_BACK_MAX: Duration = days(30);
-/// How long a host without others distrusts a clock that is ahead. NTP corrects a wrong clock
-/// within minutes of the start, and mail may expire an hour late.
+/// How long a host without others distrusts a clock that is ahead, and a fleet one that has jumped.
+/// NTP corrects a wrong clock within minutes, and nothing is harmed by expiring an hour late.
 const DISTRUSTED_FOR: Duration = Duration::from_hours(1);
 /// The clock of another host counts for this long after its last report.
 const REPORT_LIFETIME: Duration = Duration::from_secs(10);
@@ -52,8 +52,17 @@ struct Clocks {
     others: BTreeMap<HostId, (UnixTime, Instant)>,
     /// Since when the clock of a host without others is ahead.
     ahead_since: Option<Instant>,
+    /// How far the agreed time has jumped ahead of the monotonic clock lately, and when it last did.
+    jump: Option<(Duration, Instant)>,
     /// The operator was warned that the local clock is wrong.
     is_warned: bool,
+}
+
+impl Clocks {
+    fn recent_jump(&self) -> Duration {
+        let recent = self.jump.filter(|(_, at)| at.elapsed() < DISTRUSTED_FOR);
+        recent.map_or(Duration::ZERO, |(ahead, _)| ahead)
+    }
 }
 
 impl Default for FleetTime {
@@ -79,6 +88,12 @@ impl FleetTime {
         AgreedTime::new(self.time())
     }
 
+    /// The agreed time without a recent jump ahead. All hosts may follow one time server that is
+    /// wrong for a while, and what is deleted meanwhile does not come back.
+    pub(crate) fn settled(&self) -> UnixTime {
+        self.time() - self.clocks.lock().recent_jump()
+    }
+
     /// The local clock, unless other hosts agree that it is wrong.
     pub(crate) fn correct(&self, local: UnixTime) -> UnixTime {
         let is_wrong = self.clocks.lock().is_confirmed && self.differs_from(local);
@@ -93,8 +108,8 @@ impl FleetTime {
 
     /// Use the time that the leader reports.
     pub(crate) fn update_from_leader(&self, leader: UnixTime, local: UnixTime) {
-        self.set(leader);
         let mut clocks = self.clocks.lock();
+        self.agree(&mut clocks, leader);
         (clocks.is_known, clocks.is_confirmed) = (true, true);
         self.compare(&mut clocks, local);
     }
@@ -130,7 +145,7 @@ impl FleetTime {
         }
         // Of two clocks, the earlier one: it is better to expire mail late than early.
         if let Some(median) = shown.get((shown.len() - 1) / 2) {
-            self.set(*median);
+            self.agree(&mut clocks, *median);
             (clocks.is_known, clocks.is_confirmed) = (true, true);
         }
         self.compare(&mut clocks, local);
@@ -176,6 +191,16 @@ impl FleetTime {
 
     fn differs_from(&self, local: UnixTime) -> bool {
         self.time().abs_diff(local) > SKEW_MAX
+    }
+
+    /// Set a time on which hosts agree. Before the first one, a step is the time that this host was
+    /// down.
+    fn agree(&self, clocks: &mut Clocks, time: UnixTime) {
+        if clocks.is_confirmed && self.differs_from(time) {
+            let settled = self.time() - clocks.recent_jump();
+            clocks.jump = (time > settled + SKEW_MAX).then(|| (time - settled, Instant::now()));
+        }
+        self.set(time);
     }
 
     fn set(&self, time: UnixTime) {

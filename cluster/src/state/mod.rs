@@ -163,10 +163,10 @@ pub struct State {
     outages: incidents::outages::Outages,
     audit: audit::AuditLog,
     requests: requests::Requests,
-    /// The newest time of any request; it never goes back.
+    /// The newest time of any request. It goes back only when a wrong clock is corrected.
     clock: UnixTime,
-    /// The time of the request that is applied. After a clock was ahead, `clock` stays there,
-    /// but this is right again. It is not part of a snapshot, since each request sets it.
+    /// The time of the request that is applied, which may be minutes before `clock`. It is not part
+    /// of a snapshot, since each request sets it.
     request_time: UnixTime,
     /// The domains whose period of ownership that request has ended.
     ended: Vec<String>,
@@ -194,7 +194,7 @@ impl State {
             return outcome;
         }
         self.request_time = request.at;
-        self.clock = self.clock.max(request.at);
+        self.set_clock(request.at);
         let host = request.host.and_then(|id| self.hosts.get(id)).map(|host| host.name.clone());
         let is_removed = request.host.is_some_and(|id| self.hosts.was_removed(id));
         let outcome = if is_removed {

@@ -1,10 +1,34 @@
 //! What the passing of time does to the tables.
 
+use std::time::Duration;
+
 use super::settings::callout;
 use super::{Command, State, certificates, hosts, incidents, migrations, names, recipients};
 use crate::clocks::UnixTime;
 
+/// The leader lets the time of a request differ from its own by five minutes at most. So one that is
+/// this much older than an earlier request shows that the fleet's time was set back.
+const SET_BACK_MIN: Duration = Duration::from_mins(15);
+
 impl State {
+    /// Follow the time of a request.
+    pub(super) fn set_clock(&mut self, now: UnixTime) {
+        let before = self.clock;
+        if now + SET_BACK_MIN > before {
+            self.clock = before.max(now);
+            return;
+        }
+        // The clocks were ahead. Waits that began meanwhile begin again now, instead of lasting
+        // until that time comes.
+        self.clock = now;
+        self.failovers.set_back(now);
+        self.hosts.set_back(now);
+        self.incidents.set_back(now);
+        self.names.iter_mut().for_each(|name| name.set_back(before, now));
+        self.mta_sts.set_back(now);
+        self.return_paths.keys_mut().iter_mut().for_each(|key| key.since = key.since.min(now));
+    }
+
     /// Delete expired rows.
     pub(super) fn sweep(&mut self) {
         let (now, request_time) = (self.clock, self.request_time);

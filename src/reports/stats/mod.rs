@@ -165,7 +165,7 @@ impl Stats {
     }
 
     fn passed(&self) -> UnixTime {
-        self.inner.cluster.clock(wall_time()).earliest()
+        self.inner.cluster.settled_time(wall_time()).min(wall_time())
     }
 
     fn check_space(&self) -> io::Result<()> {

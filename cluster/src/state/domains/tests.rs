@@ -207,13 +207,14 @@ fn neither_a_move_nor_an_alias_creates_an_overlap() {
 fn a_name_that_was_given_up_cannot_be_ordered_by_others_for_90_days() {
     let mut state = with(&[("*.acme.test", "acme"), ("a.shop.test", "acme")]);
     remove(&mut state, "*.acme.test").and(remove(&mut state, "a.shop.test")).unwrap();
-    let mut later = state.clone();
-    later.apply(99, &Request::new(99, "test", UnixTime::EPOCH + days(91), Command::Tick)).unwrap();
+    let (mut later, then) = (state.clone(), UnixTime::EPOCH + days(91));
+    later.apply(99, &Request::new(99, "test", then, Command::Tick)).unwrap();
     for name in ["*.acme.test", "it.acme.test", "a.shop.test", "*.shop.test"] {
         apply(&mut state.clone(), claim(name, "bravo", Claim::Order)).unwrap_err();
         apply(&mut state.clone(), claim(name, "bravo", Claim::Admin)).unwrap();
         apply(&mut state.clone(), claim(name, "acme", Claim::Order)).unwrap();
-        apply(&mut later.clone(), claim(name, "bravo", Claim::Order)).unwrap();
+        let order = Request::new(100, "test", then, claim(name, "bravo", Claim::Order));
+        later.clone().apply(100, &order).unwrap();
     }
 }
 

@@ -75,6 +75,13 @@ impl Failovers {
         }
     }
 
+    /// The fleet's time was set back to `now`.
+    pub(super) fn set_back(&mut self, now: UnixTime) {
+        for row in Arc::make_mut(&mut self.rows).values_mut() {
+            (row.since, row.returned_at) = (row.since.min(now), row.returned_at.min(now));
+        }
+    }
+
     /// Delete the rows that no longer matter.
     pub(super) fn sweep(&mut self, hosts: &Hosts, now: UnixTime) {
         Arc::make_mut(&mut self.rows).retain(|id, row| {

@@ -83,6 +83,15 @@ impl Hosts {
         }
     }
 
+    /// The fleet's time was set back to `now`.
+    pub(in crate::state) fn set_back(&mut self, now: UnixTime) {
+        let joined = Arc::make_mut(&mut self.rows).values_mut().map(|host| &mut host.joined_at);
+        let published = Arc::make_mut(&mut self.published).values_mut();
+        for at in joined.chain(published).chain([&mut self.delivery_changed_at]) {
+            *at = now.min(*at);
+        }
+    }
+
     /// Customers need no notice of this host.
     pub(super) fn exempt_from_notice(&mut self, id: HostId) -> Outcome {
         self.edit(id, |host| host.outbound.is_exempt = true)

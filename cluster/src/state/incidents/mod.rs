@@ -168,6 +168,12 @@ impl Incidents {
         }
     }
 
+    /// The fleet's time was set back to `now`. Hosts report again what still holds.
+    pub(super) fn set_back(&mut self, now: UnixTime) {
+        let is_past = |row: &DomainReports| row.hosts.values().all(|reported| reported.at <= now);
+        Arc::make_mut(&mut self.domains).retain(|_, row| is_past(row));
+    }
+
     /// A domain was removed.
     pub(super) fn forget_domain(&mut self, domain: &str) {
         if self.domains.contains_key(domain) {

@@ -11,6 +11,7 @@ mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +92,15 @@ pub(crate) enum MtaStsPart {
 impl MtaSts {
     fn is_used(&self) -> bool {
         self.common.id != 0
+    }
+
+    /// The fleet's time was set back to `now`. No policy is cached longer than its `max_age`.
+    pub(super) fn set_back(&mut self, now: UnixTime) {
+        let common = Arc::make_mut(&mut self.common);
+        let max_age_s = common.max_age_s.max(common.replaced_max_age_s);
+        let latest = now + Duration::from_secs(max_age_s.saturating_add(common.ttl_s));
+        let known = common.patterns.values_mut().filter_map(|change| change.known_at.as_mut());
+        known.chain([&mut common.expired_at]).for_each(|at| *at = latest.min(*at));
     }
 
     fn get(&self, domain: &str) -> Option<&Hosted> {

@@ -312,6 +312,22 @@ impl MxName {
         }
     }
 
+    /// The fleet's time was set back from `before` to `now`. A move that was due stays due, and no
+    /// cache lasts longer than its TTL from now on.
+    pub(in crate::state) fn set_back(&mut self, before: UnixTime, now: UnixTime) {
+        if let Some(pending) = self.pending.as_mut().filter(|pending| pending.starts_at <= before) {
+            pending.starts_at = pending.starts_at.min(now);
+        }
+        let ttl = self.ttl_max_s().max(self.tlsa_ttl_s) * SECOND;
+        let cached = self.cached.iter_mut().map(|cached| &mut cached.until);
+        for until in cached.chain([&mut self.cached_until, &mut self.tlsa_until]) {
+            if *until < UnixTime::MAX {
+                // An earlier answer may have had a longer TTL, which then is what remained.
+                *until = (*until).min(now + ttl.max(*until - before));
+            }
+        }
+    }
+
     /// A server may answer this host.
     fn add_cached(&mut self, host: HostId) {
         self.cached.retain(|cached| cached.host != host);

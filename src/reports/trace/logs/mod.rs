@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::HostId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,8 @@ use super::{TraceLimits, days};
 
 /// Size of the lines that are sent or unpacked together, about 2,000 messages.
 const PIECE_BYTES: usize = 1 << 20;
+/// Clocks of different hosts differ by less than this.
+const SKEW_MAX_US: u64 = 300_000_000;
 
 /// The lines of one day that one process has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -156,7 +159,9 @@ impl TraceLogs {
         let mut store = self.store.lock();
         let lengths = store.lengths.get(&origin).cloned().unwrap_or_default();
         let first_us = store.first_us();
-        let known = store.manifest.coverage.get(&origin).map(|known| known.rank());
+        // One from a clock that was ahead would never be replaced.
+        let is_past = |known: &&Coverage| known.until_us <= wall_us() + SKEW_MAX_US;
+        let known = store.manifest.coverage.get(&origin).filter(is_past).map(|known| known.rank());
         if let Some(coverage) = other.coverage.filter(|other| Some(other.rank()) > known)
             && other.beyond(first_us, &lengths).next().is_none()
         {

@@ -94,7 +94,7 @@ impl World {
             }),
             local: Arc::new(Absent),
             return_paths: Arc::new(VerpSender { notifier, records, blacklist: blacklist.clone() }),
-            clock: Arc::new(QueueClock::open(&path("time"), spool.newest_id_time())),
+            clock: QueueClock::open(&path("time"), spool.newest_id_time(), cluster.clone()),
             connections: Arc::new(FleetConnections::new(cluster.clone())),
             holders: Arc::new(Absent),
             crashes: Crashes::open(&path("crashes"), worker::Exit::Unexplained),

@@ -98,21 +98,22 @@ impl Stores {
         config: &Config,
         node_id: HostId,
         limits: &Arc<Limits>,
+        cluster: &Cluster,
         clock: Clock,
     ) -> anyhow::Result<Self> {
         let data_dir = &config.node.data_dir;
         let spool_config =
             SpoolConfig { dir: data_dir.join("spool"), node_id, limits: Arc::clone(limits) };
         let (spool, recovered) = Spool::open(spool_config, Arc::new(OsFs))?;
-        let queue_clock = QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time());
+        let queue_clock =
+            QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time(), cluster.clone());
         queue_clock.catch_up(AgreedTime::new(clock()));
-        spool.skip_ids_to(queue_clock.now());
+        spool.use_clock(Arc::clone(&queue_clock));
         let outbox = data_dir.join("outbox");
         let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
         let trace = trace(data_dir, limits).context("cannot write the trace")?;
         let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
         let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
-        let queue_clock = Arc::new(queue_clock);
         Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, store })
     }
 }
@@ -131,7 +132,7 @@ impl Node {
         let clock: Clock = Arc::new(move || fleet.settled_time(wall_time()));
         let stats = stats(&config.node.data_dir, &cluster, &limits);
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
-            Stores::open(config, node_id, &limits, Arc::clone(&clock))?;
+            Stores::open(config, node_id, &limits, &cluster, Arc::clone(&clock))?;
         let retention = Retention {
             cluster: cluster.clone(),
             trace: trace.clone(),

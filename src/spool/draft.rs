@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
+use mxfleet_base::system::clock::micros;
+use mxfleet_base::system::queue_clock::DIFFERENCE_MAX;
 use tokio::sync::oneshot;
 
 use super::error::SpoolError;
@@ -167,7 +169,8 @@ impl Draft {
     /// Store the complete message, here and with the [`Replica`]. After `Ok`, message and envelope
     /// are on stable storage. After an error, or if this future is cancelled, this host will never
     /// deliver the message.
-    pub async fn commit(mut self, envelope: Envelope) -> Result<Queued, SpoolError> {
+    pub async fn commit(mut self, mut envelope: Envelope) -> Result<Queued, SpoolError> {
+        self.correct_date(&mut envelope.origin.received_at_us);
         let states = vec![RecipientState::default(); envelope.recipients.len()];
         let whole = MessageCopy { envelope, states, hold: Hold::No };
         let replica = self.replica.take();
@@ -198,6 +201,17 @@ impl Draft {
         let (queued, stored) = self.store(copied).await?;
         stored.await?.claim();
         Ok(queued)
+    }
+
+    /// Replace the time of arrival if the wall clock is wrong, or has been. The trace files a message
+    /// whose ID is ahead by this time, so it must be as unique as the ID.
+    fn correct_date(&self, received_at_us: &mut u64) {
+        let Some(clock) = self.shared.clock.get() else { return };
+        let date_us = clock.date_us(self.id.time());
+        if date_us != self.id.micros() || date_us.abs_diff(*received_at_us) > micros(DIFFERENCE_MAX)
+        {
+            *received_at_us = date_us;
+        }
     }
 
     /// Begin to store the message here. It is deleted again unless the receipt is claimed.

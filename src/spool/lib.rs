@@ -77,8 +77,7 @@ pub use state::{
 };
 
 use mxfleet_base::config::Limits;
-use mxfleet_base::system::clock::wall_us;
-use mxfleet_base::system::queue_clock::QueueTime;
+use mxfleet_base::system::queue_clock::{QueueClock, QueueTime};
 
 use self::id::IdSource;
 use self::queue::Request;
@@ -168,7 +167,12 @@ impl Spool {
             return Err(Full);
         }
         shared.space.check(declared_bytes)?;
-        Ok(Draft::new(shared, shared.ids.next(wall_us()), self.replica()))
+        Ok(Draft::new(shared, shared.next_id(), self.replica()))
+    }
+
+    /// Take the IDs and dates of new messages from this clock.
+    pub fn use_clock(&self, clock: Arc<QueueClock>) {
+        self.skip_ids_to(self.handle.shared.clock.get_or_init(|| clock).now());
     }
 
     /// Give new messages IDs later than this time.

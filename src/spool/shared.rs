@@ -9,6 +9,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
+use mxfleet_base::system::clock::wall_us;
+use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_cluster::HostId;
 use parking_lot::{Condvar, Mutex};
 
@@ -32,6 +34,8 @@ pub(super) struct Shared {
     pub(super) node_id: HostId,
     pub(super) queue: Arc<Queue>,
     pub(super) ids: IdSource,
+    /// The time in IDs. Without one, it is that of the wall clock.
+    pub(super) clock: OnceLock<Arc<QueueClock>>,
     pub(super) space: Space,
     pub(super) fresh: Arc<FreshCache>,
     pub(super) quarantined: AtomicU64,
@@ -67,6 +71,7 @@ impl Shared {
             node_id,
             queue: Arc::new(Queue::new(limits.spool_queue_bytes_max)),
             ids,
+            clock: OnceLock::new(),
             space: Space::new(Arc::clone(&fs), dir.clone(), limits.disk_reserve_bytes),
             fresh: FreshCache::new(limits.fresh_cache_bytes_max),
             quarantined: AtomicU64::new(quarantined.len() as u64),
@@ -84,6 +89,10 @@ impl Shared {
             fs,
             limits,
         }
+    }
+
+    pub(super) fn next_id(&self) -> EntryId {
+        self.ids.next(self.clock.get().map_or_else(wall_us, |clock| clock.now().us))
     }
 
     /// Note that a message is being stored, until the result is dropped.

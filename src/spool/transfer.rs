@@ -3,7 +3,6 @@
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
 
-use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::HostId;
 
 use super::index::IndexEntry;
@@ -27,7 +26,7 @@ impl Spool {
 
     /// Write and sync a small text that belongs to no message.
     pub async fn test_disk(&self) -> Result<(), SpoolError> {
-        let mut draft = self.begin_copy(self.handle.shared.ids.next(wall_us()), 0)?;
+        let mut draft = self.begin_copy(self.handle.shared.next_id(), 0)?;
         draft.send_chunk(b"test".to_vec()).await?;
         draft.chunk_written().await?;
         self.flush().await

@@ -5,12 +5,17 @@
 //! seem expired, or would never expire. So this clock advances with the monotonic clock and never
 //! goes back. When the wall clock is ahead, it jumps forward, and remembers what it skipped: that
 //! time counts for no message. The same applies to time when the host was down.
+//!
+//! So after a wrong clock, IDs stay ahead of the date for good. They order messages and measure
+//! their age; the date of a message is in its envelope.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::AgreedTime;
+use mxfleet_cluster::duration::days;
+use mxfleet_cluster::{AgreedTime, Cluster, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +23,11 @@ use super::clock::{self, micros, wall_us};
 use super::private;
 
 /// Up to this difference, the wall clock is followed without a jump, so that a restart counts.
-const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
+pub const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
+/// A wall clock that is further behind than all jumps explain, plus this time, has not been set.
+const BEHIND_MAX: Duration = days(30);
+/// The clocks of hosts may differ by some minutes, which is nothing in the lifetime of a message.
+const FOLLOWED_FROM: Duration = Duration::from_mins(10);
 /// Number of jumps that are remembered. Beyond that, the time between the oldest two is skipped.
 const JUMPS_MAX: usize = 100;
 
@@ -62,6 +71,17 @@ impl Timeline {
         self.now_us = self.now_us.max(later_us);
     }
 
+    /// How far this timeline is ahead of the date, in whole seconds; zero within a minute.
+    fn lead(&self, wall_us: u64) -> Duration {
+        let skipped: u64 = self.jumps.iter().map(|(begin, end)| end - begin).sum();
+        let lead = Duration::from_micros(self.now_us.saturating_sub(wall_us));
+        let is_plausible = lead <= Duration::from_micros(skipped) + BEHIND_MAX;
+        match lead > DIFFERENCE_MAX && is_plausible {
+            true => Duration::from_secs(lead.as_secs()),
+            false => Duration::ZERO,
+        }
+    }
+
     /// The age of a message that was accepted at this time of the timeline.
     pub fn age(&self, QueueTime { us: accepted_us }: QueueTime) -> Duration {
         let later = self.jumps.iter().filter(|(_, end)| *end > accepted_us);
@@ -84,21 +104,30 @@ impl Timeline {
 }
 
 /// The clock of a node's queue.
-#[derive(Debug)]
 pub struct QueueClock {
     path: PathBuf,
+    /// Corrects the wall clock.
+    cluster: Cluster,
     state: Mutex<(Timeline, Instant)>,
 }
 
 impl QueueClock {
     /// Continue from the file at `path`. `newest` is the time in the newest queue ID.
-    pub fn open(path: &Path, newest: QueueTime) -> Self {
+    pub fn open(path: &Path, newest: QueueTime, cluster: Cluster) -> Arc<Self> {
         let saved = std::fs::read(path).ok();
         let saved = saved.and_then(|json| serde_json::from_slice::<Timeline>(&json).ok());
         let mut timeline = saved.unwrap_or_default();
         timeline.now_us = timeline.now_us.max(newest.us);
-        timeline.advance(Duration::ZERO, wall_us());
-        Self { path: path.to_owned(), state: Mutex::new((timeline, clock::now())) }
+        timeline.advance(Duration::ZERO, corrected_us(&cluster));
+        let state = Mutex::new((timeline, clock::now()));
+        Arc::new(Self { path: path.to_owned(), cluster, state })
+    }
+
+    /// The date of a time of this clock: microseconds since 1970, UTC. Different times have
+    /// different dates.
+    pub fn date_us(&self, time: QueueTime) -> u64 {
+        let lead = self.advanced().0.lead(corrected_us(&self.cluster));
+        time.us.saturating_sub(micros(lead))
     }
 
     /// The current time. Call this at least every few seconds, so that a change of the wall clock
@@ -116,6 +145,15 @@ impl QueueClock {
     /// where they would not get older.
     pub fn skip_to(&self, later: QueueTime) {
         self.advanced().0.skip_to(later.us);
+    }
+
+    /// Continue at the time of another host, if that is far ahead. Otherwise this host's messages
+    /// would seem old there, and expire early after a transfer.
+    pub fn follow(&self, other: QueueTime) {
+        let timeline = &mut self.advanced().0;
+        if other.us > timeline.now_us.saturating_add(micros(FOLLOWED_FROM)) {
+            timeline.skip_to(other.us);
+        }
     }
 
     /// Continue at the fleet's time, unless it is past: the wall clock may be years behind.
@@ -137,10 +175,17 @@ impl QueueClock {
         let mut state = self.state.lock();
         let now = clock::now();
         let elapsed = now.saturating_duration_since(state.1);
-        state.0.advance(elapsed, wall_us());
+        state.0.advance(elapsed, corrected_us(&self.cluster));
         state.1 = now;
         state
     }
+}
+
+/// The wall clock, unless other hosts agree that it is wrong. A jump could not be taken back.
+fn corrected_us(cluster: &Cluster) -> u64 {
+    let wall_us = wall_us();
+    let wall = UnixTime::from_us(wall_us);
+    Some(cluster.corrected_time(wall)).filter(|time| *time != wall).map_or(wall_us, UnixTime::us)
 }
 
 #[cfg(test)]
@@ -204,6 +249,16 @@ mod tests {
     }
 
     #[test]
+    fn a_corrected_clock_dates_messages_and_one_that_was_never_set_does_not() {
+        let mut timeline = Timeline { now_us: START_US, jumps: Vec::new() };
+        assert_eq!(timeline.lead(START_US - micros(30 * SECOND)), Duration::ZERO);
+        timeline.advance(Duration::ZERO, START_US + micros(400 * DAY));
+        timeline.advance(SECOND, START_US + micros(SECOND));
+        assert_eq!(timeline.lead(START_US + micros(SECOND)), 400 * DAY);
+        assert_eq!(timeline.lead(micros(DAY)), Duration::ZERO);
+    }
+
+    #[test]
     fn only_the_latest_jumps_are_remembered() {
         let mut timeline = Timeline { now_us: START_US, jumps: Vec::new() };
         for day in 1..=3 * JUMPS_MAX as u64 {
@@ -218,9 +273,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("queue-clock");
         let ahead = at(wall_us() + micros(365 * DAY));
-        let clock = QueueClock::open(&path, ahead);
+        let clock = QueueClock::open(&path, ahead, Cluster::detached());
         clock.save().unwrap();
-        let clock = QueueClock::open(&path, at(0));
+        let clock = QueueClock::open(&path, at(0), Cluster::detached());
         assert!(clock.now() >= ahead);
         assert!(clock.timeline().age(ahead) < 10 * SECOND);
     }

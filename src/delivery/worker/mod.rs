@@ -262,6 +262,11 @@ impl QueueManager {
         self.engine.health()
     }
 
+    /// The clock that is in queue IDs.
+    pub fn clock(&self) -> &QueueClock {
+        &self.engine.parts.clock
+    }
+
     /// The time by which messages get older.
     pub fn timeline(&self) -> Timeline {
         self.engine.parts.clock.timeline()

@@ -106,6 +106,8 @@ pub(super) struct Status {
     pub(super) listed: Vec<(HostId, u64)>,
     /// Free space for mail.
     pub(super) room_bytes: u64,
+    /// The time in its newest queue ID.
+    pub(super) queue_time_us: u64,
     /// The number of its messages that lack a copy.
     pub(super) without_copy: u64,
     pub(super) takeovers: Vec<Takeover>,

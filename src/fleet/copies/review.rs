@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use mxfleet_base::system::queue_clock::QueueTime;
 use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Host, HostId, Presence, State};
 use mxfleet_delivery::worker::QueueManager;
@@ -112,6 +113,7 @@ impl<'a> Review<'a> {
         let (mut is_complete, mut new_hosts) = (true, Vec::new());
         for (host, status) in others.into_iter().zip(answers) {
             let Some(status) = status else { continue };
+            self.queue.clock().follow(QueueTime { us: status.queue_time_us });
             let now = Listing { process: status.process, version: Some(status.version) };
             let before = inner.listed.lock().get(&host.id).copied();
             if before != Some(now) {

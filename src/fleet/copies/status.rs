@@ -108,7 +108,8 @@ impl Inner {
         let (process, room_bytes) = (self.process.load(Ordering::Relaxed), self.spool.room_bytes());
         let version = self.version.load(Ordering::Relaxed);
         let listed = self.listed.lock().iter().map(|(host, at)| (*host, at.process)).collect();
-        Status { process, version, listed, room_bytes, without_copy, takeovers }
+        let queue_time_us = self.spool.newest_id_time().us;
+        Status { process, version, listed, room_bytes, queue_time_us, without_copy, takeovers }
     }
 
     /// The status of a host; `None` if it does not answer. This also measures its fitness as a

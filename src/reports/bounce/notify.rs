@@ -314,7 +314,9 @@ impl Notifier {
             id: &draft.id().to_string(),
             about: &id.to_string(),
             now_us: wall_us(),
-            retry_until_us: Some(id.micros().saturating_add(micros(lifetime))),
+            retry_until_us: Some(
+                message.envelope.origin.received_at_us.saturating_add(micros(lifetime)),
+            ),
             envelope: &message.envelope,
             recipients: &recipients,
             headers_only: terms.headers_only,

@@ -299,7 +299,8 @@ impl Inbox {
             text: String::new(),
             queue_id: forwarding.id.to_string(),
             node: self.notifier.hostname.clone(),
-            time: timestamp(UnixTime::from_us(forwarding.id.micros())).to_string(),
+            time: timestamp(UnixTime::from_us(forwarding.message.envelope.origin.received_at_us))
+                .to_string(),
             diagnostics: forwarding.diagnostics.clone(),
         };
         let line = alert.about(&forwarding.mail).line();

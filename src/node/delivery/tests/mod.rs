@@ -164,7 +164,11 @@ impl World {
             verp_records: verp_records.clone(),
             holders: Arc::new(Absent),
             crashes: Crashes::open(&dir.path().join("crashes"), worker::Exit::Unexplained),
-            clock: Arc::new(QueueClock::open(&dir.path().join("time"), spool.newest_id_time())),
+            clock: QueueClock::open(
+                &dir.path().join("time"),
+                spool.newest_id_time(),
+                cluster.clone(),
+            ),
             log: log.clone(),
             limits,
         });

@@ -55,7 +55,11 @@ impl VerpSender {
         // A local clock that is years behind would create an expired return path.
         let now = cluster.clock(wall_time()).latest();
         let lifetime = cluster.view().settings().get(settings::return_path::LIFETIME);
-        let expires_s = expiry(id.micros() / 1_000_000, now.secs(), lifetime.as_secs());
+        let expires_s = expiry(
+            message.envelope.origin.received_at_us / 1_000_000,
+            now.secs(),
+            lifetime.as_secs(),
+        );
         let address = recipient.address.canonical();
         let token = VerpToken::new(&key, id, number, &address, no_bounce, expires_s);
         if no_bounce.is_none() && !self.remember(token, message, plain.clone()).await {

@@ -34,8 +34,8 @@ pub(super) async fn complete(
     let period_us = match &query.subject {
         Subject::Search(filter) => (filter.since_us, filter.until_us),
         // Any host may have had the message since its arrival.
-        Subject::History(id) if id.micros() >= first_us => (id.micros(), None),
-        Subject::History(_) | Subject::Follow { .. } => return Missing::default(),
+        Subject::History(id) => (traces.local().queue.clock().date_us(id.time()), None),
+        Subject::Follow { .. } => return Missing::default(),
     };
     let is_asked = |name: &str| only.is_none_or(|only| only == name);
     let mut absent = take_absent(&state, answers);

@@ -206,9 +206,10 @@ impl TraceHandler {
         id: EntryId,
         customer: Option<OwnerId>,
     ) -> Result<Option<KnownMessage>, String> {
+        let date_us = self.queue.clock().date_us(id.time());
         let find = move |trace: &Trace| match origin {
             None => trace.history(id),
-            Some(origin) => trace.history_of(origin, id),
+            Some(origin) => trace.history_of(origin, id, date_us),
         };
         let read = self.read(customer, find).await?;
         let Some(mut history) = read.map_err(|error| error.to_string())? else { return Ok(None) };

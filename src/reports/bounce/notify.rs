@@ -362,7 +362,7 @@ impl Notifier {
             dsn: dsn_id.filter(|_| no_bounce.is_none()).map(str::to_owned),
             reply: no_bounce.map_or(reply.clone(), |why| why.after(&reply)),
         };
-        self.trace.notified(id, &to.address, report.dsn, notification);
+        self.trace.notified(id, Some(envelope), &to.address, report.dsn, notification);
     }
 }
 

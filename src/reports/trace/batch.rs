@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Notification, Outcome};
 use super::rejections::RejectionRow;
-use super::value;
+use super::{days, value};
 
 /// A message was accepted, here or by another host.
 pub(super) struct Accepted {
@@ -51,6 +51,7 @@ pub(super) struct AttemptResult {
 /// The sender of a message was notified about a recipient, or not.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Notified {
+    /// See [`days::key`].
     pub(super) id: EntryId,
     /// The recipient's address, as it is stored.
     pub(super) to: String,
@@ -117,7 +118,11 @@ impl Head {
 /// What is new about a message.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Change {
+    /// See [`days::key`].
     pub(super) id: EntryId,
+    /// The queue ID, unless it is `id`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) queue_id: Option<EntryId>,
     pub(super) head: Head,
     /// The size, if it was accepted now.
     pub(super) accepted: Option<u64>,
@@ -128,8 +133,9 @@ pub(super) struct Change {
 
 impl Change {
     pub(super) fn new(id: EntryId, envelope: &Envelope) -> Self {
-        let head = Head::of(envelope);
-        Self { id, head, accepted: None, earlier: Vec::new(), results: Vec::new() }
+        let (key, head) = (days::key(id, envelope), Head::of(envelope));
+        let queue_id = Some(id).filter(|id| *id != key);
+        Self { id: key, queue_id, head, accepted: None, earlier: Vec::new(), results: Vec::new() }
     }
 }
 
@@ -159,8 +165,13 @@ impl Batch {
         self.changes.entry(change.id).or_insert(change).earlier.extend(results);
     }
 
+    /// The key of a message in this batch, unless that is its queue ID.
+    pub(super) fn key_of(&self, id: EntryId) -> Option<EntryId> {
+        self.changes.values().find(|change| change.queue_id == Some(id)).map(|change| change.id)
+    }
+
     fn change(&mut self, id: EntryId, envelope: &Envelope) -> &mut Change {
-        self.changes.entry(id).or_insert_with(|| Change::new(id, envelope))
+        self.changes.entry(days::key(id, envelope)).or_insert_with(|| Change::new(id, envelope))
     }
 }
 

@@ -16,13 +16,13 @@ use super::writing::{Names, Writing};
 
 /// Databases of other versions count as damaged, so this and the tables below never change: new
 /// records get tables of their own.
-const VERSION: i64 = 4;
+const VERSION: i64 = 5;
 
 /// The columns `domain`, `helo`, `tls`, `server`, `wildcard`, `reason` and `rejection.sender` refer
 /// to `word`, and `original` to `address`. Only the customer in `owner` may see a recipient.
 ///
 /// `author` and `author_name` are from the From field. The address is missing if it is that of the
-/// sender.
+/// sender. `queue_id` is missing if it follows from the row.
 const SCHEMA: &str = "
 CREATE TABLE address (id INTEGER PRIMARY KEY, value TEXT NOT NULL UNIQUE, domain INTEGER);
 CREATE INDEX address_domain ON address (domain) WHERE domain IS NOT NULL;
@@ -38,8 +38,10 @@ CREATE TABLE message (
     bytes INTEGER,
     message_id TEXT,
     message_id_hash INTEGER,
-    authentication TEXT
+    authentication TEXT,
+    queue_id TEXT
 );
+CREATE INDEX message_queue_id ON message (queue_id) WHERE queue_id IS NOT NULL;
 CREATE INDEX message_sender ON message (sender);
 CREATE INDEX message_author ON message (author) WHERE author IS NOT NULL;
 CREATE INDEX message_client ON message (client) WHERE client IS NOT NULL;

@@ -6,7 +6,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mxfleet_base::system::clock::timestamp;
+use mxfleet_base::smtp::Envelope;
+use mxfleet_base::system::clock::{micros, timestamp};
+use mxfleet_base::system::queue_clock::DIFFERENCE_MAX;
 use mxfleet_cluster::UnixTime;
 use mxfleet_spool::EntryId;
 
@@ -31,13 +33,21 @@ pub(super) fn name(start_us: u64) -> String {
     text
 }
 
+/// The ID that names the day and the row of a message. That is its queue ID, unless the time in it
+/// is ahead of the date, as it stays after a clock was wrong.
+pub(super) fn key(id: EntryId, envelope: &Envelope) -> EntryId {
+    let at_us = envelope.origin.received_at_us;
+    let is_ahead = id.micros() > at_us.saturating_add(micros(DIFFERENCE_MAX));
+    EntryId::new(at_us, id.node()).filter(|_| is_ahead).unwrap_or(id)
+}
+
 /// The row of a message in the database of its day. Rows are in order of time.
 pub(super) fn row(id: EntryId) -> i64 {
     let within_day = id.micros() % DAY_US;
     i64::try_from(within_day << NODE_BITS | u64::from(id.node())).unwrap_or(i64::MAX)
 }
 
-/// The queue ID of a row.
+/// The [`key`] of a row.
 pub(super) fn id(start_us: u64, row: i64) -> Option<EntryId> {
     let row = u64::try_from(row).ok()?;
     let node = u16::try_from(row & u64::from(u16::MAX)).ok()?;

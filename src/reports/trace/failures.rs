@@ -16,8 +16,8 @@ use super::{days, search, value};
 const SELECTED: &str = "n.domain = ?1 AND n.kind = ?2 AND EXISTS (SELECT 1 FROM recipient r \
     WHERE r.message = n.message AND r.address = n.address AND r.owner = ?3)";
 const COUNT: &str = "SELECT count(*) FROM notification n WHERE n.suppressed IS NOT NULL";
-const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply FROM notification n \
-    JOIN address a ON a.id = n.address JOIN message m ON m.id = n.message \
+const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply, m.queue_id \
+    FROM notification n JOIN address a ON a.id = n.address JOIN message m ON m.id = n.message \
     JOIN address s ON s.id = m.sender WHERE (?4 OR n.suppressed IS NOT NULL)";
 
 /// Which failures are read.
@@ -109,9 +109,10 @@ fn read(
         }
         let selected = params![domain, kind, owner.number(), query.with_bounces, query.newest_max];
         let found = newest.query_map(selected, |row| {
+            let key = days::id(start_us, row.get(1)?).map_or(String::new(), |id| id.to_string());
             Ok(Failure {
                 at_us: start_us + row.get::<_, u64>(0)? * 1000,
-                id: days::id(start_us, row.get(1)?).map_or(String::new(), |id| id.to_string()),
+                id: row.get::<_, Option<String>>(5)?.unwrap_or(key),
                 from: row.get(2)?,
                 to: row.get(3)?,
                 reply: row.get(4)?,

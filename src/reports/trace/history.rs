@@ -10,6 +10,7 @@ use rusqlite::{Connection, OptionalExtension as _, Row, params};
 use super::record::{MessageHistory, Outcome, PastAttempt, RecipientHistory};
 use super::{days, notifications, search, value};
 
+const LOCATE: &str = "SELECT id FROM message WHERE (id = ? AND queue_id IS NULL) OR queue_id = ?";
 const MESSAGE: &str = "SELECT s.value, m.client, h.value, t.value, m.bytes, m.message_id, \
     m.authentication, u.value, m.author_name FROM message m JOIN address s ON s.id = m.sender \
     LEFT JOIN address u ON u.id = m.author LEFT JOIN word h ON h.id = m.helo \
@@ -24,12 +25,26 @@ const ATTEMPTS: &str = "SELECT e.first, e.last, e.count, e.status, w.value, e.re
     WHERE e.message = ? AND e.number = ? ORDER BY e.first";
 
 pub(super) fn history(dir: &Path, id: EntryId) -> io::Result<Option<MessageHistory>> {
-    let start_us = days::day_start(id.micros());
-    let path = days::path(dir, start_us);
-    if !path.exists() {
-        return Ok(None);
+    let Some(key) = locate(dir, id)? else { return Ok(None) };
+    let db = search::open(&days::path(dir, days::day_start(key.micros())));
+    db.and_then(|db| read(&db, key, id)).map_err(io::Error::other)
+}
+
+/// The [`days::key`] of a message, if it has a record.
+pub(super) fn locate(dir: &Path, id: EntryId) -> io::Result<Option<EntryId>> {
+    let named_us = days::day_start(id.micros());
+    let all = if dir.exists() { days::all(dir)? } else { Vec::new() };
+    for (start_us, path) in all.into_iter().rev().filter(|day| day.0 <= named_us) {
+        let wanted = params![(start_us == named_us).then(|| days::row(id)), id.to_string()];
+        let find = |db: Connection| db.query_row(LOCATE, wanted, |row| row.get(0)).optional();
+        match search::open(&path).and_then(find) {
+            Ok(Some(row)) => return Ok(days::id(start_us, row)),
+            Err(error) if start_us == named_us => return Err(io::Error::other(error)),
+            // The writer reports a damaged day, and the message is hardly in this one.
+            Ok(None) | Err(_) => {}
+        }
     }
-    search::open(&path).and_then(|db| read(&db, start_us, id)).map_err(io::Error::other)
+    Ok(None)
 }
 
 /// The Authentication-Results field, and the reports of filters, in the fields that were added.
@@ -41,14 +56,14 @@ fn results(added: &str) -> (Option<String>, Vec<String>) {
     (with("Authentication-Results: ").into_iter().next(), with("X-Spam-Status: "))
 }
 
-fn read(db: &Connection, start_us: u64, id: EntryId) -> rusqlite::Result<Option<MessageHistory>> {
-    let row = days::row(id);
+fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<MessageHistory>> {
+    let (start_us, row) = (days::day_start(key.micros()), days::row(key));
     let message = |found: &Row<'_>| {
         let added: Option<String> = found.get(6)?;
         let (authentication, filters) = results(&added.unwrap_or_default());
         Ok(MessageHistory {
             id: id.to_string(),
-            at_us: id.micros(),
+            at_us: key.micros(),
             from: found.get(0)?,
             author: author(found.get(0)?, found.get(7)?, found.get(8)?),
             client: value::client(found.get(1)?),

@@ -5,7 +5,7 @@
 //! too slow, records are dropped and counted.
 //!
 //! A message belongs to the day on which it was accepted, and so do all its attempts. Its queue ID
-//! therefore names the database and the row.
+//! therefore names the database and the row, unless a clock was wrong (`days::key`).
 //!
 //! In a fleet, the thread also writes a trace log for other hosts (`logs/`).
 
@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, TrySendError};
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Enhanced};
+use mxfleet_base::smtp::{Address, Enhanced, Envelope};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection,
@@ -106,6 +106,8 @@ enum Request {
     Accepted(Box<Accepted>),
     Attempted(Box<Attempted>),
     Notified(Box<Notified>),
+    /// The same with the queue ID, whose key has to be found.
+    Returned(Box<Notified>),
     Witnessed(Vec<Change>),
     /// Write the events about messages.
     Sync(mpsc::Sender<u64>),
@@ -155,12 +157,24 @@ impl Trace {
         failures::failures(dirs, query)
     }
 
-    /// The sender of a message was notified about a recipient, or not. `dsn`: the status code.
-    pub fn notified(&self, id: EntryId, to: &Address, dsn: Enhanced, notification: Notification) {
+    /// The sender of a message was notified about a recipient, or not. `envelope` is missing if the
+    /// message has left the queue. `dsn`: the status code.
+    pub fn notified(
+        &self,
+        id: EntryId,
+        envelope: Option<&Envelope>,
+        to: &Address,
+        dsn: Enhanced,
+        notification: Notification,
+    ) {
         let reply = record::cut(&notification.reply).to_owned();
         let notification = Notification { reply, ..notification };
         let to = stored_address(to.as_str()).into_owned();
-        self.send(Request::Notified(Box::new(Notified { id, to, dsn, notification })));
+        let notified = |id| Box::new(Notified { id, to, dsn, notification });
+        self.send(match envelope {
+            Some(envelope) => Request::Notified(notified(days::key(id, envelope))),
+            None => Request::Returned(notified(id)),
+        });
     }
 
     /// Erase an address from all records, also those of other hosts. `number`: that of this

@@ -55,13 +55,21 @@ impl Trace {
         found
     }
 
-    /// Like [`Trace::history`], in the records of another host.
-    pub fn history_of(&self, origin: HostId, id: EntryId) -> io::Result<Option<MessageHistory>> {
+    /// Like [`Trace::history`], in the records of another host. `date_us`: the date of the time in
+    /// the ID, which differs after a clock was wrong.
+    pub fn history_of(
+        &self,
+        origin: HostId,
+        id: EntryId,
+        date_us: u64,
+    ) -> io::Result<Option<MessageHistory>> {
         let deadline = Instant::now() + UNPACK_TIMEOUT;
-        match self.logs.unpack(origin, &(id.micros()..=id.micros()), deadline)? {
-            None => history::history(&self.logs.folder(origin), id),
-            Some(_) => Err(io::Error::other("the day is still being indexed")),
+        for at_us in [id.micros(), date_us] {
+            if self.logs.unpack(origin, &(at_us..=at_us), deadline)?.is_some() {
+                return Err(io::Error::other("the day is still being indexed"));
+            }
         }
+        history::history(&self.logs.folder(origin), id)
     }
 
     /// The results of messages that have just ended, for the host that deletes their copies.

@@ -38,7 +38,7 @@ impl World {
     fn envelope(from: &str, to: &[&str], message_id: &str) -> Arc<Envelope> {
         let address = |text: &&str| Address::parse(text, false).unwrap();
         let to: Vec<Address> = to.iter().map(address).collect();
-        let own = Envelope::own(&to, "client.example", 0, true, false);
+        let own = Envelope::own(&to, "client.example", u64::MAX, true, false);
         let origin = Origin {
             ip: Some("192.0.2.9".parse().unwrap()),
             message_id: Some(message_id.to_owned()),
@@ -370,7 +370,7 @@ fn international_addresses_are_found_in_each_spelling() {
     for (at, to) in [(1, unicode), (2, ascii)] {
         let id = EntryId::new(START_US + at, 7).unwrap();
         let to = Address::parse(to, true).unwrap();
-        let mut envelope = Envelope::own(&[to], "client.example", 0, true, false);
+        let mut envelope = Envelope::own(&[to], "client.example", id.micros(), true, false);
         envelope.origin.ip = Some([192, 0, 2, 9].into());
         envelope.recipients[0].owner = Some(owner("xn--gre-6ka8l.test"));
         let envelope = Arc::new(envelope);
@@ -453,7 +453,7 @@ fn notify(world: &World, id: EntryId, to: &str, suppressed: Option<&str>) {
         reply: "550 5.1.1 no".to_owned(),
     };
     let to = Address::parse(to, false).unwrap();
-    world.trace.notified(id, &to, Enhanced(5, 1, 1), notification);
+    world.trace.notified(id, None, &to, Enhanced(5, 1, 1), notification);
 }
 
 #[test]

@@ -11,11 +11,11 @@ use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Person;
 
-use super::batch::{Batch, DayRecords};
+use super::batch::{Batch, DayRecords, Notified};
 use super::day::{Day, is_damage};
 use super::logs::TraceLogs;
 use super::rejections::Rejections;
-use super::{ErasedRecords, Request, TraceLimits, days};
+use super::{ErasedRecords, Request, TraceLimits, days, history};
 
 /// Events are collected for this time and then written together.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
@@ -102,6 +102,12 @@ impl Writer {
             Request::Accepted(accepted) => batch.accepted(*accepted),
             Request::Attempted(attempted) => batch.attempted(*attempted),
             Request::Notified(notified) => batch.notified.push(*notified),
+            Request::Returned(notified) => {
+                let id = batch
+                    .key_of(notified.id)
+                    .or_else(|| history::locate(&self.dir, notified.id).ok()?);
+                batch.notified.push(Notified { id: id.unwrap_or(notified.id), ..*notified });
+            }
             Request::Witnessed(changes) => changes.into_iter().for_each(|one| batch.witnessed(one)),
             Request::Sync(done) => waiting.answers.push(done),
             Request::Flush(done) => {

@@ -29,7 +29,8 @@ const RECORD: &str = "UPDATE recipient \
 /// that it could not transfer, and knows more about its own attempts.
 const IS_LATER: &str = "SELECT 1 FROM recipient \
     WHERE message = ?1 AND number = ?2 AND status < 2 AND status < ?3";
-const ADD_MESSAGE: &str = "INSERT OR IGNORE INTO message VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+const ADD_MESSAGE: &str =
+    "INSERT OR IGNORE INTO message VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
 const ADD_RECIPIENT: &str =
     "INSERT OR IGNORE INTO recipient VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
 const FIND_DELIVERED: &str =
@@ -191,6 +192,7 @@ impl<'a> Writing<'a> {
             message_id,
             message_id.map(value::message_id_hash),
             fields,
+            change.queue_id.map(|id| id.to_string()),
         ])? > 0;
         let (first, rest) = match results {
             [first, rest @ ..] if is_added && recipients.len() == 1 => (Some(first), rest),

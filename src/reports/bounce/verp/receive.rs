@@ -235,7 +235,7 @@ impl VerpReceiver {
             reply: why.after(&excerpt(reply_of(&bounce.report))),
         };
         let status = bounce.report.status.unwrap_or(Enhanced(5, 0, 0));
-        self.notifier.trace.notified(bounce.token.id, &bounce.address, status, notification);
+        self.notifier.trace.notified(bounce.token.id, None, &bounce.address, status, notification);
     }
 
     /// Count mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`.

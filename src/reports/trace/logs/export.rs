@@ -15,9 +15,10 @@ const ROWS: i64 = 2000;
 const RESULTS_MAX: usize = 1000;
 
 const MESSAGES: &str = "SELECT m.id, s.value, u.value, m.author_name, m.client, h.value, t.value, \
-    m.message_id, m.authentication, m.bytes FROM message m JOIN address s ON s.id = m.sender \
-    LEFT JOIN address u ON u.id = m.author LEFT JOIN word h ON h.id = m.helo \
-    LEFT JOIN word t ON t.id = m.tls WHERE m.id > ? ORDER BY m.id LIMIT ?";
+    m.message_id, m.authentication, m.bytes, m.queue_id FROM message m \
+    JOIN address s ON s.id = m.sender LEFT JOIN address u ON u.id = m.author \
+    LEFT JOIN word h ON h.id = m.helo LEFT JOIN word t ON t.id = m.tls WHERE m.id > ? \
+    ORDER BY m.id LIMIT ?";
 const RECIPIENTS: &str = "SELECT a.value, o.value, d.value, r.owner FROM recipient r \
     JOIN address a ON a.id = r.address \
     LEFT JOIN address o ON o.id = r.original LEFT JOIN word d ON d.id = r.wildcard \
@@ -120,11 +121,19 @@ impl Export<'_> {
         let results = find.query_map([key], |row| self.result(row))?;
         let mut results = results.collect::<rusqlite::Result<Vec<_>>>()?;
         let (id, accepted) = (self.id(key)?, row.get(9)?);
+        let queue_id = row.get::<_, Option<String>>(10)?.and_then(|id| id.parse().ok());
         loop {
             let is_earlier = |result: &AttemptResult| matches!(result.repeated, Some((_, 0)));
             let (earlier, own) =
                 results.drain(..results.len().min(RESULTS_MAX)).partition(is_earlier);
-            changes.push(Change { id, head: head.clone(), accepted, earlier, results: own });
+            changes.push(Change {
+                id,
+                queue_id,
+                head: head.clone(),
+                accepted,
+                earlier,
+                results: own,
+            });
             if results.is_empty() {
                 return Ok(());
             }

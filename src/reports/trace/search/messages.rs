@@ -131,8 +131,8 @@ impl<'a> Search<'a> {
         let mut sql = format!(
             "SELECT m.id, s.value, a.value, r.status, iif(r.count, r.last, NULL), w.value, \
              r.reply, m.client, r.number, r.address, o.value, max(r.dsn, ( \
-             SELECT ifnull(max(dsn), 0) FROM attempt WHERE message = m.id AND number = r.number)) \
-             FROM {tables} LEFT JOIN address o ON o.id = r.original \
+             SELECT ifnull(max(dsn), 0) FROM attempt WHERE message = m.id AND number = r.number)), \
+             m.queue_id FROM {tables} LEFT JOIN address o ON o.id = r.original \
              JOIN address s ON s.id = m.sender JOIN address a ON a.id = r.address \
              LEFT JOIN address u ON u.id = m.author LEFT JOIN word w ON w.id = r.server \
              WHERE {order} >= ?2 AND {order} <= ?3 AND {key}"
@@ -197,7 +197,7 @@ impl<'a> Search<'a> {
         let id = days::id(self.start_us, message);
         let trace_row = TraceRow {
             at_us: id.map_or(0, |id| id.micros()),
-            id: id.map(|id| id.to_string()),
+            id: row.get::<_, Option<String>>(12)?.or_else(|| id.map(|id| id.to_string())),
             from: row.get(1)?,
             to: Some(row.get(2)?),
             orig_to: row.get(10)?,

@@ -79,7 +79,13 @@ fn a_trace_log_has_all_records_also_those_from_before_its_start_and_can_be_passe
         dsn: None,
         reply,
     };
-    origin.trace.notified(message.0, &message.1.recipients[1].address, Enhanced(4, 2, 1), delay);
+    origin.trace.notified(
+        message.0,
+        None,
+        &message.1.recipients[1].address,
+        Enhanced(4, 2, 1),
+        delay,
+    );
     origin.share();
     events(Status::Sent, "250 ok");
     origin.send(&replica).unwrap();
@@ -89,8 +95,9 @@ fn a_trace_log_has_all_records_also_those_from_before_its_start_and_can_be_passe
     replica.send(&heir).unwrap();
     let expected = origin.trace.search(&Filter { limit: 100, ..Filter::default() }).rows;
     assert_eq!((replica.kept(), heir.kept()), (expected.clone(), expected));
-    let [there, here] = [heir.trace.history_of(ORIGIN, message.0), origin.trace.history(message.0)]
-        .map(|history| history.unwrap().unwrap());
+    let [there, here] =
+        [heir.trace.history_of(ORIGIN, message.0, START_US), origin.trace.history(message.0)]
+            .map(|history| history.unwrap().unwrap());
     assert_eq!(here.recipients[1].attempts.iter().map(|one| one.count).sum::<u64>(), 5);
     assert_eq!(there, here);
     assert_eq!(heir.find(Filter::default()), [], "they are not its own");
@@ -249,4 +256,27 @@ fn a_message_takes_less_than_200_bytes_on_the_replica() {
     origin.send(&replica).unwrap();
     let bytes = replica.trace_log().metadata().unwrap().len() / MESSAGES;
     assert!((50..200).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn a_message_whose_id_is_ahead_is_found_at_its_date() {
+    let (origin, replica) = (World::new(), World::new());
+    let id = EntryId::new(START_US + 40 * DAY_US, ORIGIN).unwrap();
+    let mut envelope = World::envelope("carol@partner.test", &["info@acme.test"], "<1@x.test>");
+    Arc::make_mut(&mut envelope).origin.received_at_us = START_US;
+    origin.attempt(&(id, Arc::clone(&envelope)), 0, Status::Sent, "250 ok");
+    origin.trace.sync().unwrap();
+    let (at_us, kind, reply) = (wall_us(), DsnKind::Failed, "550 no".to_owned());
+    let returned = Notification { at_us, kind, suppressed: None, dsn: None, reply };
+    origin.trace.notified(id, None, &envelope.recipients[0].address, Enhanced(5, 1, 1), returned);
+    origin.share();
+    origin.send(&replica).unwrap();
+    let until_us = Some(START_US + 1);
+    let rows = origin.trace.search(&Filter { until_us, limit: 9, ..Filter::default() }).rows;
+    let found = (rows[0].id.clone(), rows[0].at_us, rows[0].status);
+    assert_eq!(found, (Some(id.to_string()), START_US, Outcome::Bounced));
+    assert_eq!(replica.kept(), rows);
+    for history in [origin.trace.history(id), replica.trace.history_of(ORIGIN, id, START_US)] {
+        assert_eq!(history.unwrap().unwrap().at_us, START_US);
+    }
 }

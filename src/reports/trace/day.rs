@@ -202,6 +202,13 @@ impl Day {
         transaction.commit()
     }
 
+    /// Add what the day lacks of these records, or nothing.
+    pub(super) fn merge(&mut self, records: &DayRecords) -> rusqlite::Result<()> {
+        let transaction = self.db.transaction()?;
+        Writing::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
+        transaction.commit()
+    }
+
     /// Erase an address from all records. Returns the number of records that named it.
     pub(super) fn erase(&mut self, person: &Person) -> rusqlite::Result<u64> {
         self.names = Names::default();

@@ -139,6 +139,17 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     std::fs::remove_file(path)
 }
 
+/// The name for a new database that will replace this one. There is one such name in a folder.
+pub(super) fn scratch(path: &Path) -> PathBuf {
+    path.with_file_name("new.tmp")
+}
+
+/// Replace a database with another one, which is closed.
+pub(super) fn replace(path: &Path, new: &Path) -> io::Result<()> {
+    remove_logs(path);
+    std::fs::rename(new, path)
+}
+
 /// Rename a database that cannot be read, so that a new one can begin.
 pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
     let aside = beside(path, DAMAGED);

@@ -20,6 +20,7 @@ mod lines;
 mod live;
 mod logs;
 mod notifications;
+mod prune;
 mod record;
 mod rejections;
 mod search;
@@ -135,7 +136,10 @@ impl Trace {
     /// Find messages and rejected recipients, newest first. Blocks.
     pub fn search(&self, filter: &Filter) -> SearchResult {
         self.flush(FLUSH_TIMEOUT);
-        search::search(&self.dir, filter)
+        let mut found = search::search(&self.dir, filter);
+        // Earlier days have only the messages that were queued for long.
+        found.first_day = found.first_day.map(|day| day.max(days::name(self.logs.expired_us())));
+        found
     }
 
     /// Events since `next` of the last answer, as they happen; `None` begins now.
@@ -190,6 +194,7 @@ impl Trace {
     }
 
     /// Delete the records of days before `first_day`, such as `2010-05-31`, and close past days.
+    /// A message stays if it has had a result since.
     pub fn expire(&self, first_day: &str) {
         // If the thread is too busy, the next hour does it.
         let _ = self.requests.try_send(Request::Expire(first_day.to_owned()));

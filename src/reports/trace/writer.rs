@@ -14,6 +14,7 @@ use mxfleet_cluster::Person;
 use super::batch::{Batch, DayRecords, Notified};
 use super::day::{Day, is_damage};
 use super::logs::TraceLogs;
+use super::prune::prune;
 use super::rejections::Rejections;
 use super::{ErasedRecords, Request, TraceLimits, days, history};
 
@@ -228,12 +229,19 @@ impl Writer {
         // An open day keeps its cache and its log. A retried message opens it again.
         self.open.retain(|start_us, _| *start_us == days::day_start(wall_us()));
         days::remove_damaged(&self.dir, first_day)?;
-        for (start_us, path) in days::all(&self.dir)? {
-            if days::name(start_us).as_str() < first_day {
-                self.remove(start_us, &path)?;
+        let Some(first_us) = days::start(first_day) else { return Ok(()) };
+        // Once a day is enough: what stays, stays until the next one.
+        if first_us != self.logs.expired_us() {
+            for (start_us, path) in days::all(&self.dir)?.iter().filter(|day| day.0 < first_us) {
+                self.open.remove(start_us);
+                let has_rest = prune(path, *start_us, first_us, self.limits.bytes_max)
+                    .inspect_err(|error| tracing::warn!(%error, "cannot keep late results in {}", path.display()));
+                if !has_rest.unwrap_or(false) {
+                    self.remove(*start_us, path)?;
+                }
             }
         }
-        days::start(first_day).map_or(Ok(()), |first_us| self.logs.expire(first_us))
+        self.logs.expire(first_us)
     }
 
     fn remove(&mut self, start_us: u64, path: &Path) -> io::Result<()> {

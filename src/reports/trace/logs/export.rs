@@ -1,8 +1,9 @@
-//! Reads the database of a day as records, for a trace log that lacks them.
+//! Reads the database of a day as records: for a trace log that lacks them, or to keep those that
+//! have not expired.
 
 use mxfleet_base::smtp::Enhanced;
 use mxfleet_spool::EntryId;
-use rusqlite::{Connection, Row};
+use rusqlite::{Connection, Row, params};
 
 use super::super::batch::{AttemptResult, Change, DayRecords, Head, Notified, To};
 use super::super::record::{Notification, Outcome};
@@ -17,8 +18,9 @@ const RESULTS_MAX: usize = 1000;
 const MESSAGES: &str = "SELECT m.id, s.value, u.value, m.author_name, m.client, h.value, t.value, \
     m.message_id, m.authentication, m.bytes, m.queue_id FROM message m \
     JOIN address s ON s.id = m.sender LEFT JOIN address u ON u.id = m.author \
-    LEFT JOIN word h ON h.id = m.helo LEFT JOIN word t ON t.id = m.tls WHERE m.id > ? \
-    ORDER BY m.id LIMIT ?";
+    LEFT JOIN word h ON h.id = m.helo LEFT JOIN word t ON t.id = m.tls WHERE m.id > ?1 \
+    AND (?3 = 0 OR EXISTS (SELECT 1 FROM recipient WHERE message = m.id AND last >= ?3)) \
+    ORDER BY m.id LIMIT ?2";
 const RECIPIENTS: &str = "SELECT a.value, o.value, d.value, r.owner FROM recipient r \
     JOIN address a ON a.id = r.address \
     LEFT JOIN address o ON o.id = r.original LEFT JOIN word d ON d.id = r.wildcard \
@@ -31,27 +33,32 @@ const RESULTS: &str = "SELECT number, first, last, count, status, dsn, w.value, 
     ORDER BY is_last, first";
 const NOTIFICATIONS: &str = "SELECT n.id, n.message, a.value, n.at, n.kind, w.value, n.dsn, \
     n.reply FROM notification n JOIN address a ON a.id = n.address \
-    LEFT JOIN word w ON w.id = n.suppressed WHERE n.id > ? ORDER BY n.id LIMIT ?";
+    LEFT JOIN word w ON w.id = n.suppressed WHERE n.id > ?1 \
+    AND (?3 = 0 OR EXISTS (SELECT 1 FROM recipient WHERE message = n.message AND last >= ?3)) \
+    ORDER BY n.id LIMIT ?2";
 const REJECTIONS: &str = "SELECT r.rowid, r.client, s.value, a.value, r.owner, w.value, r.reply, \
     r.count, r.first, r.last FROM rejection r JOIN word s ON s.id = r.sender \
     JOIN word w ON w.id = r.reason LEFT JOIN address a ON a.id = r.recipient \
-    WHERE r.rowid > ? ORDER BY r.rowid LIMIT ?";
+    WHERE r.rowid > ?1 AND ?3 = 0 ORDER BY r.rowid LIMIT ?2";
 
 /// The last rows that were read.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Cursor {
+pub(in super::super) struct Cursor {
     message: i64,
     notification: i64,
     rejection: i64,
 }
 
-/// The records after `cursor`, which advances unless there are none.
-pub(super) fn next(
+/// The records after `cursor`, which advances unless there are none. With a time after the start of
+/// the day in `since_us`, these are only the messages that have had a result since.
+pub(in super::super) fn next(
     db: &Connection,
     start_us: u64,
+    since_us: u64,
     cursor: &mut Cursor,
 ) -> rusqlite::Result<DayRecords> {
-    let (mut records, day) = (DayRecords::default(), Export { db, start_us });
+    let since_ms = since_us.saturating_sub(start_us) / 1000;
+    let (mut records, day) = (DayRecords::default(), Export { db, start_us, since_ms });
     day.each(MESSAGES, &mut cursor.message, |row| day.message(row, &mut records.changes))?;
     // A notification is written after its message, which has the customer that may see it.
     if records.changes.is_empty() {
@@ -68,6 +75,7 @@ pub(super) fn next(
 struct Export<'a> {
     db: &'a Connection,
     start_us: u64,
+    since_ms: u64,
 }
 
 impl Export<'_> {
@@ -78,7 +86,7 @@ impl Export<'_> {
         mut read: impl FnMut(&Row<'_>) -> rusqlite::Result<()>,
     ) -> rusqlite::Result<()> {
         let mut statement = self.db.prepare(sql)?;
-        let mut rows = statement.query([*last, ROWS])?;
+        let mut rows = statement.query(params![*last, ROWS, self.since_ms])?;
         while let Some(row) = rows.next()? {
             read(row)?;
             *last = row.get(0)?;

@@ -91,6 +91,11 @@ impl TraceLogs {
         store.origins().into_iter().try_for_each(|origin| remove(&mut store, origin, first_us))
     }
 
+    /// The start of the first day that has not expired.
+    pub(in super::super) fn expired_us(&self) -> u64 {
+        self.store.lock().expired_us
+    }
+
     /// Delete the oldest days while all are larger than the limit, but never today.
     pub fn make_room(&self) -> io::Result<()> {
         let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());

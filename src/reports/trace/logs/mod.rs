@@ -8,7 +8,7 @@
 //!
 //! All methods block.
 
-mod export;
+pub(super) mod export;
 mod file;
 mod housekeeping;
 mod own;

@@ -50,7 +50,7 @@ impl TraceLogs {
         let (stream, before) = begun.unwrap_or(new);
         let (path, mut cursor) = (days::path(&self.trace_dir, day_us), before);
         if day_us >= store.first_us() && path.exists() {
-            match search::open(&path).and_then(|db| export::next(&db, day_us, &mut cursor)) {
+            match search::open(&path).and_then(|db| export::next(&db, day_us, 0, &mut cursor)) {
                 Ok(_) if cursor == before => {}
                 Ok(records) => {
                     days::check_space(&self.trace_dir, self.limits.reserve_bytes)?;

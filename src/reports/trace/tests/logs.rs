@@ -280,3 +280,24 @@ fn a_message_whose_id_is_ahead_is_found_at_its_date() {
         assert_eq!(history.unwrap().unwrap().at_us, START_US);
     }
 }
+
+#[test]
+fn retention_counts_from_the_last_result() {
+    let world = World::new();
+    for (at, to, days) in [(1, "quick@acme.test", 0), (2, "slow@acme.test", 2)] {
+        let (id, envelope) = world.accept(at, "carol@partner.test", &[to]);
+        let (at_us, outcome) = (id.micros() + days * DAY_US, Outcome::Bounced);
+        let (server, reply) = (None, "expired".to_owned());
+        let result =
+            AttemptResult { recipient: 0, at_us, outcome, code: 0, server, reply, repeated: None };
+        world.trace.send(Request::Attempted(Box::new(Attempted { id, envelope, result })));
+    }
+    assert_eq!(world.find(Filter::default()).len(), 2);
+    world.trace.expire("2026-11-26");
+    assert_eq!(world.find(Filter::default()), [("slow@acme.test".to_owned(), Outcome::Bounced)]);
+    assert_eq!(world.trace.search(&Filter::default()).first_day, text("2026-11-26"));
+    let file = std::fs::read(world.dir.path().join("2026-11-24.sqlite")).unwrap();
+    assert!(!String::from_utf8_lossy(&file).contains("quick"));
+    world.trace.expire("2026-11-27");
+    assert_eq!(world.find(Filter::default()), []);
+}

@@ -1,0 +1,38 @@
+//! Reduces an expired day to the messages that were queued for long.
+//!
+//! Retention counts from the last result, so that the trace still shows what became of a message
+//! that has waited for as long as records are kept.
+
+use std::io;
+use std::path::Path;
+
+use super::day::Day;
+use super::logs::export::{self, Cursor};
+use super::{days, search};
+
+/// Keep only the messages of a closed day that have had a result since `since_us`. Returns whether
+/// there are any; otherwise the database is unchanged. They are few, so they are copied to a new
+/// database, which has no trace of the other addresses.
+pub(super) fn prune(path: &Path, start_us: u64, since_us: u64, bytes_max: u64) -> io::Result<bool> {
+    let new = days::scratch(path);
+    if new.exists() {
+        days::remove(&new)?;
+    }
+    days::create(&new)?;
+    let copy = || -> rusqlite::Result<bool> {
+        let (old, mut kept) = (search::open(path)?, Day::open(&new, start_us, bytes_max)?);
+        let mut cursor = Cursor::default();
+        loop {
+            let before = cursor;
+            let records = export::next(&old, start_us, since_us, &mut cursor)?;
+            if cursor == before {
+                return Ok(cursor != Cursor::default());
+            }
+            kept.merge(&records)?;
+        }
+    };
+    match copy() {
+        Ok(true) => days::replace(path, &new).map(|()| true),
+        copied => days::remove(&new).and(copied.map_err(io::Error::other)),
+    }
+}

@@ -47,11 +47,9 @@ pub(super) async fn tidy(inner: &Inner) {
             let work = inner.blocking(move |trace| {
                 let logs = trace.logs();
                 if is_back {
-                    logs.pack(origin)?;
-                } else if has_left || logs.is_wanted(origin) {
-                    logs.unpack(origin, &(0..=u64::MAX), Instant::now() + UNPACK_MAX)?;
+                    return logs.pack(origin);
                 }
-                Ok(())
+                logs.prepare(origin, has_left, Instant::now() + UNPACK_MAX)
             });
             results.push(work.await);
         }

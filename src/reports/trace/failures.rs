@@ -44,7 +44,7 @@ pub struct Failures {
     pub counts: BTreeMap<String, u64>,
     /// The newest failures, oldest first.
     pub newest: Vec<Failure>,
-    /// The first day that was read, such as `2010-05-31`, if the time was too short for all.
+    /// The first day that was read completely, such as `2010-05-31`, unless all were.
     pub since: Option<String>,
 }
 

@@ -158,7 +158,10 @@ impl Trace {
         self.flush(FLUSH_TIMEOUT);
         let inherited = query.inherited.iter().map(|origin| self.logs.folder(*origin));
         let dirs = inherited.filter(|dir| dir.exists()).chain([self.dir.clone()]);
-        failures::failures(dirs, query)
+        let mut failures = failures::failures(dirs, query)?;
+        let cached_us = self.logs.cached_us().filter(|_| !query.inherited.is_empty());
+        failures.since = failures.since.max(cached_us.map(days::name));
+        Ok(failures)
     }
 
     /// The sender of a message was notified about a recipient, or not. `envelope` is missing if the

@@ -10,6 +10,7 @@ use mxfleet_cluster::{HostId, Person};
 use super::super::day::{self, Day};
 use super::super::{ErasedRecords, days, lines};
 use super::store::Store;
+use super::unpack::Unpacked;
 use super::{Holding, TraceLogs};
 
 impl TraceLogs {
@@ -96,7 +97,8 @@ impl TraceLogs {
         self.store.lock().expired_us
     }
 
-    /// Delete the oldest days while all are larger than the limit, but never today.
+    /// Keep all files within the limit. Databases can be made again, so they get only the room that
+    /// the trace logs leave. Of these, the oldest days are deleted, but never today.
     pub fn make_room(&self) -> io::Result<()> {
         let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
         let mut sizes: BTreeMap<u64, u64> = BTreeMap::new();
@@ -122,7 +124,7 @@ impl TraceLogs {
                 days::name(*day_us)
             );
         }
-        Ok(())
+        evict_databases(&mut unpacked, &store, self.limits.bytes_max.saturating_sub(total))
     }
 
     /// Delete a trace log that other hosts have, unless it has grown beyond `known`.
@@ -135,6 +137,25 @@ impl TraceLogs {
         unpacked.done.retain(|(of, _), _| *of != origin);
         remove(&mut store, origin, u64::MAX)
     }
+}
+
+/// Delete the oldest databases that do not fit into `room_bytes`, unless a search needs them.
+fn evict_databases(unpacked: &mut Unpacked, store: &Store, room_bytes: u64) -> io::Result<()> {
+    let mut all = Vec::new();
+    for origin in store.origins() {
+        all.extend(days::all(&store.folder(origin))?.into_iter().map(|day| (day, origin)));
+    }
+    all.sort();
+    let mut total = 0;
+    for ((day_us, path), origin) in all.into_iter().rev() {
+        total += days::size(&path);
+        if total > room_bytes && !unpacked.is_in_use(origin) {
+            unpacked.cached_us = unpacked.cached_us.max(day_us + days::DAY_US);
+            unpacked.done.remove(&(origin, day_us));
+            days::remove(&path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Delete the files of an origin's days before `first_us`.

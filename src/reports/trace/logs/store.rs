@@ -132,10 +132,9 @@ impl Store {
         self.folder(origin).join(days::name(day_us) + SUFFIX)
     }
 
-    /// The size of a trace log, with the database that was made of it.
+    /// The size of a trace log.
     pub(super) fn size(&self, origin: HostId, day_us: u64) -> u64 {
-        let database = days::path(&self.folder(origin), day_us);
-        days::size(&self.path(origin, day_us)) + days::size(&database)
+        days::size(&self.path(origin, day_us))
     }
 
     /// Fail if today's files alone exceed the limit, so that deleting earlier days does not help.

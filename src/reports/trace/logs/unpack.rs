@@ -1,10 +1,10 @@
 //! Turns the trace log of another host into databases, which are searched like this host's own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mxfleet_cluster::HostId;
 
@@ -12,13 +12,25 @@ use super::super::day::{self, Day};
 use super::super::{days, lines};
 use super::{Lengths, TraceLogs};
 
+/// How long the databases that a search needs are made and kept, even beyond the limit.
+const IN_USE_FOR: Duration = Duration::from_mins(10);
+
 /// What has been unpacked.
 #[derive(Default)]
 pub(super) struct Unpacked {
     /// The streams that each origin and day had when it was last unpacked completely.
     pub(super) done: BTreeMap<(HostId, u64), Lengths>,
-    /// Origins that somebody has searched.
-    wanted: BTreeSet<HostId>,
+    /// When somebody last searched the records of an origin.
+    searched: BTreeMap<HostId, Instant>,
+    /// There is no room for the databases of earlier days, so they are made only for a search.
+    pub(super) cached_us: u64,
+}
+
+impl Unpacked {
+    /// Whether somebody is likely to search the records of this origin again.
+    pub(super) fn is_in_use(&self, origin: HostId) -> bool {
+        self.searched.get(&origin).is_some_and(|at| at.elapsed() < IN_USE_FOR)
+    }
 }
 
 impl TraceLogs {
@@ -27,15 +39,43 @@ impl TraceLogs {
         self.store.lock().folder(origin)
     }
 
-    /// Unpack the days of a period, the newest first. Returns the day at which `deadline` passed.
-    pub fn unpack(
+    /// Unpack the days of a period for a search. Returns the day at which `deadline` passed.
+    pub(in super::super) fn unpack(
         &self,
         origin: HostId,
         period_us: &RangeInclusive<u64>,
         deadline: Instant,
     ) -> io::Result<Option<u64>> {
         let mut unpacked = self.unpacked.lock();
-        unpacked.wanted.insert(origin);
+        unpacked.searched.insert(origin, Instant::now());
+        self.unpack_days(&mut unpacked, origin, period_us, deadline)
+    }
+
+    /// Unpack some more for later searches: all days of an origin that somebody searches, and as
+    /// many as fit of one that `has_left`.
+    pub fn prepare(&self, origin: HostId, has_left: bool, deadline: Instant) -> io::Result<()> {
+        let mut unpacked = self.unpacked.lock();
+        let since_us = match unpacked.is_in_use(origin) {
+            true => 0,
+            false if has_left => unpacked.cached_us,
+            false => return Ok(()),
+        };
+        self.unpack_days(&mut unpacked, origin, &(since_us..=u64::MAX), deadline).map(drop)
+    }
+
+    /// The first day of which the hosts that have left have databases, unless that is every day.
+    pub(in super::super) fn cached_us(&self) -> Option<u64> {
+        Some(self.unpacked.lock().cached_us).filter(|cached_us| *cached_us > self.expired_us())
+    }
+
+    /// The newest day is first.
+    fn unpack_days(
+        &self,
+        unpacked: &mut Unpacked,
+        origin: HostId,
+        period_us: &RangeInclusive<u64>,
+        deadline: Instant,
+    ) -> io::Result<Option<u64>> {
         let mut days: BTreeMap<u64, Lengths> = BTreeMap::new();
         for (stream, length) in self.store.lock().lengths.get(&origin).into_iter().flatten() {
             days.entry(stream.day_us).or_default().insert(*stream, *length);
@@ -86,15 +126,10 @@ impl TraceLogs {
         Ok(true)
     }
 
-    /// Whether somebody has searched the records of this origin.
-    pub fn is_wanted(&self, origin: HostId) -> bool {
-        self.unpacked.lock().wanted.contains(&origin)
-    }
-
     /// Delete the databases of an origin that answers for itself. Its trace log stays.
     pub fn pack(&self, origin: HostId) -> io::Result<()> {
         let mut unpacked = self.unpacked.lock();
-        unpacked.wanted.remove(&origin);
+        unpacked.searched.remove(&origin);
         unpacked.done.retain(|(of, _), _| *of != origin);
         let found = days::all(&self.folder(origin)).unwrap_or_default(); // there may be no folder
         found.iter().try_for_each(|(_, path)| days::remove(path))

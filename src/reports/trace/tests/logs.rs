@@ -301,3 +301,24 @@ fn retention_counts_from_the_last_result() {
     world.trace.expire("2026-11-27");
     assert_eq!(world.find(Filter::default()), []);
 }
+
+#[test]
+fn databases_give_way_to_trace_logs() {
+    let dir = tempfile::tempdir().unwrap();
+    let limits = TraceLimits { bytes_max: 100_000, ..LIMITS };
+    let trace = Trace::start(dir.path(), &dir.path().join("trace-log"), limits).unwrap();
+    let (origin, replica) = (World::new(), World { trace, dir });
+    origin.share();
+    for day in 0..3 {
+        origin.accept(day * 86_400, "carol@partner.test", &["info@acme.test"]);
+    }
+    origin.send(&replica).unwrap();
+    let (logs, database) = (replica.trace.logs(), replica.trace_log().with_extension("sqlite"));
+    let prepare = || logs.prepare(ORIGIN, true, std::time::Instant::now() + FLUSH_TIMEOUT * 9);
+    prepare().unwrap();
+    assert!(database.exists());
+    logs.make_room().unwrap();
+    prepare().unwrap();
+    assert!(!database.exists(), "it is not made again until somebody searches");
+    assert_eq!(replica.kept().len(), 3);
+}

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::{HostId, PeerError, PeerHandler, PeerTail, Topic};
 use mxfleet_reports::trace::{Coverage, Holding, LINES_BYTES_MAX, Piece, Stream};
@@ -27,6 +28,8 @@ pub(super) enum Call {
     Compare { origin: HostId, lengths: Vec<(Stream, u64)>, coverage: Option<Coverage> },
     /// Store the lines that follow.
     Append(Piece),
+    /// Send back lines of a stream from a position on: their origin has lost them.
+    Read { origin: HostId, stream: Stream, first: u64 },
     /// Which trace logs do you have?
     Holdings,
     /// Of which period does another host have your records?
@@ -43,6 +46,8 @@ pub(super) enum CallAnswer {
     Compared { first_us: u64, lengths: Vec<(Stream, u64)> },
     /// This much of the stream survives a power loss.
     Appended { length: u64 },
+    /// The compressed lines are in base64.
+    Lines { piece: Piece, packed: String },
     /// Origin, coverage and number of lines of each.
     Holdings { trace_logs: Vec<(HostId, Option<Coverage>, u64)> },
     /// Microseconds since 1970, UTC.
@@ -135,6 +140,11 @@ impl Inner {
                 }
                 let length = self.blocking(move |trace| trace.logs().append(piece, &data));
                 Ok(CallAnswer::Appended { length: length.await? })
+            }
+            Call::Read { origin, stream, first } => {
+                let read = self.blocking(move |trace| trace.logs().read(origin, stream, first));
+                let (piece, packed) = read.await?;
+                Ok(CallAnswer::Lines { piece, packed: BASE64.encode(&packed) })
             }
             Call::Holdings => {
                 let all = self.blocking(|trace| Ok(trace.logs().holdings())).await?.into_iter();

@@ -1,7 +1,8 @@
-//! Sends one trace log to one of its replicas.
+//! Sends one trace log to one of its replicas. Its origin also fetches what it has lost.
 
 use std::time::{Duration, Instant};
 
+use data_encoding::BASE64;
 use mxfleet_cluster::HostId;
 use mxfleet_reports::trace::{Holding, Lengths};
 
@@ -47,6 +48,7 @@ impl Push<'_> {
         let start = Instant::now();
         let has_sent = self.lacking(&known) > 0;
         while start.elapsed() < SENDING_MAX && self.send(&mut known).await? {}
+        while start.elapsed() < SENDING_MAX && self.recover(&known).await? {}
         let is_due = is_thorough || known.compared.elapsed() >= COMPARE_EVERY;
         if if is_new { has_sent } else { is_due } {
             known = self.compare().await?;
@@ -86,6 +88,22 @@ impl Push<'_> {
         let CallAnswer::Appended { length } = reply else { return Err(reply.unexpected()) };
         known.lengths.insert(stream, length);
         self.check([(stream, length)].into()).await?;
+        Ok(true)
+    }
+
+    /// Fetch the next piece that this host has lost. Returns whether there was one.
+    async fn recover(&self, known: &Known) -> Result<bool, String> {
+        let (origin, lengths) = (self.origin, known.lengths.clone());
+        if origin != self.inner.node {
+            return Ok(false);
+        }
+        let lost = self.inner.blocking(move |trace| Ok(trace.logs().lost(&lengths))).await?;
+        let Some((stream, first)) = lost else { return Ok(false) };
+        let call = Call::Read { origin, stream, first };
+        let reply = self.inner.ask(self.replica, call, Vec::new()).await?;
+        let CallAnswer::Lines { piece, packed } = reply else { return Err(reply.unexpected()) };
+        let packed = BASE64.decode(packed.as_bytes()).map_err(|error| error.to_string())?;
+        self.inner.blocking(move |trace| trace.recover(piece, packed)).await?;
         Ok(true)
     }
 

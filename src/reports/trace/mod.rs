@@ -115,6 +115,7 @@ enum Request {
     /// Write rejections as well.
     Flush(mpsc::Sender<u64>),
     Erase(Box<Person>, Option<u64>, mpsc::Sender<io::Result<ErasedRecords>>),
+    Recover(Piece, Vec<u8>, mpsc::Sender<io::Result<u64>>),
     Expire(String),
 }
 

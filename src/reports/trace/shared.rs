@@ -10,7 +10,7 @@ use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
 
 use super::ends::FinalResults;
-use super::logs::TraceLogs;
+use super::logs::{Piece, TraceLogs};
 use super::record::{Filter, MessageHistory, SearchResult};
 use super::{FLUSH_TIMEOUT, Request, Trace, days, history, search};
 
@@ -36,6 +36,14 @@ impl Trace {
         let busy = || io::Error::other("the trace is written too slowly");
         self.requests.try_send(Request::Sync(done)).map_err(|_| busy())?;
         Ok(written.recv_timeout(FLUSH_TIMEOUT).map_err(|_| busy())?.min(now_us))
+    }
+
+    /// Add lines of this host's own trace log that it has lost, and their records. Blocks.
+    pub fn recover(&self, piece: Piece, packed: Vec<u8>) -> io::Result<()> {
+        let (done, added) = mpsc::channel();
+        let stopped = || io::Error::other("the trace has stopped");
+        self.requests.send(Request::Recover(piece, packed, done)).map_err(|_| stopped())?;
+        added.recv().map_err(|_| stopped())?.map(drop)
     }
 
     /// Like [`Trace::search`], in the records of another host.

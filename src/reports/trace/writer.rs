@@ -16,7 +16,7 @@ use super::day::{Day, is_damage};
 use super::logs::TraceLogs;
 use super::prune::prune;
 use super::rejections::Rejections;
-use super::{ErasedRecords, Request, TraceLimits, days, history};
+use super::{ErasedRecords, Request, TraceLimits, days, history, lines};
 
 /// Events are collected for this time and then written together.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
@@ -120,6 +120,14 @@ impl Writer {
                 let logs = Arc::clone(&self.logs);
                 let erased = logs.erase(&person, number, || self.erase(&person));
                 let _ = done.send(erased); // the receiver may be gone
+            }
+            Request::Recover(piece, packed, done) => {
+                let appended = Arc::clone(&self.logs).append_after(piece, &packed, |text| {
+                    let records = lines::decode(text).map_err(|_| io::ErrorKind::InvalidData)?;
+                    let day = self.day(piece.stream.day_us);
+                    day.and_then(|day| day.merge(&records)).map_err(io::Error::other)
+                });
+                let _ = done.send(appended); // the receiver may be gone
             }
             Request::Expire(first_day) => {
                 if let Err(error) = self.expire(&first_day) {

@@ -141,6 +141,16 @@ impl TraceLogs {
     ///
     /// **Invariant:** lines from a host that has missed an erasure are refused.
     pub fn append(&self, piece: Piece, packed: &[u8]) -> io::Result<u64> {
+        self.append_after(piece, packed, |_| Ok(()))
+    }
+
+    /// The same, but `first` gets the lines before they are added.
+    pub(super) fn append_after(
+        &self,
+        piece: Piece,
+        packed: &[u8],
+        first: impl FnOnce(&[u8]) -> io::Result<()>,
+    ) -> io::Result<u64> {
         let lines = file::decompress(packed).ok_or(io::ErrorKind::InvalidData)?;
         days::check_space(&self.trace_dir, self.limits.reserve_bytes)?;
         let mut store = self.store.lock();
@@ -150,6 +160,7 @@ impl TraceLogs {
         if piece.stream.day_us < store.first_us() {
             return Err(io::Error::other("the day is no longer kept"));
         }
+        first(&lines)?;
         store.append(piece.origin, piece.stream, Some(piece.first), &lines)
     }
 

@@ -77,6 +77,18 @@ impl TraceLogs {
             .is_some()
     }
 
+    /// A stream of which another host has more than this host, its origin, and its length here.
+    /// That happens when a disk was reverted to a snapshot.
+    pub fn lost(&self, other: &Lengths) -> Option<(Stream, u64)> {
+        let store = self.store.lock();
+        let own = store.lengths.get(&store.manifest.own?);
+        let length = |stream| own.and_then(|own| own.get(stream)).copied().unwrap_or(0);
+        let is_past = |stream: &Stream| stream.number != store.live;
+        let kept = other.iter().filter(|(one, _)| one.day_us >= store.first_us() && is_past(one));
+        let lost = kept.filter(|(stream, other)| length(stream) < **other);
+        lost.map(|(stream, _)| (*stream, length(stream))).next_back()
+    }
+
     /// Another host has this much of this host's trace log. If that is more than this process has
     /// written, it went back in time with its machine, and its new lines need other positions.
     pub fn check_lengths(&self, other: &Lengths) {

@@ -322,3 +322,20 @@ fn databases_give_way_to_trace_logs() {
     assert!(!database.exists(), "it is not made again until somebody searches");
     assert_eq!(replica.kept().len(), 3);
 }
+
+#[test]
+fn an_origin_recovers_what_only_its_replica_has() {
+    let [origin, replica, reverted] = [(); 3].map(|()| World::new());
+    origin.share();
+    let message = origin.accept(1, "carol@partner.test", &["info@acme.test"]);
+    origin.attempt(&message, 0, Status::Sent, "250 ok");
+    origin.send(&replica).unwrap();
+    reverted.share();
+    let lengths = &replica.trace.logs().holdings()[&ORIGIN].lengths;
+    assert_eq!(origin.trace.logs().lost(lengths), None);
+    while let Some((stream, first)) = reverted.trace.logs().lost(lengths) {
+        let (piece, packed) = replica.trace.logs().read(ORIGIN, stream, first).unwrap();
+        reverted.trace.recover(piece, packed).unwrap();
+    }
+    assert_eq!(reverted.find(Filter::default()), origin.find(Filter::default()));
+}

@@ -172,7 +172,7 @@ impl Policy {
                 self.counted.rejected[index].inc();
                 // Suspended customers and missing operators are no sudden change of the domain.
                 if ![CUSTOMER_ACTIVE, ROLE].contains(&CHECKS[index].name) {
-                    self.monitor.count(recipient.row(), false);
+                    self.watch(&state, recipient, now, false);
                 }
                 Decision::Reject { reply, check: CHECKS[index].name }
             }
@@ -185,7 +185,7 @@ impl Policy {
             Checked::NeedsCallout if self.callout.is_some() => Decision::Callout,
             Checked::NeedsCallout | Checked::Passed => {
                 self.counted.accepted.inc();
-                self.monitor.count(recipient.row(), true);
+                self.watch(&state, recipient, now, true);
                 Decision::Accept
             }
         }

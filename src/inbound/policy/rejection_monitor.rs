@@ -1,7 +1,7 @@
 //! Detects domains whose valid recipients are suddenly rejected.
 //!
-//! Most mail to customers is for recipients that do not exist, so a high number of rejections is
-//! normal. A domain is abnormal if the number of its accepted recipients falls (a flood of
+//! Most mail to customers is for recipients that do not exist, so only those that have received
+//! mail are counted. A domain is abnormal if the number of its accepted recipients falls (a flood of
 //! rejections does not change it) and their share as well (a quiet night does not change it).
 //! Memory is bounded: only domains with accepted recipients are tracked, and idle ones are removed.
 

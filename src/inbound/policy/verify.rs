@@ -81,7 +81,7 @@ impl Policy {
         };
         let Some((reply, check)) = rejection else {
             self.counted.accepted.inc();
-            self.monitor.count(to.row(), true);
+            self.watch(&self.cluster.view(), to, now, true);
             return Decision::Accept;
         };
         if check == OUTAGE || self.is_in_outage(&self.cluster.view(), to, check) {
@@ -91,8 +91,17 @@ impl Policy {
         if let Some(counter) = index.and_then(|index| self.counted.rejected.get(index)) {
             counter.inc();
         }
-        self.monitor.count(to.row(), false);
+        self.watch(&self.cluster.view(), to, now, false);
         Decision::Reject { reply, check }
+    }
+
+    /// Count a decision in the monitor, if the recipient has received mail. Junk is accepted, too,
+    /// until it is blacklisted. The known recipients of a domain are removed with it.
+    pub(super) fn watch(&self, state: &State, to: &Recipient, now: UnixTime, is_accepted: bool) {
+        let input = self.input(state, to, now);
+        if input.row.is_none() || input.is_known() {
+            self.monitor.count(to.row(), is_accepted);
+        }
     }
 
     /// The reply and the name of the check, if the recipient is rejected.

@@ -142,7 +142,7 @@ fn setting(name: &str) -> Permission {
 fn queue(call: &QueueCall) -> Permission {
     use Permission::{Admin, Inspect, Read, Support};
     match call {
-        QueueCall::Summary => Read,
+        QueueCall::Summary(_) => Read,
         QueueCall::List { .. } | QueueCall::Show { .. } => Inspect,
         QueueCall::Retry(_) => Support,
         // All mail to a domain could wait unnoticed.

@@ -2,10 +2,9 @@
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::domain_name;
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::queue::{
-    FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Selection,
+    FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Scope, Selection,
 };
 use mxfleet_cluster::duration::abbreviate_seconds;
 use mxfleet_delivery::queue::{DestinationView, EntryView};
@@ -22,7 +21,10 @@ const REPLY_CHARS_MAX: usize = 100;
 pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let host = call.host.as_deref();
     let (done, unchanged) = match &call.call {
-        QueueCall::Summary => return summary(&read(client, call)?, output),
+        QueueCall::Summary(scope) => {
+            let totals = if *scope == Scope::default() { "" } else { "whole queue: " };
+            return summary(&read(client, call)?, totals, output);
+        }
         QueueCall::List { limit, .. } => {
             let limit = *limit;
             return list(&read(client, call)?.result, limit, output);
@@ -99,14 +101,13 @@ fn confirm_many(
     if !selection.ids.is_empty() {
         return Ok(());
     }
-    let call = QueuesCall { host: host.map(str::to_owned), call: QueueCall::Summary };
+    let scope = Scope { domain: selection.domain.clone(), customer: None };
+    let call = QueuesCall { host: host.map(str::to_owned), call: QueueCall::Summary(scope) };
     let summary: QueuesSummary = read(client, call)?.result;
     let (count, to) = match &selection.domain {
         None => (summary.messages, String::new()),
         Some(domain) => {
-            let name = domain_name(domain).unwrap_or_else(|_| domain.clone());
             let rows = summary.destinations.iter().map(|destination| &destination.row);
-            let rows = rows.filter(|row| row.domain == name);
             (rows.map(|row| row.messages as u64).sum(), format!(" to {domain}"))
         }
     };
@@ -117,13 +118,13 @@ fn confirm_many(
     confirm(false, &format!("this {verb} {}{to} on {on} {how}", counted(count, "message")))
 }
 
-fn summary(found: &FromHosts<QueuesSummary>, output: Output) -> anyhow::Result<()> {
+fn summary(found: &FromHosts<QueuesSummary>, totals: &str, output: Output) -> anyhow::Result<()> {
     let FromHosts { result: summary, problems } = found;
     if output == Output::Json {
         return write_json(&WithProblems { result: summary, problems });
     }
     write_out(&format!(
-        "{} to {}, {} held, {}{} bytes, oldest {}, {}\n",
+        "{totals}{} to {}, {} held, {}{} bytes, oldest {}, {}\n",
         counted(summary.messages, "message"),
         counted(summary.recipients, "recipient"),
         summary.held,

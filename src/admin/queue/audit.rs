@@ -8,7 +8,7 @@ const IDS_MAX: usize = 10;
 /// A change as a command line; `None` if the call changes nothing.
 pub(super) fn command(call: &QueueCall, host: Option<&str>) -> Option<String> {
     let (verb, selection) = match call {
-        QueueCall::Summary | QueueCall::List { .. } | QueueCall::Show { .. } => return None,
+        QueueCall::Summary(_) | QueueCall::List { .. } | QueueCall::Show { .. } => return None,
         QueueCall::Retry(selection) => ("retry", selection),
         QueueCall::Hold(selection) => ("hold", selection),
         QueueCall::Release(selection) => ("release", selection),
@@ -44,6 +44,6 @@ mod tests {
         let hold = QueueCall::Hold(Selection { ids, ..Selection::default() });
         let text = command(&hold, None);
         assert_eq!(text.as_deref(), Some("queue hold 0 1 2 3 4 5 6 7 8 9 and 2 more"));
-        assert_eq!(command(&QueueCall::Summary, None), None);
+        assert_eq!(command(&QueueCall::Summary(super::super::Scope::default()), None), None);
     }
 }

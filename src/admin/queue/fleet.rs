@@ -19,7 +19,7 @@ use super::super::answer::{answers, to_json};
 use super::super::protocol::{ApiError, ErrorKind, OnHost};
 use super::super::{Admin, Answer};
 use super::local::LIST_MAX;
-use super::{QueueCall, QueueChanged, Selection, audit, local, queue_id};
+use super::{QueueCall, QueueChanged, Scope, Selection, audit, local, queue_id};
 use crate::audit::Event;
 
 /// The time for a change of many messages. It goes on when nobody waits for it any more.
@@ -28,6 +28,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
 const DESTINATIONS_MAX: usize = 1000;
 /// Size of a list from one host. What follows is on the next page.
 const LIST_BYTES_MAX: usize = 1 << 20;
+
+const PAUSED: &str = "it delivers nothing while delivery.paused is set";
 
 /// Answers other hosts about the queue of this one.
 pub struct QueueHandler {
@@ -39,15 +41,31 @@ pub struct QueueHandler {
 }
 
 impl QueueHandler {
+    /// The summary with as many destinations as fit into an answer.
+    async fn summary(&self, scope: &Scope, caveat: Option<String>) -> Answer<QueueAnswer> {
+        let mut summary = local::summary(&self.queue, scope).await?;
+        let rest = summary.destinations.split_off(summary.destinations.len().min(DESTINATIONS_MAX));
+        for row in summary.destinations.iter_mut().filter(|_| self.is_paused) {
+            row.last_reply = Some(format!("this host is paused: {PAUSED}"));
+        }
+        let omitted = match rest.iter().filter(|row| row.messages > 0).count() {
+            0 => None,
+            count => Some(format!(
+                "only its {DESTINATIONS_MAX} largest queues are listed, not {count} more; select a \
+                 domain or a customer"
+            )),
+        };
+        let caveat = caveat.into_iter().chain(omitted).reduce(|one, more| format!("{one}; {more}"));
+        Ok(QueueAnswer::Value { value: to_json(&summary)?, is_cut: false, caveat })
+    }
+
     /// What the value of a call would conceal.
     fn caveat(&self, call: &QueueCall) -> Option<String> {
         let suspended = self.copies.suspended();
         match call {
             QueueCall::Show { .. } => None,
-            QueueCall::Retry(_) => self
-                .is_paused
-                .then(|| "it delivers nothing while delivery.paused is set".to_owned()),
-            QueueCall::Summary
+            QueueCall::Retry(_) => self.is_paused.then(|| PAUSED.to_owned()),
+            QueueCall::Summary(_)
             | QueueCall::List { .. }
             | QueueCall::Hold(_)
             | QueueCall::Release(_)
@@ -112,14 +130,11 @@ impl QueryHandler for QueueHandler {
             }
         };
         let caveat = self.caveat(&call);
-        let answer = tokio::spawn(async move {
-            if call == QueueCall::Summary {
-                let mut summary = local::summary(&queue).await?;
-                summary.destinations.truncate(DESTINATIONS_MAX);
-                return to_json(&summary);
-            }
-            local::answer(call, &queue, &copies, &actor).await
-        });
+        if let QueueCall::Summary(scope) = &call {
+            return Ok(self.summary(scope, caveat).await.unwrap_or_else(QueueAnswer::Error));
+        }
+        let answer =
+            tokio::spawn(async move { local::answer(call, &queue, &copies, &actor).await });
         Ok(match answer.await.map_err(|error| error.to_string())? {
             Ok(mut value) => {
                 let is_cut = value.as_array_mut().is_some_and(cut);
@@ -183,7 +198,7 @@ pub struct HostQueue {
 
 answers! {
     QueueCall(hosts: &Hosts<'_>);
-    Summary => FromHosts<QueuesSummary> = summary(hosts).await?;
+    Summary(scope) => FromHosts<QueuesSummary> = summary(hosts, scope).await?;
     List { domain, after, limit } => FromHosts<Vec<OnHost<EntryView>>> = {
         let of = domain.as_ref().map(|domain| format!(" --domain {domain}")).unwrap_or_default();
         let found = list(hosts, &QueueCall::List { domain, after, limit }, limit).await?;
@@ -224,7 +239,8 @@ async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<Queu
 /// The mail in the queue of a host; `None` if it does not answer.
 pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue> {
     let hosts = Hosts { admin, host: Some(host), actor: "" };
-    let QueuesSummary { messages, without_copy, .. } = summary(&hosts).await.ok()?.result;
+    let QueuesSummary { messages, without_copy, .. } =
+        summary(&hosts, Scope::default()).await.ok()?.result;
     Some(HostQueue { messages, without_copy })
 }
 
@@ -331,8 +347,13 @@ impl Hosts<'_> {
     }
 }
 
-async fn summary(hosts: &Hosts<'_>) -> Result<FromHosts<QueuesSummary>, ApiError> {
-    let (answers, problems) = hosts.values(&QueueCall::Summary, QUERY_TIMEOUT).await?;
+async fn summary(hosts: &Hosts<'_>, scope: Scope) -> Answer<FromHosts<QueuesSummary>> {
+    if let Some(id) =
+        scope.customer.as_ref().filter(|id| hosts.admin.view().customers().get(id).is_none())
+    {
+        return Err(ApiError::no_such("customer", id, "customer list"));
+    }
+    let (answers, problems) = hosts.values(&QueueCall::Summary(scope), QUERY_TIMEOUT).await?;
     let mut all = QueuesSummary::default();
     for (host, one, _) in answers {
         let one: QueueSummary = one;

@@ -1,5 +1,6 @@
 //! Answers calls about the queue of this node.
 
+use mxfleet_base::smtp::Destination;
 use mxfleet_delivery::queue::{EntryView, QueueSummary};
 use mxfleet_delivery::worker::{OperateError, QueueManager};
 use mxfleet_fleet::copies::Copies;
@@ -8,7 +9,7 @@ use mxfleet_spool::EntryId;
 use super::super::Answer;
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, ErrorKind};
-use super::{Messages, QueueCall, QueueChanged, Selection, destination, queue_id};
+use super::{Messages, QueueCall, QueueChanged, Scope, Selection, destination, queue_id};
 
 /// The most messages in one answer.
 pub(super) const LIST_MAX: usize = 10_000;
@@ -27,7 +28,7 @@ enum Operation {
 
 answers! {
     QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
-    Summary => QueueSummary = summary(queue).await?;
+    Summary(scope) => QueueSummary = summary(queue, &scope).await?;
     List { domain, after, limit } => Vec<EntryView> = {
         let domain = domain.as_deref().map(destination).transpose()?;
         let after = after.as_deref().map(queue_id).transpose()?;
@@ -45,8 +46,18 @@ answers! {
         operate(queue, copies, &selection, Operation::Bounce, actor).await?;
 }
 
-pub(super) async fn summary(queue: &QueueManager) -> Answer<QueueSummary> {
-    Ok(queue.summary_with_replies(REPLIES_MAX).await?)
+pub(super) async fn summary(queue: &QueueManager, scope: &Scope) -> Answer<QueueSummary> {
+    let (state, domain) = (queue.state(), scope.domain.as_deref().map(destination).transpose()?);
+    let is_wanted = |to: &Destination| {
+        let row = to.row(&state);
+        let is_named = |name: &Destination| {
+            to.with_owner(None) == name.with_owner(None)
+                || row.is_some_and(|row| name.relayed_domain() == Some(&row.name))
+        };
+        domain.as_ref().is_none_or(is_named)
+            && scope.customer.as_ref().is_none_or(|id| row.is_some_and(|row| row.customer == *id))
+    };
+    Ok(queue.summary_with_replies(is_wanted, REPLIES_MAX).await?)
 }
 
 /// Change messages, and wait until their copies have the change.

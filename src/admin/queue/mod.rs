@@ -45,7 +45,7 @@ pub struct QueuesCall {
 #[serde(tag = "verb", rename_all = "snake_case")]
 pub enum QueueCall {
     /// Show queued mail by destination, with the last reply of each server
-    Summary,
+    Summary(Scope),
     /// List queued messages, oldest first
     List {
         /// Only messages to this domain
@@ -98,11 +98,22 @@ pub enum QueueCall {
     },
 }
 
+/// The destinations in a summary. Its totals are always those of the whole queue.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+pub struct Scope {
+    /// List only this domain
+    #[arg(long)]
+    pub domain: Option<String>,
+    /// List only the domains of this customer
+    #[arg(long, value_name = "ID")]
+    pub customer: Option<String>,
+}
+
 impl QueueCall {
     /// The messages that it changes.
     fn selection(&mut self) -> Option<&mut Selection> {
         match self {
-            Self::Summary | Self::List { .. } | Self::Show { .. } => None,
+            Self::Summary(_) | Self::List { .. } | Self::Show { .. } => None,
             Self::Retry(selection)
             | Self::Hold(selection)
             | Self::Release(selection)

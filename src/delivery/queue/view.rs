@@ -222,6 +222,10 @@ impl QueueManager {
 
     /// The queue at a glance.
     pub fn summary(&self) -> QueueSummary {
+        self.summary_of(|_| true)
+    }
+
+    fn summary_of(&self, is_wanted: impl Fn(&Destination) -> bool) -> QueueSummary {
         let (stats, timeline) = (self.spool().stats(), self.timeline());
         let connections = self.schedule(|schedule| schedule.counts().connections);
         QueueSummary {
@@ -232,17 +236,18 @@ impl QueueManager {
             bytes: stats.bytes,
             oldest_seconds: stats.oldest.map(|oldest| timeline.age(oldest).as_secs()),
             connections,
-            destinations: self.destinations(|_| true),
+            destinations: self.destinations(is_wanted),
         }
     }
 
-    /// A summary with the last reply about the oldest message of each destination, for the first
-    /// `replies_max` destinations that work.
+    /// A summary with the last reply about the oldest message of each wanted destination, for the
+    /// first `replies_max` destinations that work.
     pub async fn summary_with_replies(
         &self,
+        is_wanted: impl Fn(&Destination) -> bool,
         replies_max: usize,
     ) -> Result<QueueSummary, OperateError> {
-        let mut summary = self.summary();
+        let mut summary = self.summary_of(is_wanted);
         let answering = summary.destinations.iter_mut().filter(|found| found.error.is_none());
         for destination in answering.take(replies_max) {
             let oldest = self.list(Some(&destination.destination()), None, 1).await?;

@@ -129,7 +129,8 @@ struct Engine {
 }
 
 impl QueueManager {
-    pub(crate) fn state(&self) -> Arc<State> {
+    /// The replicated state.
+    pub fn state(&self) -> Arc<State> {
         self.engine.parts.cluster.view()
     }
 

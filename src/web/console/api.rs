@@ -141,7 +141,10 @@ mod tests {
         let verb = |verb: &str| Some(verb.to_owned());
         let show = Call::Customer(CustomerCall::Show { id: "acme".to_owned() });
         assert_eq!(call("customer", verb("show"), br#"{"id":"acme"}"#), Ok(show));
-        let summary = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary });
+        let summary = Call::Queues(QueuesCall {
+            host: None,
+            call: QueueCall::Summary(mxfleet_admin::queue::Scope::default()),
+        });
         assert_eq!(call("queue", verb("summary"), b" "), Ok(summary));
         assert!(matches!(call("trace", None, b"{}"), Ok(Call::Trace(_))));
         let list = Call::Name(NameCall::Cert(CertificateCall::List));

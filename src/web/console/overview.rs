@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::hosts::{HostCall, HostRow};
 use mxfleet_admin::operators::OperatorCall;
+use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
 use mxfleet_cluster::{MigrationStage, NotificationResult, State};
@@ -44,7 +45,7 @@ async fn show(session: Session, Query(search): Query<MailForm>, Query(tab): Quer
         session.call::<FleetStats>(Call::Stats(StatsCall { period, ..StatsCall::default() })),
         session.call::<Vec<HostRow>>(Call::Host(HostCall::List)),
         hosts::names(&session),
-        Queues::load(&session),
+        Queues::load(&session, Scope::default()),
     )?;
     let (state, now) = (session.admin.cluster.view(), session.admin.now());
     let is_current = session.admin.cluster.is_current();

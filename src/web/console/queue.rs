@@ -6,6 +6,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
+use mxfleet_admin::queue::Scope;
 use mxfleet_admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
 use mxfleet_cluster::Domain;
 use serde::Deserialize;
@@ -43,7 +44,8 @@ struct Done {
 
 /// `GET /queue`
 async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done>) -> Shown {
-    let (queues, state) = (Queues::load(&session).await?, session.admin.cluster.view());
+    let (queues, state) =
+        (Queues::load(&session, Scope::default()).await?, session.admin.cluster.view());
     let healths = Healths::new(&state, session.admin.now(), queues.deferred());
     let (needle, listing) = (listing.needle(), listing.or_sorted("-messages"));
     let rows = queues.rows.values().map(|queued| {

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::protocol::OnHost;
-use mxfleet_admin::queue::{FromHosts, QueueCall, QueuesCall, QueuesSummary};
+use mxfleet_admin::queue::{FromHosts, QueueCall, QueuesCall, QueuesSummary, Scope};
 use mxfleet_base::smtp::Destination;
 use mxfleet_delivery::queue::DestinationState;
 
 use super::Failure;
 use super::session::Session;
-use crate::components::{counted, query_value};
+use crate::components::query_value;
 
 /// The mail for one destination, on all hosts.
 #[derive(Debug, Clone, Default)]
@@ -37,18 +37,18 @@ pub(super) struct Queues {
     pub(super) total: QueuesSummary,
     /// By name.
     pub(super) rows: BTreeMap<String, Queued>,
-    /// Hosts that did not answer.
+    /// What is missing: hosts that did not answer, and queues that did not fit.
     pub(super) problems: Vec<String>,
 }
 
 impl Queues {
-    pub(super) async fn load(session: &Session) -> Result<Self, Failure> {
-        let call = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary });
+    pub(super) async fn load(session: &Session, scope: Scope) -> Result<Self, Failure> {
+        let call = Call::Queues(QueuesCall { host: None, call: QueueCall::Summary(scope) });
         let FromHosts { result, problems }: FromHosts<QueuesSummary> = session.call(call).await?;
         Ok(Self::new(result, problems))
     }
 
-    fn new(mut total: QueuesSummary, mut problems: Vec<String>) -> Self {
+    fn new(mut total: QueuesSummary, problems: Vec<String>) -> Self {
         let mut rows = BTreeMap::<String, Queued>::new();
         for OnHost { host, row } in total.destinations.drain(..).filter(|one| one.row.messages > 0)
         {
@@ -69,12 +69,6 @@ impl Queues {
             }
             sum.is_deferred |= row.state != DestinationState::Ok;
             sum.reply = row.error.or(sum.reply.take()).or(row.last_reply);
-        }
-        // A host that is cut off sets aside mail that others may have taken over.
-        let unlisted = total.messages.saturating_sub(rows.values().map(|row| row.messages).sum());
-        if unlisted > 0 && !problems.is_empty() {
-            let count = counted(unlisted, "queued message");
-            problems.push(format!("not listed: {count}, set aside until the hosts are in contact"));
         }
         Self { total, rows, problems }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
+use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
 use mxfleet_cluster::{AgreedTime, Cause, Customer, CustomerStatus, Domain, State};
@@ -34,8 +35,8 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    pub(super) async fn load(session: &Session) -> Result<Self, Failure> {
-        let queues = Queues::load(session).await?;
+    pub(super) async fn load(session: &Session, scope: Scope) -> Result<Self, Failure> {
+        let queues = Queues::load(session, scope).await?;
         let (state, now) = (session.admin.cluster.view(), session.admin.now());
         Ok(Self { session: session.clone(), state, now, queues })
     }

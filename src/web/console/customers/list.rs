@@ -5,6 +5,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use maud::{Markup, html};
 use mxfleet_admin::customers::CustomerArgs;
 use mxfleet_admin::domain_name;
+use mxfleet_admin::queue::Scope;
 use mxfleet_cluster::{Customer, CustomerStatus, State};
 
 use super::super::Shown;
@@ -67,7 +68,7 @@ pub(super) async fn show(
     let content = move |standing: &Standing, healths: &Healths<'_>| {
         render(standing, healths, &listing.or_sorted("customer"), &chosen, &done)
     };
-    Standing::load(&session).await?.page("Customers", "/customers", content).await
+    Standing::load(&session, Scope::default()).await?.page("Customers", "/customers", content).await
 }
 
 fn render(

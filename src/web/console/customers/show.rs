@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerRow, LinkRow};
 use mxfleet_admin::domains::DomainArgs;
+use mxfleet_admin::queue::Scope;
 use mxfleet_admin::stats::StatsCall;
 use mxfleet_cluster::CustomerStatus;
 
@@ -36,9 +37,10 @@ pub(super) async fn show(
     Query(chosen): Query<Chosen>,
 ) -> Shown {
     let (customer, path) = (named(&session, &id).await?, customer_path(&id));
+    let scope = Scope { customer: Some(id.clone()), domain: None };
     let of = StatsCall { customer: Some(id), ..StatsCall::default() };
     let (standing, traffic) =
-        tokio::join!(Standing::load(&session), chosen.traffic(&session, &path, of));
+        tokio::join!(Standing::load(&session, scope), chosen.traffic(&session, &path, of));
     let name = title(&customer).to_owned();
     let content = move |standing: &Standing, healths: &Healths<'_>| {
         let (session, id) = (&standing.session, &customer.id);

@@ -7,6 +7,7 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::domain_name;
 use mxfleet_admin::domains::{DEFAULTS, DomainArgs, DomainCall, DomainValues};
 use mxfleet_admin::protocol::{ApiError, Changed};
+use mxfleet_admin::queue::Scope;
 use mxfleet_cluster::{Domain, some_of};
 
 use super::super::Shown;
@@ -151,8 +152,9 @@ pub(super) async fn save(session: Session, Path(name): Path<String>, request: Re
 
 async fn remove_page(session: &Session, name: &str, form: &Form) -> Shown {
     require(session, &remove_call(name))?;
-    let standing = Standing::load(session).await?;
-    let name = &named(session, &standing.state, name)?.name;
+    let name = &named(session, &session.admin.cluster.view(), name)?.name.clone();
+    let scope = Scope { domain: Some(name.clone()), customer: None };
+    let standing = Standing::load(session, scope).await?;
     let (path, aliases) = (domain_path(name), standing.state.domains().aliases_of(name));
     let queued = standing.queues.messages(name);
     let text = html! {

@@ -4,6 +4,7 @@ use axum::extract::Query;
 use maud::{Markup, html};
 use mxfleet_admin::domain_name;
 use mxfleet_admin::domains::DomainArgs;
+use mxfleet_admin::queue::Scope;
 use mxfleet_cluster::{Domain, Route};
 
 use super::super::Shown;
@@ -36,7 +37,7 @@ pub(super) async fn show(
     Query(listing): Query<Listing>,
     Query(chosen): Query<Chosen>,
 ) -> Shown {
-    let standing = Standing::load(&session).await?;
+    let standing = Standing::load(&session, Scope::default()).await?;
     let content = move |standing: &Standing, healths: &Healths<'_>| {
         render(standing, healths, &listing.or_sorted("domain"), &chosen, &done)
     };

@@ -5,6 +5,7 @@ use axum::response::Redirect;
 use maud::{Markup, html};
 use mxfleet_admin::domains::{DomainArgs, DomainValues};
 use mxfleet_admin::protocol::Changed;
+use mxfleet_admin::queue::Scope;
 use mxfleet_admin::queue::{FromHosts, QueueChanged};
 use mxfleet_admin::stats::StatsCall;
 use mxfleet_cluster::Domain;
@@ -36,8 +37,9 @@ pub(super) async fn show(
     let domain = named(&session, &session.admin.cluster.view(), &name)?.clone();
     let (name, path) = (domain.name.clone(), domain_path(&domain.name));
     let of = StatsCall { domain: Some(name.clone()), ..StatsCall::default() };
+    let scope = Scope { domain: Some(name.clone()), customer: None };
     let (standing, traffic) =
-        tokio::join!(Standing::load(&session), chosen.traffic(&session, &path, of));
+        tokio::join!(Standing::load(&session, scope), chosen.traffic(&session, &path, of));
     let content = move |standing: &Standing, healths: &Healths<'_>| {
         let (state, now) = (&standing.state, standing.now.time());
         let records = html! {

@@ -70,6 +70,18 @@ pub struct NodeAnswers<T> {
     pub receiver: mpsc::Receiver<NodeAnswer<T>>,
 }
 
+impl<T> NodeAnswers<T> {
+    /// Wait for all answers. They are in order of the nodes' names.
+    pub async fn all(mut self) -> Vec<NodeAnswer<T>> {
+        let mut all = Vec::new();
+        while let Some(one) = self.receiver.recv().await {
+            all.push(one);
+        }
+        all.sort_by(|one, other| one.node.cmp(&other.node));
+        all
+    }
+}
+
 /// Queries all nodes, and answers their queries with a handler. Clones share it.
 pub struct QueryAll<H> {
     inner: Arc<Inner<H>>,
@@ -103,6 +115,11 @@ impl<H: QueryHandler> QueryAll<H> {
         let handler: Weak<Inner<H>> = Arc::downgrade(&inner);
         inner.cluster.answer_peers(H::TOPIC, handler);
         Self { inner }
+    }
+
+    /// For asking only: other nodes get their answers from the instance that [`Self::new`] made.
+    pub fn asking(cluster: Cluster, name: &str, handler: H) -> Self {
+        Self { inner: Arc::new(Inner { cluster, name: name.to_owned(), handler }) }
     }
 
     /// This node's handler.

@@ -55,6 +55,8 @@ pub(crate) struct CustomerDiagnosis<'a> {
     pub domains_in_all: usize,
     /// Recent failures, one per line, the newest last.
     pub failures: Vec<String>,
+    /// Why queues and failures may be missing.
+    pub problems: Vec<String>,
 }
 
 /// The state of a domain.
@@ -65,8 +67,10 @@ pub(crate) struct DomainDiagnosis<'a> {
     pub blacklisted: Option<u64>,
     /// Since when it is frozen.
     pub frozen_since: Option<UnixTime>,
-    /// Its queue on this host, as text.
-    pub queue: String,
+    /// Its open incident, as text.
+    pub incident: Option<String>,
+    /// A line for each host that has mail for it.
+    pub queues: Vec<String>,
 }
 
 /// The diagnostics as text.
@@ -124,11 +128,18 @@ fn customer(out: &mut Lines, diagnosis: &CustomerDiagnosis<'_>) {
         None => out.add("Migration: none"),
         Some((number, step)) => migration(out, number, step),
     }
+    for problem in &diagnosis.problems {
+        out.add(&format!("Queues and failures are INCOMPLETE: {problem}"));
+    }
     out.add(&format!("Domains: {}", diagnosis.domains_in_all));
     for domain in &diagnosis.domains {
         let Domain { name, route, options: DomainOptions { tls, .. }, .. } = domain.row;
         out.add(&format!("  {name}: route {route}, TLS {tls}"));
-        out.add(&format!("    queue here: {}", domain.queue));
+        domain.incident.iter().for_each(|text| out.add(&format!("    INCIDENT: {text}")));
+        domain.queues.iter().for_each(|text| out.add(&format!("    queue {text}")));
+        if domain.queues.is_empty() {
+            out.add("    queue: empty");
+        }
         let frozen = match domain.frozen_since {
             Some(at) => format!("; FROZEN since {}", moment(at)),
             None => String::new(),
@@ -140,9 +151,9 @@ fn customer(out: &mut Lines, diagnosis: &CustomerDiagnosis<'_>) {
         out.add(&format!("  and {} more", diagnosis.domains_in_all - diagnosis.domains.len()));
     }
     if diagnosis.failures.is_empty() {
-        out.add("Recent failures on this host: none");
+        out.add("Recent failures: none");
     } else {
-        out.add("Recent failures on this host, the newest last:");
+        out.add("Recent failures, the newest last:");
         diagnosis.failures.iter().for_each(|line| out.add(&format!("  {line}")));
     }
 }
@@ -240,7 +251,10 @@ mod tests {
             row: &row,
             blacklisted: Some(7),
             frozen_since: Some(UnixTime::EPOCH),
-            queue: "12 messages, the oldest 4h old; failing: connection refused".into(),
+            incident: None,
+            queues: vec![
+                "on mx1: 12 messages, the oldest 4h old; failing: connection refused".into(),
+            ],
         };
         let diagnosis = CustomerDiagnosis {
             customer: &customer,
@@ -249,6 +263,7 @@ mod tests {
             domains: vec![diagnosis; domains.min(DOMAINS_MAX)],
             domains_in_all: domains,
             failures: vec!["550 5.1.1 no\r\nsuch user".into()],
+            problems: Vec::new(),
         };
         text(&arrival, &[diagnosis])
     }
@@ -265,7 +280,7 @@ mod tests {
              names\n",
             "  from mx1.relay.test to mx-e.relay.test\n",
             "  acme.test: route mail.acme.test:25, TLS require\n",
-            "    queue here: 12 messages, the oldest 4h old; failing: connection refused\n",
+            "    queue on mx1: 12 messages, the oldest 4h old; failing: connection refused\n",
             "    blacklisted recipients: 7; FROZEN since 1970-01-01 00:00 UTC\n",
             "  550 5.1.1 no  such user\n",
         ] {

@@ -4,25 +4,28 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Authentication, Destination, Envelope, date};
-use mxfleet_base::system::clock::{exact_moment, wall_time};
-use mxfleet_cluster::{Cluster, Customer, Domain, State, UnixTime, domain_of};
+use futures_util::future::join_all;
+use mxfleet_base::smtp::{Address, Authentication, Envelope, date};
+use mxfleet_base::system::clock::{exact_moment, moment, wall_time};
+use mxfleet_cluster::{
+    AgreedTime, Cluster, Customer, Domain, Incident, State, UnixTime, domain_of,
+};
 use mxfleet_delivery::worker::QueueManager;
+use mxfleet_fleet::peers::{NodeAnswer, QueryAll};
 use mxfleet_inbound::policy::contacts;
-use mxfleet_reports::trace::{Failure, FailureQuery, Trace};
+use mxfleet_reports::trace::{Failure, Trace};
 use mxfleet_spool::EntryId;
 use tokio::sync::Semaphore;
 
 use super::diagnostics::{
     self, Arrival, CUSTOMERS_MAX, CustomerDiagnosis, DOMAINS_MAX, DomainDiagnosis, FAILURES_MAX,
 };
+use crate::customers::portal::{FailureScope, MailSummary, SummaryHandler, SummaryQuery};
 
-/// Days of the trace that are searched, including today.
-const TRACE_DAYS: usize = 2;
-/// Time limit for the lookup in queue, blacklist and trace.
+/// Time limit for the lookup in queues, blacklist and trace.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Replaces what was not looked up in time.
-const UNAVAILABLE: &str = "unavailable: the lookup timed out";
+/// The part of it for the answer of a host.
+const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Looks up diagnostics. One serves the whole node.
 pub(super) struct Lookup {
@@ -62,14 +65,10 @@ impl Lookup {
             Some(author) => customers_of(&view, author).await,
             None => Vec::new(),
         };
-        let found = if customers.is_empty() {
-            DomainDiagnostics::default()
-        } else {
-            let names = customers.iter().flat_map(|(_, names)| names).cloned().collect();
-            let lookup = tokio::time::timeout(TIMEOUT, self.look_up(queue, &view, names)).await;
-            lookup.ok().flatten().unwrap_or_else(DomainDiagnostics::unavailable)
-        };
-        let diagnosis = customers.iter().filter_map(|(id, names)| {
+        let found =
+            join_all(customers.iter().map(|(id, names)| self.look_up(queue, &view, id, names)))
+                .await;
+        let diagnosis = customers.iter().zip(&found).filter_map(|((id, names), found)| {
             Some(found.diagnosis(&view, view.customers().get(id)?, names))
         });
         let diagnosis: Vec<CustomerDiagnosis<'_>> = diagnosis.collect();
@@ -90,77 +89,70 @@ impl Lookup {
         &self,
         queue: &QueueManager,
         view: &Arc<State>,
-        names: HashSet<String>,
-    ) -> Option<DomainDiagnostics> {
-        let turn = Arc::clone(&self.turns).acquire_owned().await.ok()?;
-        let (queue, trace, view) = (queue.clone(), self.trace.clone(), Arc::clone(view));
-        let lookup = tokio::task::spawn_blocking(move || {
-            let found = look_up(&queue, &trace, &view, &names);
-            drop(turn); // also after a timeout
-            found
-        });
-        lookup.await.ok()
-    }
-}
-
-fn look_up(
-    queue: &QueueManager,
-    trace: &Trace,
-    view: &State,
-    names: &HashSet<String>,
-) -> DomainDiagnostics {
-    let now = wall_time();
-    let mut found =
-        DomainDiagnostics { queues: queues(queue, view, names), ..DomainDiagnostics::default() };
-    for (address, _) in view.blacklist().listed(now) {
-        if let Some(name) = names.get(domain_of(address)) {
-            *found.blacklisted.entry(name.clone()).or_default() += 1;
+        customer: &str,
+        names: &[String],
+    ) -> Found {
+        let lookup = async {
+            let turn = Arc::clone(&self.turns).acquire_owned().await.ok()?;
+            let hosts = self.ask_hosts(queue, view, customer).await;
+            let (view, names) = (Arc::clone(view), names.iter().cloned().collect());
+            let count = tokio::task::spawn_blocking(move || {
+                let blacklisted = blacklisted(&view, &names);
+                drop(turn); // also after a timeout
+                blacklisted
+            });
+            Some((hosts, count.await.ok()?))
+        };
+        let now = self.cluster.clock(wall_time()).agreed();
+        match tokio::time::timeout(TIMEOUT, lookup).await.ok().flatten() {
+            Some((hosts, blacklisted)) => Found { hosts, blacklisted: Some(blacklisted), now },
+            None => Found { hosts: Vec::new(), blacklisted: None, now },
         }
     }
-    let frozen = view.blacklist().frozen(now).filter(|row| names.contains(row.domain));
-    found.frozen = frozen.map(|row| (row.domain.to_owned(), row.since)).collect();
-    let rows = names.iter().filter_map(|name| view.domains().get(name));
-    let domains: Vec<_> = rows.map(|row| (row.name.as_str(), row.owner)).collect();
-    let failures = trace.failures(&FailureQuery {
-        inherited: &[],
-        domains: &domains,
-        with_bounces: true,
-        newest_max: FAILURES_MAX,
-        days_max: TRACE_DAYS,
-        timeout: TIMEOUT,
-    });
-    match failures {
-        Ok(failures) => found.failures = failures.newest,
-        Err(error) => tracing::warn!(%error, "diagnostics lack the recent failures"),
+
+    /// What each host has of a customer's mail, in order of their names.
+    async fn ask_hosts(
+        &self,
+        queue: &QueueManager,
+        view: &State,
+        customer: &str,
+    ) -> Vec<NodeAnswer<MailSummary>> {
+        let own = self.cluster.node_id().and_then(|id| view.hosts().get(id));
+        let name = own.map_or(&self.hostname, |host| &host.name);
+        let handler = SummaryHandler::new(self.cluster.clone(), queue.clone(), self.trace.clone());
+        let query = SummaryQuery {
+            customer: customer.to_owned(),
+            owner: view.customers().owner(customer),
+            deliver: false,
+            failures: Some(FailureScope::Recent),
+        };
+        let hosts = QueryAll::asking(self.cluster.clone(), name, handler);
+        hosts.ask(&query, HOST_TIMEOUT).all().await
     }
-    found
 }
 
-fn queues(queue: &QueueManager, state: &State, names: &HashSet<String>) -> HashMap<String, String> {
-    let is_theirs = |to: &Destination| to.row(state).is_some_and(|row| names.contains(&row.name));
-    let rows = queue.destinations(is_theirs).into_iter().map(|row| {
-        let oldest = row.oldest_seconds.map(|age_s| format!(", the oldest for {age_s} s"));
-        let failing = row.failing_seconds.zip(row.error);
-        let failing = failing.map(|(s, error)| format!("; failing for {s} s: {error}"));
-        let (oldest, failing) = (oldest.unwrap_or_default(), failing.unwrap_or_default());
-        (row.domain, format!("{} messages{oldest}{failing}", row.messages))
-    });
-    rows.collect()
+/// The number of blacklisted recipients in each of these domains that has any.
+fn blacklisted(view: &State, names: &HashSet<String>) -> HashMap<String, u64> {
+    let mut counts = HashMap::new();
+    for (address, _) in view.blacklist().listed(wall_time()) {
+        if let Some(name) = names.get(domain_of(address)) {
+            *counts.entry(name.clone()).or_default() += 1;
+        }
+    }
+    counts
 }
 
-/// The results by domain.
-#[derive(Default)]
-struct DomainDiagnostics {
-    queues: HashMap<String, String>,
-    blacklisted: HashMap<String, u64>,
-    frozen: HashMap<String, UnixTime>,
-    failures: Vec<Failure>,
-    is_unavailable: bool,
+/// What was found about one customer.
+struct Found {
+    hosts: Vec<NodeAnswer<MailSummary>>,
+    /// By domain; `None` if the lookup timed out.
+    blacklisted: Option<HashMap<String, u64>>,
+    now: AgreedTime,
 }
 
-impl DomainDiagnostics {
-    fn unavailable() -> Self {
-        Self { is_unavailable: true, ..Self::default() }
+impl Found {
+    fn summaries(&self) -> impl Iterator<Item = (&str, &MailSummary)> {
+        self.hosts.iter().filter_map(|one| Some((one.node.as_str(), one.answer.as_ref().ok()?)))
     }
 
     /// `names`: all domains of the customer.
@@ -170,20 +162,23 @@ impl DomainDiagnostics {
         customer: &'a Customer,
         names: &[String],
     ) -> CustomerDiagnosis<'a> {
+        let frozen =
+            |name: &str| view.blacklist().frozen(self.now.time()).find(|row| row.domain == name);
         let domain = |row: &'a Domain| DomainDiagnosis {
             row,
-            blacklisted: (!self.is_unavailable)
-                .then(|| self.blacklisted.get(&row.name).copied().unwrap_or_default()),
-            frozen_since: self.frozen.get(&row.name).copied(),
-            queue: match self.queues.get(&row.name) {
-                Some(words) => words.clone(),
-                None => if self.is_unavailable { UNAVAILABLE } else { "empty" }.to_owned(),
-            },
+            blacklisted: self.blacklisted.as_ref().map(|all| all.get(&row.name).map_or(0, |n| *n)),
+            frozen_since: frozen(&row.name).map(|row| row.since),
+            incident: view.incidents().of_domain(&row.name, self.now).as_ref().map(incident),
+            queues: self.queues(&row.name),
         };
-        let is_own = |failure: &&Failure| {
-            let row = view.row_of(domain_of(&failure.to));
-            row.is_some_and(|row| row.customer == customer.id)
-        };
+        let mut failures: Vec<_> =
+            self.summaries().flat_map(|(_, one)| &one.suppressed.newest).collect();
+        failures.sort_by_key(|failure| failure.at_us);
+        failures.drain(..failures.len().saturating_sub(FAILURES_MAX));
+        let silent = self
+            .hosts
+            .iter()
+            .filter_map(|one| Some(format!("{} {}", one.node, one.answer.as_ref().err()?)));
         let rows = names.iter().filter_map(|name| view.domains().get(name));
         let number = view.migrations().newest().map(|migration| migration.id);
         CustomerDiagnosis {
@@ -192,12 +187,29 @@ impl DomainDiagnostics {
             migration: number.zip(view.migrations().step(&customer.id)),
             domains: rows.take(DOMAINS_MAX).map(domain).collect(),
             domains_in_all: names.len(),
-            failures: match self.is_unavailable {
-                true => vec![UNAVAILABLE.to_owned()],
-                false => self.failures.iter().filter(is_own).map(line).collect(),
-            },
+            failures: failures.into_iter().map(line).collect(),
+            problems: silent
+                .chain(self.blacklisted.is_none().then(|| "the lookup timed out".to_owned()))
+                .collect(),
         }
     }
+
+    /// A line for each host that has mail for a domain.
+    fn queues(&self, domain: &str) -> Vec<String> {
+        let line = |(host, summary): (&str, &MailSummary)| {
+            let row = summary.waiting.iter().find(|row| row.domain == domain)?;
+            let oldest = row.oldest_seconds.map(|age_s| format!(", the oldest for {age_s} s"));
+            let error = row.error.as_ref().map(|error| format!("; failing: {error}"));
+            let (oldest, error) = (oldest.unwrap_or_default(), error.unwrap_or_default());
+            Some(format!("on {host}: {} messages{oldest}{error}", row.messages))
+        };
+        self.summaries().filter_map(line).collect()
+    }
+}
+
+fn incident(incident: &Incident<'_>) -> String {
+    let Incident { kind, since, failing, reply, .. } = incident;
+    format!("{} since {} for {}: {reply}", kind.as_str(), moment(*since), failing.join(", "))
 }
 
 /// The customers that an address is a contact of, by ID, with the names of their domains.

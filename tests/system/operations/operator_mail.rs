@@ -158,7 +158,7 @@ fn operators_get_the_message_with_diagnostics_and_the_author_one_reply() {
         "Customer acme (acme): active",
         "  acme.test: route ",
         "blacklisted recipients: 0",
-        "Recent failures on this host: none",
+        "Recent failures: none",
     ] {
         assert!(words.contains(part), "{part:?} is not in {words}");
     }

@@ -11,7 +11,9 @@ use std::time::Duration;
 use mxfleet_cluster::{Cluster, CommandError, ProposeError};
 
 pub use self::links::{Links, Recipient, holder, path, url};
-pub use self::summary::{MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting};
+pub use self::summary::{
+    FailureScope, MailSummary, SummaryHandler, SummaryQuery, Suppressed, Waiting,
+};
 use mxfleet_fleet::peers::QueryAll;
 use mxfleet_reports::trace::Trace;
 
@@ -62,7 +64,7 @@ impl Portal {
     pub async fn deliver_now(&self, customer: &str) {
         let owner = self.summaries.local().cluster.view().customers().owner(customer);
         let query =
-            SummaryQuery { owner, customer: customer.to_owned(), deliver: true, queue_only: true };
+            SummaryQuery { owner, customer: customer.to_owned(), deliver: true, failures: None };
         let mut replies = self.summaries.ask(&query, DELIVER_TIMEOUT);
         while let Some(reply) = replies.receiver.recv().await {
             if let Err(error) = reply.answer {

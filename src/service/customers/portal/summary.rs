@@ -32,8 +32,17 @@ pub struct SummaryQuery {
     pub owner: OwnerId,
     /// Attempt the delivery of all its mail now.
     pub deliver: bool,
-    /// Leave out the failures, for which the trace must be read.
-    pub queue_only: bool,
+    /// The failures that are wanted. The trace must be read for them.
+    pub failures: Option<FailureScope>,
+}
+
+/// The failures in a summary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailureScope {
+    /// Those without a bounce, in the whole trace.
+    Suppressed,
+    /// All of today and yesterday.
+    Recent,
 }
 
 /// One node's part of a customer's mail.
@@ -111,9 +120,11 @@ impl SummaryHandler {
         let is_waiting =
             |to: &Destination| to.row(&state).is_some_and(|row| row.owner == query.owner);
         let mut summary = waiting(self.deliveries.destinations(is_waiting));
-        if query.queue_only {
-            return Ok(summary);
-        }
+        let (with_bounces, days_max) = match query.failures {
+            None => return Ok(summary),
+            Some(FailureScope::Suppressed) => (false, usize::MAX),
+            Some(FailureScope::Recent) => (true, 2),
+        };
         // Hosts that have left are not asked, so one of their replicas counts for them.
         let inherited = state.trace_log().tenures().filter(|host| {
             host.left_at.is_some()
@@ -124,9 +135,9 @@ impl SummaryHandler {
         let failures = self.trace.failures(&FailureQuery {
             inherited: &inherited,
             domains: &domains,
-            with_bounces: false,
+            with_bounces,
             newest_max: NEWEST_MAX,
-            days_max: usize::MAX,
+            days_max,
             timeout: TRACE_TIMEOUT,
         });
         summary.suppressed = suppressed(failures.map_err(|error| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::{Cause, Domain};
 use mxfleet_fleet::peers::NodeAnswer;
-use mxfleet_service::customers::portal::{MailSummary, SummaryQuery};
+use mxfleet_service::customers::portal::{FailureScope, MailSummary, SummaryQuery};
 
 use super::super::Shared;
 use super::Login;
@@ -88,7 +88,7 @@ pub(super) async fn ask(
         owner: login.owner(),
         customer: login.customer.id.clone(),
         deliver: false,
-        queue_only,
+        failures: (!queue_only).then_some(FailureScope::Suppressed),
     };
     let timeout = if queue_only { QUEUE_TIMEOUT } else { TRACE_TIMEOUT };
     let (mut asked, mut replies) = (shared.portal.summaries.ask(&query, timeout), Vec::new());

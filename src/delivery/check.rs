@@ -40,7 +40,7 @@ impl ServerCheck {
             let failure = match timeout(TIMEOUT, self.client.connect(&hop)).await {
                 Ok(Ok(connection)) => {
                     connection.quit().await;
-                    return Finding::Works { at: since };
+                    return Finding::Greets { at: since };
                 }
                 // The servers before it are the cause, and those after it get no mail.
                 Ok(Err(failure)) if failure.cause == Cause::Loop && last.is_some() => break,

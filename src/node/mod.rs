@@ -25,6 +25,7 @@ use mxfleet_cluster::Cluster;
 use mxfleet_fleet::outbound::OutboundReporter;
 use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
+use mxfleet_service::incidents::Mover;
 use mxfleet_spool::SpoolError;
 use mxfleet_web::console::Console;
 use tokio::runtime::{Builder, Handle};
@@ -213,7 +214,10 @@ impl Node {
         let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
         let fleet = cluster.clone();
         let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
-        spawn(Box::pin(self.copies.clone().run(queue, is_leaving, stop.clone())));
+        let (moves, wanted) = tokio::sync::mpsc::channel(Mover::REQUESTS_MAX);
+        let mover = Mover::new(cluster.clone(), queue.clone(), self.admin.health.clone(), moves);
+        spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
+        spawn(Box::pin(self.copies.clone().run(queue, is_leaving, wanted, stop.clone())));
         spawn(Box::pin(self.trace_log.clone().run(stop.clone())));
         spawn(Box::pin(mxfleet_fleet::stats::run(
             self.admin.stats.clone(),

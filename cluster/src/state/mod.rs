@@ -84,7 +84,7 @@ pub use hosts::{
 };
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MAX};
 pub use incidents::{
-    Cause, Finding, Incident, IncidentCommand, IncidentNotifications, IncidentsView,
+    Cause, Detour, Finding, Incident, IncidentCommand, IncidentNotifications, IncidentsView,
     MaintenanceWindow, OUTAGE_DAYS, Outage, OutagesView, OwnReport, ProblemKind, ServerProblem,
     ServerReport, WaitedMail,
 };

@@ -57,6 +57,15 @@ impl QueueManager {
         read
     }
 
+    /// Record that a message which was taken goes to another host.
+    pub fn log_move(&self, message: &Message, host: &str) {
+        let text = format!("moved to {host}, because this host cannot deliver it");
+        for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
+            let status = (Status::Deferred, MAIL_SYSTEM);
+            self.engine.log_status(message, *recipient, status, &text, None);
+        }
+    }
+
     /// Whether a message is in the spool, and so not finished here.
     pub fn has(&self, id: EntryId) -> bool {
         self.spool().hold_of(id).is_some_and(|hold| !hold.is_copy())

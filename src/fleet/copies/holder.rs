@@ -136,8 +136,8 @@ impl Holder {
                     .map(|()| CallAnswer::Done)
                     .map_err(|error| error.to_string())
             }
-            Call::HandOver { messages } => {
-                complete(async move { self.accept(owner, messages).await }).await
+            Call::HandOver { messages, is_due } => {
+                complete(async move { self.accept(owner, messages, is_due).await }).await
             }
             Call::List { after } => self.list(owner, after).await,
             Call::TakeOver { host, epoch, is_owner } => {

@@ -47,7 +47,7 @@ pub(super) enum Call {
     /// These messages belong to another host now: keep the copies for it.
     Assign { to: HostId, ids: Vec<EntryId> },
     /// These messages are yours, and the caller has their copies. Which do you lack?
-    HandOver { messages: Vec<Waiting> },
+    HandOver { messages: Vec<Waiting>, is_due: bool },
     /// Which copies of the caller's messages do you have, after this one?
     List { after: Option<EntryId> },
     /// Take over your copies of `host`, which was lost in this epoch. The caller has the disk of

@@ -56,7 +56,7 @@ use mxfleet_cluster::settings::{self, CopyRule};
 use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, Topic};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -83,6 +83,7 @@ use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Recovered, Replica, Spool};
 
+pub use self::transfer::Move;
 use self::transfer::Transfer;
 
 /// Large messages that are sent while they arrive. Others are sent when they are complete.
@@ -272,11 +273,12 @@ impl Copies {
     }
 
     /// Run until `stop`. The messages of lost hosts are added to `queue`. While this host
-    /// `is_leaving`, its messages are transferred to others.
+    /// `is_leaving`, its messages are transferred to others, and so are those of `moves`.
     pub async fn run(
         self,
         queue: QueueManager,
         is_leaving: impl Fn() -> bool,
+        moves: mpsc::Receiver<Move>,
         stop: CancellationToken,
     ) {
         let inner = &self.inner;
@@ -293,7 +295,7 @@ impl Copies {
         let work = async {
             tokio::join!(
                 Review::new(inner, &queue).run(),
-                Transfer::new(inner, &queue).run(is_leaving),
+                Transfer::new(inner, &queue).run(is_leaving, moves),
                 choice::test_avoided(inner),
                 restart::keep_records(inner, &queue),
                 isolation::stay_in_touch(inner, &queue),

@@ -232,7 +232,8 @@ async fn a_message_is_handed_over_once_with_its_state_and_its_sender_holds_the_c
     assert!(failed(call(&holder, 2, &store([sent.clone()]), TEXT).await).is_empty());
     let state = RecipientState { attempts: 2, due_us: u64::MAX, ..RecipientState::default() };
     let waiting = |id| Waiting { id, held: true, states: vec![state.clone()] };
-    let hand_over = Call::HandOver { messages: vec![waiting(sent.id), waiting(unknown.id)] };
+    let hand_over =
+        Call::HandOver { messages: vec![waiting(sent.id), waiting(unknown.id)], is_due: false };
     fs.fail_syncs(Some(EIO));
     assert!(call(&holder, 2, &hand_over, &[]).await.is_err());
     fs.fail_syncs(None);

@@ -1,4 +1,5 @@
-//! Transfers the queue of a host that leaves service: copy, then hand over.
+//! Transfers the queue of a host that leaves service, or mail that it cannot deliver: copy, then
+//! hand over.
 //!
 //! 1. The sender stops delivering a message, and stores a copy at the receiver if there is none.
 //! 2. The sender durably turns its own entry into a copy for the receiver (`Hold::Outgoing`).
@@ -17,7 +18,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostId};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Hold, ReadError};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::Inner;
@@ -36,6 +37,26 @@ const TEXTS_AT_ONCE: usize = 8;
 /// How long a host that did not take a message gets no other one.
 const PAUSE: Duration = Duration::from_secs(5);
 
+/// A request to transfer messages that this host cannot deliver.
+#[derive(Debug)]
+pub struct Move {
+    /// The messages.
+    pub ids: Vec<EntryId>,
+    /// Each goes to one of these hosts.
+    pub hosts: Vec<HostId>,
+    /// Gets those that have left this host's queue. The others were busy, or no host took them.
+    pub moved: oneshot::Sender<Vec<EntryId>>,
+}
+
+/// Why messages are transferred.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// They keep their schedule.
+    Drain,
+    /// Their deferrals mean nothing for the receiver, so they are due at once.
+    Move,
+}
+
 /// The transfers of a host.
 pub(super) struct Transfer<'a> {
     inner: &'a Arc<Inner>,
@@ -50,8 +71,13 @@ impl<'a> Transfer<'a> {
         Self { inner, queue, queued: HashMap::new(), paused_until: HashMap::new() }
     }
 
-    /// Transfer all messages while this host `is_leaving`, and complete interrupted transfers.
-    pub(super) async fn run(mut self, is_leaving: impl Fn() -> bool) {
+    /// Transfer all messages while this host `is_leaving`, and those of `moves`. Complete
+    /// interrupted transfers.
+    pub(super) async fn run(
+        mut self,
+        is_leaving: impl Fn() -> bool,
+        mut moves: mpsc::Receiver<Move>,
+    ) {
         let (inner, is_outgoing) = (self.inner, |hold| matches!(hold, Hold::Outgoing { .. }));
         // Other hosts may have the messages of one that is lost, or whose disk went back in time.
         let is_owner = || inner.is_sole_owner() && inner.ledger.lock().is_checked;
@@ -62,24 +88,39 @@ impl<'a> Transfer<'a> {
                 let outgoing = inner.spool.with_hold(is_outgoing);
                 has_outgoing = !outgoing.is_empty() || !inner.spool.is_writable();
                 for batch in outgoing.chunks(BATCH) {
-                    self.hand_over(batch.iter().map(|(id, _)| *id).collect()).await;
+                    let purpose = if is_leaving() { Purpose::Drain } else { Purpose::Move };
+                    self.hand_over(batch.iter().map(|(id, _)| *id).collect(), purpose).await;
                 }
             }
             let own = if is_leaving() { inner.own_messages() } else { Vec::new() };
             for batch in own.chunks(BATCH).take_while(|_| is_leaving() && is_owner()) {
                 has_outgoing = true;
-                let prepared = self.prepare_all(batch).await;
-                self.hand_over(prepared).await;
+                self.transfer(batch, &self.successors(), Purpose::Drain).await;
+            }
+            while let Ok(Move { ids, hosts, moved }) = moves.try_recv() {
+                let mut gone = Vec::new();
+                for batch in ids.chunks(BATCH).take_while(|_| is_owner()) {
+                    has_outgoing = true;
+                    gone.extend(self.transfer(batch, &hosts, Purpose::Move).await);
+                }
+                let _ = moved.send(gone); // the receiver may be gone
             }
         }
     }
 
-    /// Steps 1 and 2. Returns the messages for which they were done.
-    async fn prepare_all(&mut self, ids: &[EntryId]) -> Vec<EntryId> {
-        let chosen: Vec<_> = ids.iter().filter_map(|id| Some((*id, self.choose(*id)?))).collect();
+    /// All steps. Returns the messages for which the first two were done.
+    async fn transfer(
+        &mut self,
+        ids: &[EntryId],
+        hosts: &[HostId],
+        purpose: Purpose,
+    ) -> Vec<EntryId> {
+        let chosen: Vec<_> =
+            ids.iter().filter_map(|id| Some((*id, self.choose(*id, hosts)?))).collect();
         let (inner, queue, texts) = (self.inner, self.queue, &Semaphore::new(TEXTS_AT_ONCE));
-        let prepare =
-            |(id, to)| async move { (id, to, prepare(inner, queue, id, to, texts).await) };
+        let prepare = |(id, to)| async move {
+            (id, to, prepare(inner, queue, id, (to, purpose), texts).await)
+        };
         let results: Vec<_> =
             stream::iter(chosen).map(prepare).buffer_unordered(BATCH).collect().await;
         let mut prepared = Vec::new();
@@ -89,11 +130,12 @@ impl<'a> Transfer<'a> {
                 Err(why) => self.pause(to, &why),
             }
         }
+        self.hand_over(prepared.clone(), purpose).await;
         prepared
     }
 
     /// Step 3.
-    async fn hand_over(&mut self, ids: Vec<EntryId>) {
+    async fn hand_over(&mut self, ids: Vec<EntryId>, purpose: Purpose) {
         let spool = &self.inner.spool;
         if ids.is_empty() {
             return;
@@ -110,20 +152,26 @@ impl<'a> Transfer<'a> {
         for (to, ids) in by_receiver {
             let mut messages = read_states(spool, ids).await;
             while !messages.is_empty() && !self.is_paused(to) {
-                if let Err(why) = self.call(to, first_part(&mut messages)).await {
+                if let Err(why) = self.call(to, first_part(&mut messages), purpose).await {
                     self.pause(to, &why);
                 }
             }
         }
     }
 
-    async fn call(&mut self, owner: HostId, mut messages: Vec<Waiting>) -> Result<(), String> {
+    async fn call(
+        &mut self,
+        owner: HostId,
+        mut messages: Vec<Waiting>,
+        purpose: Purpose,
+    ) -> Result<(), String> {
         let inner = self.inner;
         let holds: Vec<(EntryId, bool)> = messages.iter().map(|one| (one.id, one.held)).collect();
         // The receiver of an active one has it. If not, it has lost the result of a delivery.
         messages.retain(|one| inner.activity.lock().get(&one.id) != Some(&Activity::Active));
         let is_complete = messages.len() == holds.len();
-        let reply = inner.ask(owner, &Call::HandOver { messages }).await?;
+        let is_due = purpose == Purpose::Move;
+        let reply = inner.ask(owner, &Call::HandOver { messages, is_due }).await?;
         let CallAnswer::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
         self.queued.insert(owner, queued);
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(holds.len() as u64);
@@ -149,17 +197,22 @@ impl<'a> Transfer<'a> {
         self.paused_until.get(&host).is_some_and(|until| *until > Instant::now())
     }
 
-    /// The host in service with the shortest queue; one with a copy, if possible.
-    fn choose(&mut self, id: EntryId) -> Option<HostId> {
-        let (state, now) = (self.inner.cluster.view(), wall_time());
-        let (others, holders) = (self.inner.others(), self.inner.ledger.lock().holders(id));
+    /// The hosts that get the queue of one that leaves.
+    fn successors(&self) -> Vec<HostId> {
+        let (state, now, others) = (self.inner.cluster.view(), wall_time(), self.inner.others());
         let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
         // Customers' servers may not know the addresses of a new host yet.
         let is_allowed = |host: &Host| state.allowed_from(host) <= now;
         let has_allowed = state.hosts().iter().filter(serves).any(is_allowed);
         let hosts = state.hosts().iter().filter(serves);
-        let hosts = hosts.filter(|host| !has_allowed || is_allowed(host)).map(|host| host.id);
-        let chosen = hosts.filter(|host| !self.is_paused(*host)).min_by_key(|host| {
+        hosts.filter(|host| !has_allowed || is_allowed(host)).map(|host| host.id).collect()
+    }
+
+    /// Of these hosts, that with the shortest queue; one with a copy, if possible.
+    fn choose(&mut self, id: EntryId, hosts: &[HostId]) -> Option<HostId> {
+        let (others, holders) = (self.inner.others(), self.inner.ledger.lock().holders(id));
+        let is_ready = |host: &HostId| others.contains(host) && !self.is_paused(*host);
+        let chosen = hosts.iter().copied().filter(is_ready).min_by_key(|host| {
             (!holders.contains(host), self.queued.get(host).copied().unwrap_or_default())
         })?;
         *self.queued.entry(chosen).or_default() += 1;
@@ -172,16 +225,16 @@ async fn prepare(
     inner: &Arc<Inner>,
     queue: &QueueManager,
     id: EntryId,
-    host: HostId,
+    (host, purpose): (HostId, Purpose),
     texts: &Semaphore,
 ) -> Result<bool, String> {
     if inner.ledger.lock().unverified.contains(&id) {
         return Ok(false);
     }
     let Ok(Some(message)) = queue.take(id).await else { return Ok(false) };
-    let held = message.hold.is_held();
+    let (held, message) = (message.hold.is_held(), Arc::new(message));
     if !inner.ledger.lock().holders(id).contains(&host) {
-        let (_turn, message) = (texts.acquire().await, Arc::new(message));
+        let (_turn, message) = (texts.acquire().await, Arc::clone(&message));
         let copied = inner.copy_to(host, (&*message).into(), Source::Spool(message)).await;
         if let Err(why) = copied {
             while let Err(error) = queue.adopt(id).await {
@@ -192,6 +245,9 @@ async fn prepare(
         }
     }
     inner.spool.set_hold(id, Hold::Outgoing { to: host, held });
+    if purpose == Purpose::Move {
+        queue.log_move(&message, &inner.name_of(host));
+    }
     Ok(true)
 }
 
@@ -204,11 +260,12 @@ async fn read_text(queue: &QueueManager, id: EntryId) -> Result<(), ReadError> {
 }
 
 impl Holder {
-    /// Deliver the messages that `sender` hands over.
+    /// Deliver the messages that `sender` hands over; at once if each `is_due`.
     pub(super) async fn accept(
         &self,
         sender: HostId,
         messages: Vec<Waiting>,
+        is_due: bool,
     ) -> Result<CallAnswer, String> {
         // The sender may delete its copy soon. A damaged one here goes to the quarantine now.
         for message in messages.iter().filter(|message| self.is_copy_of(sender, message.id)) {
@@ -232,6 +289,10 @@ impl Holder {
         }
         let known: HashSet<EntryId> = acquired.iter().copied().collect();
         self.adopt(acquired).await;
+        for id in known.iter().filter(|_| is_due) {
+            let by = format!("the move from {}", self.inner.name_of(sender));
+            let _ = self.queue.retry(*id, &by).await; // it may be in delivery, or delivered
+        }
         let missing = ids.into_iter().filter(|id| !known.contains(id)).collect();
         Ok(CallAnswer::Missing { missing, queued: self.spool().stats().messages })
     }

@@ -142,7 +142,7 @@ impl Callout {
         let check =
             ServerCheck { router: parts.router.clone(), client: Arc::new(parts.client.clone()) };
         let works = match check.check(&recipient.destination()).await {
-            Finding::Works { .. } => true,
+            Finding::Works { .. } | Finding::Greets { .. } => true,
             Finding::Fails(problem) => {
                 let (domain, error) = (recipient.row(), problem.reply);
                 tracing::info!(

@@ -3,10 +3,12 @@
 //! Every host reports the servers that it has problems with (`report.rs`). The replicated state
 //! derives the incidents and their causes from all reports. The leader notifies the customers when
 //! an incident starts and when it ends (`notify.rs`). For the history of outages, every host counts
-//! the mail that waits (`waited.rs`).
+//! the mail that waits (`waited.rs`). Mail that only some hosts cannot deliver moves to the others
+//! (`moves.rs`).
 
 mod contacts;
 mod due;
+mod moves;
 mod notification;
 mod notify;
 mod report;
@@ -21,6 +23,7 @@ use mxfleet_cluster::{Cluster, State, settings};
 use tokio_util::sync::CancellationToken;
 
 pub use self::contacts::warning;
+pub use self::moves::Mover;
 pub use self::notification::{start as incident_notification, words};
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::client::Client;

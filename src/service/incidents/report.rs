@@ -72,7 +72,7 @@ impl IncidentReporter {
         let down = incidents.open(now).into_iter().filter(|i| i.kind == ProblemKind::Down);
         let is_unknown = |incident: &Incident<'_>| match findings.get(incident.domain) {
             None => true,
-            Some(Finding::Works { at }) => *at <= incident.since,
+            Some(Finding::Works { at } | Finding::Greets { at }) => *at <= incident.since,
             Some(Finding::Fails(_)) => false,
         };
         let unknown: Vec<_> = down.filter(is_unknown).collect();
@@ -162,9 +162,10 @@ fn is_new(finding: &Finding, reported: Option<&OwnReport<'_>>, now: UnixTime) ->
     let known = own.map(|(_, known)| known).filter(|_| is_current);
     match (finding, known) {
         // That it worked before shows nothing.
-        (Finding::Works { at }, _) if at <= since => false,
-        (Finding::Works { .. }, Some(Finding::Works { at })) => at <= since,
+        (Finding::Works { at } | Finding::Greets { at }, _) if at <= since => false,
+        (Finding::Works { .. } | Finding::Greets { .. }, Some(Finding::Works { at }))
+        | (Finding::Greets { .. }, Some(Finding::Greets { at })) => at <= since,
         (Finding::Fails(new), Some(Finding::Fails(known))) => new.kind != known.kind,
-        (Finding::Works { .. } | Finding::Fails(_), _) => true,
+        (Finding::Works { .. } | Finding::Greets { .. } | Finding::Fails(_), _) => true,
     }
 }

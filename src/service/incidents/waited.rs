@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Finding, HostId, IncidentCommand, State, UnixTime, WaitedMail};
+use mxfleet_cluster::{Cluster, HostId, IncidentCommand, State, UnixTime, WaitedMail};
 use mxfleet_delivery::worker::QueueManager;
 use tokio::time::sleep;
 
@@ -49,7 +49,7 @@ impl WaitedCounter {
     fn sample(&self, state: &State, host: HostId, peaks: &mut Peaks) {
         for (domain, report) in state.incidents().reported(host) {
             let Some(began_at) = state.outages().ongoing_since(domain) else { continue };
-            if matches!(report.own, Some((_, Finding::Works { at })) if *at > began_at) {
+            if report.own.and_then(|(_, finding)| finding.worked_at()) > Some(began_at) {
                 continue; // this host's mail only passes through
             }
             let destination = Destination::of(state, domain);

@@ -7,6 +7,7 @@
 //! A report is repeated before it expires, so those of a lost host disappear.
 
 mod commands;
+mod detours;
 pub(super) mod maintenance;
 mod notifications;
 pub(super) mod outages;
@@ -25,6 +26,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use commands::IncidentCommand;
+pub use detours::Detour;
 pub use maintenance::MaintenanceWindow;
 pub use notifications::IncidentNotifications;
 pub use outages::{OUTAGE_DAYS, Outage, OutagesView, WaitedMail};
@@ -88,6 +90,21 @@ pub enum Finding {
     },
     /// It does not.
     Fails(ServerProblem),
+    /// It greets this host, which has no mail to show more.
+    Greets {
+        /// When it last did so.
+        at: UnixTime,
+    },
+}
+
+impl Finding {
+    /// When the server last worked, as far as the host could see.
+    pub fn worked_at(&self) -> Option<UnixTime> {
+        match self {
+            Self::Works { at } | Self::Greets { at } => Some(*at),
+            Self::Fails(_) => None,
+        }
+    }
 }
 
 /// What a host reports about the server of a domain.
@@ -113,13 +130,13 @@ impl Reported {
 
     /// Whether the server has worked since `since`.
     fn works_since(&self, since: UnixTime) -> bool {
-        matches!(self.finding, Finding::Works { at } if at > since)
+        self.finding.worked_at() > Some(since)
     }
 
     fn problem(&self) -> Option<&ServerProblem> {
         match &self.finding {
             Finding::Fails(problem) => Some(problem),
-            Finding::Works { .. } => None,
+            Finding::Works { .. } | Finding::Greets { .. } => None,
         }
     }
 }

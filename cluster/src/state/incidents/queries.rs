@@ -177,7 +177,7 @@ impl<'a> IncidentsView<'a> {
     }
 
     /// The reports of hosts in service that have not expired.
-    fn current(
+    pub(super) fn current(
         self,
         row: &'a DomainReports,
         now: AgreedTime,

@@ -1,0 +1,188 @@
+//! Moves mail that this host cannot deliver to a host that can.
+//!
+//! A server may refuse only some of our addresses, or only some hosts may reach it. All mail for it
+//! goes to hosts that have delivered to it since the problem began. Until there is one, a few
+//! messages at a time try a host that reports no problem. So a server that fails for everybody
+//! causes few moves or none.
+
+use std::collections::{HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::duration::DAY;
+use mxfleet_cluster::{Cluster, Detour, HostId, State};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_fleet::copies::Move;
+use mxfleet_spool::EntryId;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
+
+use super::timing;
+use crate::health::{Monitor, Severity};
+
+/// Checks for which this host tries by itself first. The server may just have come back.
+const GRACE_CHECKS: u32 = 3;
+/// Messages that try a host together: enough that not all of them are for unknown recipients.
+const TRIAL_MAX: usize = 64;
+/// Messages of a domain that move before the reports are read again.
+const MOVE_MAX: usize = 5000;
+/// The pause after a few messages were busy. Behind a firewall that drops packets, the message that
+/// probes the server is in delivery most of the time.
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
+/// Messages whose move is remembered, some 3 MB.
+const MOVED_MAX: usize = 100_000;
+
+/// Decides which messages move.
+pub struct Mover {
+    cluster: Cluster,
+    queue: QueueManager,
+    health: Monitor,
+    transfers: mpsc::Sender<Move>,
+    /// By domain.
+    waits: HashMap<String, Wait>,
+    /// A message leaves this host once a day at most, so it cannot go back and forth.
+    moved: HashSet<EntryId>,
+    moved_since: Instant,
+}
+
+/// The time before the next move to proven hosts, or to untried ones.
+struct Wait {
+    is_proven: bool,
+    until: Instant,
+}
+
+impl Mover {
+    /// The capacity for the channel to the transfers, which read it twice a second.
+    pub const REQUESTS_MAX: usize = 256;
+
+    /// `transfers` carries out the moves.
+    pub fn new(
+        cluster: Cluster,
+        queue: QueueManager,
+        health: Monitor,
+        transfers: mpsc::Sender<Move>,
+    ) -> Self {
+        let (waits, moved) = (HashMap::new(), HashSet::new());
+        Self { cluster, queue, health, transfers, waits, moved, moved_since: Instant::now() }
+    }
+
+    /// Run until this future is dropped.
+    pub async fn run(mut self) {
+        let mut has_busy = false;
+        loop {
+            let (_, interval) = timing(&self.cluster.view());
+            sleep(if has_busy { BUSY_PAUSE } else { interval }).await;
+            if self.moved.len() >= MOVED_MAX || self.moved_since.elapsed() >= DAY {
+                (self.moved, self.moved_since) = (HashSet::new(), Instant::now());
+            }
+            has_busy = self.check(&self.cluster.view(), interval * GRACE_CHECKS).await;
+        }
+    }
+
+    /// Returns whether a few messages of a domain could not move yet.
+    async fn check(&mut self, state: &State, grace: Duration) -> bool {
+        let detours = self.detours(state);
+        let mut waits = std::mem::take(&mut self.waits);
+        let mut results = Vec::new();
+        for detour in detours {
+            let (to, is_proven) =
+                (Destination::of(state, detour.domain), !detour.proven.is_empty());
+            let known = waits.remove(detour.domain).filter(|wait| wait.is_proven == is_proven);
+            let wait = known.unwrap_or_else(|| {
+                self.queue.retry_for_client(detour.domain, "the plan to move its mail");
+                Wait { is_proven, until: Instant::now() + grace }
+            });
+            if wait.until <= Instant::now()
+                && let Some((ids, hosts)) = choose(&detour, self.movable(&to, grace))
+            {
+                let ((moved, result), count) = (oneshot::channel(), ids.len());
+                // After an error, the node is stopping.
+                if self.transfers.send(Move { ids, hosts, moved }).await.is_ok() {
+                    results.push((detour.domain, count, result));
+                }
+            }
+            self.waits.insert(detour.domain.to_owned(), wait);
+        }
+        let mut has_busy = false;
+        for (domain, count, result) in results {
+            let ids = result.await.unwrap_or_default();
+            has_busy |= (1..TRIAL_MAX).contains(&count.saturating_sub(ids.len()));
+            if let Some(wait) = self.waits.get_mut(domain).filter(|_| !ids.is_empty()) {
+                tracing::warn!(
+                    domain,
+                    messages = ids.len(),
+                    "moved mail that this host cannot deliver"
+                );
+                if !wait.is_proven {
+                    wait.until = Instant::now() + grace;
+                }
+            }
+            self.moved.extend(ids);
+        }
+        has_busy
+    }
+
+    /// The detours that lead to a healthy host.
+    fn detours<'a>(&self, state: &'a State) -> Vec<Detour<'a>> {
+        let Some(own) = self.cluster.node_id() else { return Vec::new() };
+        let has_hosts = |detour: &Detour<'_>| detour.proven.len() + detour.untried.len() > 0;
+        let mut detours = state.incidents().detours(own, self.cluster.clock(wall_time()).agreed());
+        detours.retain(has_hosts);
+        let is_paused = self.health.own().problems.iter().any(|it| it.severity == Severity::Paused);
+        if detours.is_empty() || is_paused {
+            return Vec::new();
+        }
+        let healths = self.health.fleet();
+        let relays = |id: &HostId| {
+            let health = state.hosts().get(*id).and_then(|host| healths.get(&host.name));
+            health.is_some_and(|health| health.relays())
+        };
+        for detour in &mut detours {
+            detour.proven.retain(relays);
+            detour.untried.retain(relays);
+        }
+        detours.retain(has_hosts);
+        detours
+    }
+
+    /// The oldest first. A new message gets its chance here.
+    fn movable(&self, to: &Destination, age_min: Duration) -> Vec<EntryId> {
+        let (mut ids, newest) = (self.queue.ids(Some(to)), self.queue.timeline().before(age_min));
+        ids.retain(|id| {
+            id.time() <= newest && !self.moved.contains(id) && !self.queue.is_held(*id)
+        });
+        ids
+    }
+}
+
+/// Those of the messages that move now, and the hosts that may get them.
+fn choose(detour: &Detour<'_>, mut ids: Vec<EntryId>) -> Option<(Vec<EntryId>, Vec<HostId>)> {
+    if !detour.proven.is_empty() {
+        ids.truncate(MOVE_MAX);
+        return (!ids.is_empty()).then(|| (ids, detour.proven.clone()));
+    }
+    // The host that accepted a message has tried it already.
+    detour.untried.iter().find_map(|host| {
+        let trial = ids.iter().copied().filter(|id| id.node() != *host).take(TRIAL_MAX);
+        Some((trial.collect::<Vec<_>>(), vec![*host])).filter(|(trial, _)| !trial.is_empty())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_mail_goes_to_proven_hosts_and_a_trial_never_goes_back() {
+        let ids: Vec<_> = (1..=100).map(|at_us| EntryId::new(at_us, 1).unwrap()).collect();
+        let chosen = |proven: &[HostId], untried: &[HostId]| {
+            let detour =
+                Detour { domain: "a.test", proven: proven.into(), untried: untried.into() };
+            choose(&detour, ids.clone()).map(|(ids, hosts)| (ids.len(), hosts))
+        };
+        assert_eq!(chosen(&[1, 4], &[3]), Some((100, vec![1, 4])));
+        assert_eq!(chosen(&[], &[1, 3, 4]), Some((TRIAL_MAX, vec![3])));
+        assert_eq!(chosen(&[], &[1]), None);
+    }
+}

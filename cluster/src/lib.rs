@@ -73,13 +73,12 @@ pub use random::random_id;
 pub use recovery::{Recovered, RecoveryError};
 pub use since::{Added, Since};
 pub use start::StartError;
-pub use state::{AuditEntry, AuditEvent, AuditKind};
 pub use state::{
-    AuditRecord, BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView, CLUSTER_VERSION,
-    CONNECTION_REPORTS_MAX, CachedHost, Cause, Certificate, CertificateCommand, CertificatesView,
-    Claim, ClusterCommand, Command, CommandError, ConnectionReport, ConnectionShare,
-    ConnectionsView, Customer, CustomerCommand, CustomerStatus, Customers, Detour, Domain,
-    DomainChange, DomainCommand, DomainOptions, Domains, Drain, Edit, Exemption, Extension,
+    Announcement, AuditRecord, BlacklistCommand, BlacklistCounts, BlacklistEntry, BlacklistView,
+    CLUSTER_VERSION, CONNECTION_REPORTS_MAX, CachedHost, Cause, Certificate, CertificateCommand,
+    CertificatesView, Claim, ClusterCommand, Command, CommandError, ConnectionReport,
+    ConnectionShare, ConnectionsView, Customer, CustomerCommand, CustomerStatus, Customers, Detour,
+    Domain, DomainChange, DomainCommand, DomainOptions, Domains, Drain, Edit, Exemption, Extension,
     Extensions, FailoverCommand, FailoverWait, FailoversView, Fault, Finding, Fleet, FleetHost,
     FleetName, FrozenDomain, Health, Host, HostCommand, HostId, HostShare, HostState, Hosts,
     Incident, IncidentCommand, IncidentNotifications, IncidentsView, LinkCommand, LinkRequest,
@@ -97,6 +96,7 @@ pub use state::{
     TlsPolicy, TrafficCount, Ttl, Verification, Verify, WaitedMail, address_of_key, domain_of,
     parse_size, recipient_key, settings, some_of, wildcard_parent,
 };
+pub use state::{AuditEntry, AuditEvent, AuditKind};
 pub use state::{Availability, Downtime};
 pub use state::{
     DkimKey, Need, NotificationCommand, NotificationTemplates, TEMPLATE_BYTES_MAX, USED_NAMES_MAX,

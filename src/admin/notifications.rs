@@ -230,7 +230,8 @@ async fn preview(admin: &Admin, args: &PreviewArgs) -> Answer<PreviewRow> {
 
 fn is_about_migration(kind: NotificationKind) -> bool {
     match kind {
-        NotificationKind::Incident
+        NotificationKind::Addresses
+        | NotificationKind::Incident
         | NotificationKind::IncidentEnded
         | NotificationKind::LoginLink => false,
         NotificationKind::Migration
@@ -293,6 +294,7 @@ async fn draft(
     let domain = state.domains().of_customer(id).next();
     let facts = example(kind, domain.map_or("customer.example", |row| &row.name));
     let note = match kind {
+        NotificationKind::Addresses => "the addresses and their date are examples",
         NotificationKind::LoginLink => "the link and its date are examples",
         _ if is_about_migration(kind) => "no migration is open, so names and dates are examples",
         _ => "the incident is an example",

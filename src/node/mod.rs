@@ -25,6 +25,7 @@ use mxfleet_cluster::Cluster;
 use mxfleet_fleet::outbound::OutboundReporter;
 use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
+use mxfleet_service::customers::announcement;
 use mxfleet_service::incidents::Mover;
 use mxfleet_spool::SpoolError;
 use mxfleet_web::console::Console;
@@ -231,6 +232,8 @@ impl Node {
         spawn(Box::pin(self.admin.audit.clone().run(stop.clone())));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));
         spawn(Box::pin(self.incidents.clone().run(stop.clone())));
+        let announce = announcement::run(self.admin.mailer.clone());
+        spawn(Box::pin(stop.clone().run_until_cancelled_owned(announce).map(drop)));
         let (monitor, serving) = (self.admin.health.clone(), self.serving.clone());
         spawn(Box::pin(monitor.clone().run(stop.clone())));
         let health = Health { monitor, draining: stop.clone(), serving, cluster };

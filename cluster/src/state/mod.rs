@@ -79,8 +79,8 @@ pub use error::{CommandError, Outcome};
 pub use failover::{FailoverCommand, FailoverWait, FailoversView, Health};
 pub use fault::Fault;
 pub use hosts::{
-    ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName, NewHost, NodeAddress,
-    NodeAddressError, Outbound, Presence, Resealed,
+    Announcement, ClusterCommand, Drain, Host, HostCommand, HostState, Hosts, MovedName, NewHost,
+    NodeAddress, NodeAddressError, Outbound, Presence, Resealed,
 };
 pub(crate) use hosts::{Hash, Standing, TOKEN_LIFE_MAX};
 pub use incidents::{

@@ -24,16 +24,12 @@ pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> 
         since: Time(incident.since),
         details: incident.reply.to_owned(),
     });
-    let addresses = state.hosts().delivering().flat_map(|(host, addresses)| {
-        let addresses = addresses.into_iter().map(|address| address.to_string());
-        addresses.map(|address| HostAddress { address, host: host.name.clone() })
-    });
     let facts = KindVariables::Incident(Incidents {
         incidents: listed.collect(),
         more_domains: incidents.len().saturating_sub(DOMAINS_MAX),
         problems: kinds.into_iter().map(ProblemKind::as_str).collect(),
         is_partial: incidents.iter().any(|incident| incident.cause == Cause::Path),
-        addresses: addresses.collect(),
+        addresses: HostAddress::all(state),
         lifetime: spell_duration(lifetime),
         lifetime_hours: lifetime.as_secs() / 3600,
         expires: Time(since + lifetime),

@@ -85,6 +85,13 @@ pub enum HostCommand {
         /// Whether it cannot.
         is_failing: bool,
     },
+    /// The leader has notified customers of new addresses.
+    Announced {
+        /// The time of the announcement.
+        at: UnixTime,
+        /// The ID of the last customer so far; `None` if all are done.
+        until: Option<String>,
+    },
 }
 
 impl HostCommand {
@@ -107,7 +114,8 @@ impl HostCommand {
             Self::Retire { name, force: false, .. } => format!("host retire {name}"),
             Self::QueueRemaining { .. }
             | Self::ReportOutbound { .. }
-            | Self::ReportHealth { .. } => return None,
+            | Self::ReportHealth { .. }
+            | Self::Announced { .. } => return None,
         })
     }
 
@@ -122,6 +130,7 @@ impl HostCommand {
             Self::ReportHealth { id, is_failing } => {
                 state.hosts.edit(*id, |host| host.is_failing = *is_failing)
             }
+            Self::Announced { at, until } => state.hosts.announced(*at, until.as_deref()),
             Self::Drain { name, deadline, moves } => drain(state, name, *deadline, moves),
             Self::Resume { name } => resume(state, name),
             Self::QueueRemaining { id, messages, applied } => {

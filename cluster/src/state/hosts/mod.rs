@@ -28,7 +28,7 @@ pub(super) use commands::due;
 pub(crate) use joining::TOKEN_LIFE_MAX;
 use joining::Token;
 pub use node_address::{NodeAddress, NodeAddressError};
-pub use outbound::Outbound;
+pub use outbound::{Announcement, Outbound};
 pub use state::{Drain, HostState, MovedName};
 
 use super::{CommandError, HostId, Outcome, State};
@@ -146,6 +146,7 @@ pub struct Hosts {
     published: Arc<BTreeMap<IpAddr, UnixTime>>,
     /// When the delivery addresses last changed.
     delivery_changed_at: UnixTime,
+    announcement: Option<Announcement>,
     /// The fleet was restored from a backup, and has not been put into service.
     is_standby: bool,
 }

@@ -31,6 +31,19 @@ pub struct Outbound {
     pub(super) is_exempt: bool,
 }
 
+/// New addresses of which customers are being notified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// When the last of them became known.
+    pub at: UnixTime,
+    /// Sorted.
+    pub addresses: Vec<IpAddr>,
+    /// From when on mail may come from the first of them.
+    pub starts_at: UnixTime,
+    /// The ID of the last customer that was notified; they are in order.
+    pub notified: String,
+}
+
 impl Outbound {
     /// The addresses that an operator has set. The host connects from those that are its own.
     pub fn configured(&self) -> &[IpAddr] {
@@ -68,6 +81,23 @@ impl Hosts {
         self.delivery_changed_at
     }
 
+    /// The addresses of which some customers have yet to be notified.
+    pub fn announcement(&self) -> Option<&Announcement> {
+        self.announcement.as_ref()
+    }
+
+    /// Record the progress of the announcement that was made `at`, or its end.
+    pub(super) fn announced(&mut self, at: UnixTime, until: Option<&str>) -> Outcome {
+        let Some(open) = self.announcement.as_mut().filter(|open| open.at == at) else {
+            return Ok(0);
+        };
+        match until {
+            Some(customer) => customer.clone_into(&mut open.notified),
+            None => self.announcement = None,
+        }
+        Ok(1)
+    }
+
     /// Record which addresses customers can see from now on.
     fn publish(&mut self, delivering: &[(HostId, Vec<IpAddr>)], now: UnixTime) {
         self.delivery_changed_at = now;
@@ -87,7 +117,8 @@ impl Hosts {
     pub(in crate::state) fn set_back(&mut self, now: UnixTime) {
         let joined = Arc::make_mut(&mut self.rows).values_mut().map(|host| &mut host.joined_at);
         let published = Arc::make_mut(&mut self.published).values_mut();
-        for at in joined.chain(published).chain([&mut self.delivery_changed_at]) {
+        let announced = self.announcement.iter_mut().map(|open| &mut open.at);
+        for at in joined.chain(published).chain(announced).chain([&mut self.delivery_changed_at]) {
             *at = now.min(*at);
         }
     }
@@ -143,9 +174,51 @@ impl State {
         self.remember_authserv_ids();
         let after = addresses(&self.hosts);
         if before != after {
+            let new = self.unannounced(&before, &after);
             self.hosts.publish(&after, self.clock);
+            self.announce(&new);
         }
         Ok(outcome)
+    }
+
+    /// The addresses in `after` that customers have to allow. Those that a host of the first hour
+    /// has had all along are not new, even if the fleet learns of them only now.
+    fn unannounced(
+        &self,
+        before: &[(HostId, Vec<IpAddr>)],
+        after: &[(HostId, Vec<IpAddr>)],
+    ) -> Vec<(HostId, IpAddr)> {
+        let notice = self.settings.get(settings::delivery::ADDRESS_NOTICE);
+        if notice.is_zero() || self.domains.iter().next().is_none() {
+            return Vec::new();
+        }
+        let each = |hosts: &[(HostId, Vec<IpAddr>)]| -> Vec<(HostId, IpAddr)> {
+            let all = hosts.iter().flat_map(|(id, all)| all.iter().map(|address| (*id, *address)));
+            all.filter(|(_, address)| !address.is_loopback()).collect()
+        };
+        let (before, mut new) = (each(before), each(after));
+        new.retain(|(id, address)| {
+            let is_exempt = self.hosts.get(*id).is_some_and(|host| host.outbound.is_exempt);
+            !self.hosts.published.contains_key(address)
+                && (!is_exempt || before.iter().any(|(known, _)| known == id))
+        });
+        new
+    }
+
+    /// Begin to notify all customers of these addresses, and of those that some do not know yet.
+    fn announce(&mut self, new: &[(HostId, IpAddr)]) {
+        let hosts = new.iter().filter_map(|(id, _)| self.hosts.get(*id));
+        let Some(first_at) = hosts.map(|host| self.allowed_from(host)).min() else { return };
+        let (mut addresses, mut starts_at) = (Vec::new(), first_at.max(self.clock));
+        if let Some(open) = self.hosts.announcement.take() {
+            (addresses, starts_at) = (open.addresses, starts_at.min(open.starts_at));
+        }
+        addresses.extend(new.iter().map(|(_, address)| *address));
+        addresses.retain(|address| self.hosts.delivering().any(|(_, all)| all.contains(address)));
+        addresses.sort_unstable();
+        addresses.dedup();
+        let (at, notified) = (self.clock, String::new());
+        self.hosts.announcement = Some(Announcement { at, addresses, starts_at, notified });
     }
 
     /// From when on MX names can point to this host: customers had `delivery.address_notice` to

@@ -315,3 +315,43 @@ fn a_later_customer_of_a_domain_sees_no_earlier_outage() {
     fleet.apply(DomainCommand::Remove { name });
     assert_eq!(fleet.state.outages.rows().count(), 0);
 }
+
+#[test]
+fn mail_takes_a_detour_only_where_it_may_help() {
+    let mut fleet = Fleet::new(3, 1);
+    fleet.apply(crate::state::SettingCommand::Set {
+        name: "delivery.address_notice".to_owned(),
+        value: Some("0s".to_owned()),
+    });
+    let (since, at) = (fleet.now, fleet.now + MILLISECOND);
+    let fails = |kind| Finding::Fails(ServerProblem { kind, since, reply: "no".to_owned() });
+    let mut after = |host, finding: Finding| {
+        fleet.report(host, 0..1, &finding);
+        let detour = fleet.state.incidents().detours(3, AgreedTime::new(fleet.now)).pop();
+        detour.map(|detour| (detour.proven, detour.untried))
+    };
+    assert_eq!(after(3, fails(ProblemKind::Slow)), None);
+    assert_eq!(after(3, fails(ProblemKind::RejectsRelay)), Some((vec![], vec![1, 2])));
+    assert_eq!(after(3, fails(ProblemKind::Down)), Some((vec![], vec![])));
+    assert_eq!(after(1, Finding::Works { at: since }), Some((vec![], vec![])), "that was before");
+    assert_eq!(after(2, Finding::Greets { at }), Some((vec![], vec![2])));
+    assert_eq!(after(1, Finding::Works { at }), Some((vec![1], vec![2])));
+    assert_eq!(after(1, fails(ProblemKind::Down)), Some((vec![], vec![2])));
+    assert_eq!(after(3, Finding::Works { at }), None);
+}
+
+#[test]
+fn only_addresses_that_are_new_to_customers_are_announced() {
+    let mut fleet = Fleet::new(2, 1);
+    let mut after = |id, addresses: &[&str]| {
+        let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
+        fleet.apply(HostCommand::ReportOutbound { id, hostname: "mx.test".to_owned(), addresses });
+        let open = fleet.state.hosts().announcement().cloned()?;
+        fleet.apply(HostCommand::Announced { at: open.at, until: None });
+        Some(open.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
+    };
+    assert_eq!(after(1, &["198.51.100.1"]), None, "it has had that from the start");
+    assert_eq!(after(1, &["198.51.100.1", "198.51.100.9"]).as_deref(), Some("198.51.100.9"));
+    assert_eq!(after(1, &["198.51.100.9"]), None);
+    assert_eq!(after(1, &["198.51.100.1"]), None, "customers know it");
+}

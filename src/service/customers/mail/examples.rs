@@ -51,6 +51,11 @@ pub(super) fn cases(kind: NotificationKind) -> [Variables; 3] {
 fn facts(kind: NotificationKind, domain: &str, extent: Extent) -> KindVariables {
     let more_domains = usize::from(extent == Extent::Most);
     match kind {
+        NotificationKind::Addresses => KindVariables::Addresses {
+            starts: WHEN,
+            new_addresses: vec![address(2).address],
+            addresses: vec![address(1), address(2)],
+        },
         NotificationKind::Incident => KindVariables::Incident(incidents(domain, extent)),
         NotificationKind::IncidentEnded => {
             KindVariables::IncidentEnded { domains: vec![domain.to_owned()], more_domains }
@@ -100,6 +105,10 @@ fn migration(domain: &str, extent: Extent) -> Migration {
     }
 }
 
+fn address(number: u8) -> HostAddress {
+    HostAddress { address: format!("192.0.2.{number}"), host: format!("mx{number}") }
+}
+
 fn incidents(domain: &str, extent: Extent) -> Incidents {
     let count = if extent == Extent::Most { PROBLEMS.len() } else { 1 };
     let problems: Vec<_> = PROBLEMS.into_iter().take(count).map(ProblemKind::as_str).collect();
@@ -109,13 +118,12 @@ fn incidents(domain: &str, extent: Extent) -> Incidents {
         since: WHEN,
         details: "connection refused".to_owned(),
     };
-    let address = HostAddress { address: "192.0.2.1".to_owned(), host: "mx1".to_owned() };
     Incidents {
         incidents: problems.iter().map(incident).collect(),
         more_domains: usize::from(extent == Extent::Most),
         problems,
         is_partial: extent == Extent::Most,
-        addresses: from(Extent::Usual, extent, [address]),
+        addresses: from(Extent::Usual, extent, [address(1)]),
         lifetime: "5 days".to_owned(),
         lifetime_hours: 120,
         expires: Time(WHEN.0 + 5 * DAY),

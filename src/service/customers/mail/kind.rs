@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum NotificationKind {
+    Addresses,
     Incident,
     IncidentEnded,
     LoginLink,
@@ -36,6 +37,7 @@ impl NotificationKind {
     /// Its name in commands and files.
     pub fn name(self) -> &'static str {
         match self {
+            Self::Addresses => "addresses",
             Self::Incident => "incident",
             Self::IncidentEnded => "incident-ended",
             Self::LoginLink => "login-link",
@@ -49,6 +51,7 @@ impl NotificationKind {
     /// When it is sent.
     pub fn about(self) -> &'static str {
         match self {
+            Self::Addresses => "we will deliver mail from a new address",
             Self::Incident => "the customer's mail server fails",
             Self::IncidentEnded => "it works again",
             Self::LoginLink => "somebody requests a login link",
@@ -62,6 +65,7 @@ impl NotificationKind {
     /// The template that is used unless an operator has set another.
     pub fn built_in(self) -> &'static str {
         match self {
+            Self::Addresses => template!("addresses"),
             Self::Incident => template!("incident"),
             Self::IncidentEnded => template!("incident-ended"),
             Self::LoginLink => template!("login-link"),

@@ -1,7 +1,7 @@
 //! The variables of templates. Operators rely on their names, so none is ever renamed or removed.
 
 use mxfleet_base::system::clock::timestamp;
-use mxfleet_cluster::UnixTime;
+use mxfleet_cluster::{State, UnixTime};
 use serde::{Serialize, Serializer};
 
 /// A template sees `2010-05-31T00:00:00Z`, and formats it with `date`.
@@ -34,6 +34,13 @@ pub struct Variables {
 #[derive(Debug, Clone, Serialize)]
 #[serde(untagged)]
 pub enum KindVariables {
+    Addresses {
+        /// From when on mail may come from the new addresses.
+        starts: Time,
+        new_addresses: Vec<String>,
+        /// All addresses that we deliver from, with the new ones.
+        addresses: Vec<HostAddress>,
+    },
     Migration(Migration),
     Incident(Incidents),
     IncidentEnded {
@@ -126,4 +133,15 @@ pub struct Incident {
 pub struct HostAddress {
     pub address: String,
     pub host: String,
+}
+
+impl HostAddress {
+    /// All addresses that the fleet delivers from.
+    pub fn all(state: &State) -> Vec<Self> {
+        let all = state.hosts().delivering().flat_map(|(host, addresses)| {
+            let addresses = addresses.into_iter().map(|address| address.to_string());
+            addresses.map(|address| Self { address, host: host.name.clone() })
+        });
+        all.collect()
+    }
 }

@@ -87,6 +87,8 @@ pub fn needed(call: &Call) -> Permission {
             SettingsCall::List | SettingsCall::Get { .. } => Inspect,
             SettingsCall::Set { name, .. } => setting(name),
         },
+        // It names operators and files.
+        Call::Doctor => Admin,
         Call::Forget(_) => Admin,
         // A file can have any setting.
         Call::Desired(_) => Socket,

@@ -47,6 +47,12 @@ pub enum Call {
     Domain(DomainCall),
     /// Find out what happened to mail, on all hosts
     Trace(TraceCall),
+    /// Check that every host is installed completely and works, and show remedies
+    #[command(
+        after_help = "It changes nothing, and sends no mail. The exit code is 3 if there is a \
+        problem."
+    )]
+    Doctor,
     /// Watch the rates, queues and failing servers of all hosts until interrupted
     Top,
     /// Show how much mail was accepted, rejected, delivered and queued, by hour or by day

@@ -4,6 +4,7 @@ use std::any::{TypeId, type_name};
 
 use super::answer::answers;
 use super::call::Call;
+use super::doctor::{self, Diagnosis};
 use super::forget::ForgetRow;
 use super::probe::ProbeRow;
 use super::protocol::CallOptions;
@@ -20,6 +21,7 @@ use super::{
 
 answers! {
     Call(admin: &Admin, options: &CallOptions);
+    Doctor => Diagnosis = doctor::answer(admin).await;
     Forget(call) => ForgetRow = forget::forget(admin, &call, options).await?;
     Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call).await?;
     Stats(call) => FleetStats = stats::answer(admin, call).await?;

@@ -16,6 +16,7 @@ pub mod credential;
 pub mod customers;
 pub mod desired;
 pub mod dispatch;
+pub mod doctor;
 pub mod domains;
 pub mod explain;
 pub mod forget;
@@ -69,6 +70,7 @@ use mxfleet_inbound::policy::Policy;
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::customers::portal::Portal;
+use mxfleet_service::doctor::Doctor;
 use mxfleet_service::health::Monitor;
 use mxfleet_service::incidents;
 use mxfleet_service::mx::Surveyor;
@@ -94,6 +96,8 @@ pub struct Admin {
     pub own: Arc<HostIdentity>,
     /// The health of all hosts.
     pub health: Monitor,
+    /// Examines every node.
+    pub doctor: Doctor,
     /// Looks up customers' MX records.
     pub surveyor: Surveyor,
     /// The MTA-STS policies that the fleet hosts.

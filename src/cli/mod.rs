@@ -10,6 +10,7 @@ mod confirm;
 mod customer;
 mod desired;
 pub mod dev;
+mod doctor;
 mod domain;
 mod drain;
 mod explain;
@@ -56,7 +57,7 @@ pub use output::Output;
 
 /// Exit code of a command that failed.
 pub const EXIT_FAILED: u8 = 1;
-/// Exit code of a comparison or an import that has found differences.
+/// Exit code of a comparison, an import or a check that has found differences or problems.
 pub const EXIT_DIFFERS: u8 = 3;
 /// Exit code of an invalid configuration (`EX_CONFIG`).
 pub const EXIT_CONFIG: u8 = 78;
@@ -189,6 +190,10 @@ pub fn main() -> ExitCode {
             let compared = client().and_then(|client| compare::compare(&args, &client, cli.output));
             return compared.unwrap_or_else(|error| finish(Err(error)));
         }
+        Subject::Call(Call::Doctor) => {
+            let checked = client().and_then(|client| doctor::run(&client, cli.output));
+            return checked.unwrap_or_else(|error| finish(Err(error)));
+        }
         Subject::Cluster(cluster::Verb::Call(call)) => Call::Cluster(call),
         Subject::Call(call) => call,
     };
@@ -199,6 +204,7 @@ fn run_call(call: Call, client: &AdminClient, output: Output) -> anyhow::Result<
     match call {
         Call::Customer(call) => customer::run(call, client, output),
         Call::Domain(call) => domain::run(call, client, output),
+        Call::Doctor => doctor::run(client, output).map(drop),
         Call::Top => top::run(client, output),
         Call::Trace(call) => trace::run(call, client, output),
         Call::Queues(call) => queue::run(call, client, output),

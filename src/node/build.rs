@@ -41,6 +41,7 @@ use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::customers::portal::Portal;
+use mxfleet_service::doctor::{self, Doctor};
 use mxfleet_service::health::{self, Listening, Monitor};
 use mxfleet_service::incidents::{self, Incidents};
 use mxfleet_service::mx::{self, Acme, MxControllers, TrafficMeter};
@@ -263,7 +264,7 @@ impl Node {
             hostname: hostname.clone(),
             limits: Arc::clone(&limits),
             policy: Arc::clone(&policy),
-            authenticator: Some(authenticator),
+            authenticator: Some(authenticator.clone()),
             filters: Some(filters.clone()),
             intake: spool.clone(),
             accepted: accepted(delivery.clone(), controllers.traffic()),
@@ -288,6 +289,16 @@ impl Node {
         let stats = StatsHandler { cluster: cluster.clone(), stats, queue: queue.clone() };
         let stats = QueryAll::new(cluster.clone(), name, stats);
 
+        let doctor = doctor::Parts {
+            health: health.clone(),
+            tls: Arc::clone(&tls),
+            router: router.clone(),
+            prober: probes.local().clone(),
+            authenticator,
+            mailer: mailer.clone(),
+            client: Client::new(hostname.clone(), Arc::clone(&limits), &roots(config))?,
+            reserve_bytes: limits.disk_reserve_bytes,
+        };
         let audit = Recorder::new(cluster.clone(), name);
         let admin = Admin {
             node: name.clone(),
@@ -302,6 +313,7 @@ impl Node {
             message_bytes_max: limits.message_bytes_max,
             own: Arc::new(own),
             health: health.clone(),
+            doctor: Doctor::new(cluster.clone(), name, doctor::Examiner::new(doctor)),
             surveyor: controllers.surveyor(),
             mta_sts: mta_sts.clone(),
             mailer,

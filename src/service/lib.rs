@@ -2,6 +2,7 @@
 //! customers' servers, mail to operators, and deletion of personal data.
 
 pub mod customers;
+pub mod doctor;
 pub mod health;
 pub mod incidents;
 pub mod mx;

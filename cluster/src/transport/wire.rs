@@ -53,6 +53,8 @@ impl Topic {
     pub const UNCOUNTED: Self = Self(13);
     /// The health of a node.
     pub const HEALTH: Self = Self(14);
+    /// The checks of `mxfleet doctor`.
+    pub const DOCTOR: Self = Self(15);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

@@ -174,12 +174,7 @@ pub struct NameRow {
 
 answers! {
     NameCall(admin: &Admin, options: &CallOptions);
-    List { all } => Vec<NameRow> = {
-        let (state, availability) = (admin.view(), availability(admin).await?);
-        let holders = holders(&state);
-        let names = state.names().iter().filter(|row| all || row.status() != NameStatus::Removed);
-        names.map(|row| rows::row(&state, row, &availability, &holders)).collect()
-    };
+    List { all } => Vec<NameRow> = list(admin, all).await?;
     Show { name } => NameRow = {
         let (state, name) = (admin.view(), canonical(&name)?);
         let row = state.names().get(&name);
@@ -276,4 +271,12 @@ pub(super) fn canonical(text: &str) -> Result<String, ApiError> {
     domain_to_ascii(host)
         .map(|host| format!("{star}{host}"))
         .map_err(|_| ApiError::invalid(format!("{} is not a host name", text.escape_debug())))
+}
+
+/// The names; those that were removed only with `all`.
+pub(super) async fn list(admin: &Admin, all: bool) -> Answer<Vec<NameRow>> {
+    let (state, availability) = (admin.view(), availability(admin).await?);
+    let holders = holders(&state);
+    let names = state.names().iter().filter(|row| all || row.status() != NameStatus::Removed);
+    Ok(names.map(|row| rows::row(&state, row, &availability, &holders)).collect())
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::settings::{DnsList, FilterKind, Value as _};
+use mxfleet_cluster::settings::{self, DnsList, FilterKind, Value as _};
 
 use super::breaker::answer;
 use super::{Filters, milter};
@@ -30,6 +30,13 @@ impl Filters {
             problems.await.into_iter().flatten().collect()
         };
         (!problems.is_empty()).then(|| problems.join("; "))
+    }
+
+    /// Why configured DNS lists do not work on this host.
+    pub async fn failing_lists(&self) -> Vec<String> {
+        let lists = self.cluster.view().settings().get(settings::filter::DNS_LISTS);
+        let problems = self.dns_lists.problems(&lists).await;
+        problems.iter().map(|(list, why)| format!("the DNS list {list} fails: {why}")).collect()
     }
 
     async fn test(&self, kind: FilterKind, filter: &str) -> Option<String> {

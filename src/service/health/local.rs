@@ -105,23 +105,24 @@ impl Local {
     /// The spool recovers after each error, and a very slow disk finishes each write at last. So
     /// after either, a test decides.
     async fn watch_disk(&self) {
-        let (spool, mut errors, mut has_doubt) = (&self.parts.spool, 0, false);
+        let (spool, mut errors) = (&self.parts.spool, 0);
         loop {
-            has_doubt |= std::mem::replace(&mut errors, spool.disk_errors()) != errors;
+            let has_failed = self.results.lock().get(&Check::Disk).is_some_and(|it| !it.is_empty());
             match spool.fault() {
                 Some(DiskFault::Stalled) => {
-                    has_doubt = true;
-                    self.set(Check::Disk, [disk_problem(DiskFault::Stalled)]);
+                    self.set(Check::Disk, [disk_problem(DiskFault::Stalled)])
                 }
-                None if has_doubt => has_doubt = !self.test_disk().await,
+                None if has_failed || errors != spool.disk_errors() => {
+                    errors = spool.disk_errors();
+                    self.test_disk().await;
+                }
                 None | Some(DiskFault::Full | DiskFault::Failing) => {}
             }
             sleep(DISK_EVERY).await;
         }
     }
 
-    /// Returns whether the disk has passed.
-    async fn test_disk(&self) -> bool {
+    pub(crate) async fn test_disk(&self) {
         let fault = match timeout(STALL_AFTER, self.parts.spool.test_disk()).await {
             Ok(Ok(())) => None,
             Ok(Err(SpoolError::Full)) => Some(DiskFault::Full),
@@ -129,7 +130,6 @@ impl Local {
             Err(_) => Some(DiskFault::Stalled),
         };
         self.set(Check::Disk, fault.map(disk_problem));
-        fault.is_none()
     }
 
     async fn watch_filters(&self, is_reported: &impl Fn(Check) -> bool) {

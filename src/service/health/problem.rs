@@ -17,6 +17,14 @@ pub enum Check {
     Delivery,
     Cluster,
     Configuration,
+    // Only `mxfleet doctor` checks the following.
+    Tls,
+    Clock,
+    Address,
+    Route,
+    Notification,
+    Name,
+    Token,
 }
 
 impl Check {
@@ -31,6 +39,13 @@ impl Check {
             Self::Delivery => "delivery",
             Self::Cluster => "cluster",
             Self::Configuration => "configuration",
+            Self::Tls => "tls",
+            Self::Clock => "clock",
+            Self::Address => "address",
+            Self::Route => "route",
+            Self::Notification => "notification",
+            Self::Name => "name",
+            Self::Token => "token",
         }
     }
 }

@@ -35,6 +35,7 @@ use tokio::time::timeout;
 
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
+pub(crate) use reverse_dns::is_private;
 pub use side_by_side::SideBySide;
 pub use test_message::{NotTested, Obstacle, TestResult};
 

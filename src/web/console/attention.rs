@@ -1,11 +1,8 @@
 //! What needs attention now, the worst first. Pure.
 
-use std::time::Duration;
-
 use maud::{Markup, html};
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{AgreedTime, Notice, NoticeStatus, State, Upgrade};
 
 use super::hosts;
@@ -15,8 +12,6 @@ use crate::components::{Level, counted, mark, query_value, time};
 
 /// Domains with problems that are listed, those with the most mail. The queue has all.
 const DOMAINS_MAX: usize = 8;
-/// How long before its end a token is listed, and for how long a use counts as recent.
-const TOKEN_NOTICE: Duration = days(14);
 
 /// What this host knows about the fleet.
 pub(super) struct FleetSignals<'a> {
@@ -133,12 +128,11 @@ impl FleetSignals<'_> {
 
     /// Tokens that a program still uses, and that expire soon or have expired.
     fn tokens(&self) -> impl Iterator<Item = Problem> {
-        let (operators, now) = (self.state.operators(), self.now.time());
-        operators.iter().filter_map(move |operator| {
-            let (name, ends_at) = (&operator.name, operator.expires_at?);
-            let is_used = now - operators.token_used_at(name)? < TOKEN_NOTICE;
+        let now = self.now.time();
+        self.state.operators().expiring_tokens(now).filter_map(move |token| {
+            let (name, ends_at) = (token.name, token.ends_at);
             let verb = if ends_at > now { "expires" } else { "expired" };
-            (is_used && ends_at - now < TOKEN_NOTICE).then(|| Problem {
+            token.is_used.then(|| Problem {
                 level: Level::Reduced,
                 title: format!("The token of {name} is in use, and needs to be replaced"),
                 href: format!("/audit?find={}", query_value(name)),

@@ -95,6 +95,19 @@ impl State {
     }
 }
 
+/// How long before its end a token is reported, and for how long a use counts as recent.
+const TOKEN_NOTICE: std::time::Duration = crate::duration::days(14);
+
+/// An API token that needs to be replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ExpiringToken<'a> {
+    /// Its operator.
+    pub name: &'a str,
+    pub ends_at: UnixTime,
+    /// Whether it was used recently.
+    pub is_used: bool,
+}
+
 impl Operators {
     /// The operator with this token, unless it has expired. `hash` is SHA-256 of the token.
     pub fn find(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
@@ -121,6 +134,16 @@ impl Operators {
     pub fn sessions(&self, name: &str, now: UnixTime) -> usize {
         let open = self.logins.rows().map(|(_, login)| login).filter(|one| now < one.ends_at);
         open.filter(|login| login.kind == Kind::Session && login.operator == name).count()
+    }
+
+    /// The API tokens that expire within two weeks, and those that have expired but were in use.
+    pub fn expiring_tokens(&self, now: UnixTime) -> impl Iterator<Item = ExpiringToken<'_>> {
+        self.iter().filter_map(move |operator| {
+            let (name, ends_at) = (operator.name.as_str(), operator.expires_at?);
+            let is_used = self.token_used_at(name).is_some_and(|at| now - at < TOKEN_NOTICE);
+            let is_due = ends_at - now < TOKEN_NOTICE && (is_used || ends_at > now);
+            is_due.then_some(ExpiringToken { name, ends_at, is_used })
+        })
     }
 
     /// When the present token of an operator was last reported as used.

@@ -66,6 +66,7 @@ fn description() -> Value {
     paths.alone::<ProbeCall>("probe", "Test the mail servers of a domain from every host");
     paths.alone::<SurveyCall>("survey", "Look up the MX records of all domains");
     paths.alone::<ForgetCall>("forget", "Erase all records about a person on every host");
+    paths.add("/api/v1/doctor", "Check every host", json!({ "type": "object" }));
     paths.add("/api/v1/top", "Show the load of all hosts", json!({ "type": "object" }));
     let error = paths.generator.subschema_for::<ApiError>();
     json!({

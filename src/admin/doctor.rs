@@ -1,0 +1,143 @@
+//! `mxfleet doctor`: the examination of every host, and the checks of the fleet as a whole.
+
+use std::collections::BTreeMap;
+
+use mxfleet_base::system::clock::moment;
+use mxfleet_cluster::{Cause, State, UnixTime, Upgrade, settings};
+use mxfleet_fleet::peers::NodeAnswer;
+use mxfleet_service::doctor::examine;
+use mxfleet_service::health::Severity::{Degraded, Failing};
+use mxfleet_service::health::{Check, Problem};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Admin;
+use super::names::{self, NameRow};
+
+/// Incidents that are named.
+const INCIDENTS_MAX: usize = 5;
+
+/// The result of all checks.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Diagnosis {
+    /// The hosts that were asked.
+    pub hosts: Vec<String>,
+    /// The worst first; none if all is well.
+    pub findings: Vec<DoctorFinding>,
+    /// What was not checked, and why.
+    pub omissions: Vec<String>,
+}
+
+/// A problem, and where it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DoctorFinding {
+    /// The hosts that have it; none if it concerns the fleet as a whole.
+    pub hosts: Vec<String>,
+    #[serde(flatten)]
+    pub problem: Problem,
+}
+
+pub(super) async fn answer(admin: &Admin) -> Diagnosis {
+    let (answers, names) = tokio::join!(examine(&admin.doctor), names::list(admin, false));
+    let (mut diagnosis, mut found) = (Diagnosis::default(), BTreeMap::<_, Vec<_>>::new());
+    for NodeAnswer { node, answer } in answers {
+        let problems = match answer {
+            Ok(host) => {
+                let omissions = host.omissions.iter().map(|what| format!("on {node}: {what}"));
+                diagnosis.omissions.extend(omissions);
+                host.problems
+            }
+            Err(error) => {
+                let remedy = "Run `systemctl status mxfleet` there, and check that the hosts reach \
+                              each other on the UDP port of `cluster.listen`.";
+                vec![Failing.of(Check::Cluster, format!("the node {error}"), remedy)]
+            }
+        };
+        for problem in problems {
+            found.entry(problem).or_default().push(node.clone());
+        }
+        diagnosis.hosts.push(node);
+    }
+    let names = names.unwrap_or_else(|error| {
+        diagnosis.omissions.push(format!("the MX names: {error}"));
+        Vec::new()
+    });
+    let (state, now) = (admin.view(), admin.now().time());
+    let of_fleet = cluster(admin, &state).chain(names.iter().flat_map(name));
+    let of_fleet = of_fleet
+        .chain(orphans(&state, now))
+        .chain(incidents(admin, &state))
+        .chain(tokens(&state, now));
+    found.extend(of_fleet.map(|problem| (problem, Vec::new())));
+    let findings = found.into_iter().map(|(problem, hosts)| DoctorFinding { hosts, problem });
+    Diagnosis { findings: findings.collect(), ..diagnosis }
+}
+
+fn cluster(admin: &Admin, state: &State) -> impl Iterator<Item = Problem> {
+    let quorum = (!admin.cluster.is_current()).then(|| {
+        let cause = format!("{} cannot reach a quorum, so no change is possible", admin.node);
+        Degraded.of(Check::Cluster, cause, "Start the hosts that `mxfleet cluster status` misses.")
+    });
+    let upgrade = Upgrade::of(state.hosts()).map(|Upgrade { waits_for, .. }| {
+        let remedy = match waits_for.is_empty() {
+            true => "Run `mxfleet cluster finalize`.".to_owned(),
+            false => format!("Upgrade {}, too.", waits_for.join(", ")),
+        };
+        Degraded.of(Check::Cluster, "an upgrade is unfinished", remedy)
+    });
+    let pilot = (state.settings().get(settings::service::NOTIFICATIONS) != "on").then(|| {
+        let remedy = "After the pilot, run `mxfleet settings set service.notifications on`.";
+        Degraded.of(Check::Notification, "customers get no notifications", remedy)
+    });
+    [quorum, upgrade, pilot].into_iter().flatten()
+}
+
+fn name(row: &NameRow) -> impl Iterator<Item = Problem> {
+    let host = row.points_at.as_deref().unwrap_or(&row.home);
+    let down = row.is_down.then(|| format!("it points to {host}, which is down"));
+    let faults = [
+        (down, "Repair that host, or move the name with `mxfleet name point`."),
+        (
+            row.dns_fault.as_ref().map(|why| format!("DNS is out of sync: {why}")),
+            "Repair the updates of DNS, or enter the records by hand.",
+        ),
+        (
+            row.certificate_fault.as_ref().map(|why| format!("no new certificate: {why}")),
+            "Follow the runbook CertificateStuck.",
+        ),
+    ];
+    faults.into_iter().filter_map(|(fault, remedy)| {
+        Some(Degraded.of(Check::Name, format!("{}: {}", row.name, fault?), remedy))
+    })
+}
+
+fn orphans(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
+    state.names().orphaned(now).map(|row| {
+        let cause = format!("{} points to no host of this fleet", row.name);
+        let remedy =
+            "Give the hosts addresses (`mxfleet host set`), and run `mxfleet name rebalance`.";
+        Degraded.of(Check::Name, cause, remedy)
+    })
+}
+
+/// A server that fails for all hosts is the customer's problem.
+fn incidents(admin: &Admin, state: &State) -> Vec<Problem> {
+    let mut open = state.incidents().open(admin.now());
+    open.retain(|incident| incident.cause != Cause::Server);
+    let remedy = "Check the firewall and the routing of these hosts, and ask the customer to allow \
+                  all of our addresses. `mxfleet probe` compares the hosts.";
+    let more = open.split_off(open.len().min(INCIDENTS_MAX)).len();
+    let causes = open.iter().map(|one| {
+        format!("{} cannot deliver to {}: {}", one.failing.join(", "), one.domain, one.reply)
+    });
+    let more = (more > 0).then(|| format!("some hosts cannot deliver to {more} more domains"));
+    causes.chain(more).map(|cause| Degraded.of(Check::Delivery, cause, remedy)).collect()
+}
+
+fn tokens(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
+    state.operators().expiring_tokens(now).map(move |token| {
+        let (name, verb) = (token.name, if token.ends_at > now { "expires" } else { "expired" });
+        let cause = format!("the API token of {name} {verb} on {}", moment(token.ends_at));
+        Degraded.of(Check::Token, cause, format!("Run `mxfleet operator token {name}`."))
+    })
+}

@@ -1,0 +1,44 @@
+//! `mxfleet doctor`.
+
+use std::process::ExitCode;
+
+use mxfleet_admin::call::Call;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::doctor::{Diagnosis, DoctorFinding};
+use mxfleet_service::health::Severity;
+
+use super::output::{clean, counted, write_json, write_out};
+use super::{EXIT_DIFFERS, Output};
+
+pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<ExitCode> {
+    let diagnosis: Diagnosis = client.call(&Call::Doctor)?;
+    match output {
+        Output::Json => write_json(&diagnosis)?,
+        Output::Table => write_out(&text(&diagnosis))?,
+    }
+    Ok(if diagnosis.findings.is_empty() { ExitCode::SUCCESS } else { EXIT_DIFFERS.into() })
+}
+
+fn text(Diagnosis { hosts, findings, omissions }: &Diagnosis) -> String {
+    let finding = |DoctorFinding { hosts, problem }: &DoctorFinding| {
+        let level = match problem.severity {
+            Severity::Failing => "FAILING",
+            Severity::Paused => "PAUSED ",
+            Severity::Degraded => "warning",
+        };
+        let place = if hosts.is_empty() { "fleet".to_owned() } else { hosts.join(", ") };
+        format!(
+            "{level}  {place}: {}\n         {}\n",
+            clean(&problem.cause),
+            clean(&problem.remedy)
+        )
+    };
+    let omitted = omissions.iter().map(|what| format!("Not checked: {}\n", clean(what)));
+    let result = match findings.len() {
+        0 => "no problem".to_owned(),
+        count => counted(count as u64, "problem"),
+    };
+    let end = format!("Checked {}: {result} found.", counted(hosts.len() as u64, "host"));
+    let parts: Vec<String> = findings.iter().map(finding).chain(omitted).chain([end]).collect();
+    parts.join("\n")
+}

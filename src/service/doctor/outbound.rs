@@ -1,0 +1,156 @@
+//! The checks of what this host sends: its addresses in DNS, and where it may connect.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::pin::pin;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use mxfleet_base::authentication::{Client, signing};
+use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::{Domain, Proof, Route, State, domain_of, settings};
+use mxfleet_delivery::route::RouteFailure;
+use tokio::time::sleep;
+
+use super::{CHECK_TIMEOUT, Examination, Parts, in_time};
+use crate::health::Severity::Degraded;
+use crate::health::{Check, Problem};
+use crate::probe::is_private;
+
+/// Routes that are looked up at a time.
+const LOOKUPS_MAX: usize = 64;
+/// Forbidden routes that are named.
+const NAMED_MAX: usize = 5;
+
+/// Run these checks.
+pub(super) async fn examine(parts: &Parts) -> Examination {
+    let state = parts.mailer.cluster.view();
+    let (addresses, dkim, roles, mut found) = tokio::join!(
+        in_time(Check::Address, "the lookup of its addresses", addresses(parts, &state)),
+        in_time(Check::Notification, "the lookup of the DKIM record", dkim(parts, &state)),
+        in_time(Check::Notification, "the lookup of service.operators", roles(parts, &state)),
+        routes(parts, &state),
+    );
+    for result in [addresses, dkim.map(Vec::from_iter), roles] {
+        found.problems.extend(result.unwrap_or_else(|late| vec![late]));
+    }
+    found
+}
+
+async fn addresses(parts: &Parts, state: &State) -> Vec<Problem> {
+    let own = parts.mailer.cluster.node_id().and_then(|id| state.hosts().get(id));
+    let Some(host) = own.filter(|host| host.is_in_service()) else { return Vec::new() };
+    let all = host.delivery_addresses();
+    if all.is_empty() {
+        let cause = "the address that it delivers from is not known, so customers cannot allow it";
+        let remedy = "Run `mxfleet host set NAME --outbound ADDRESS`.";
+        return vec![Degraded.of(Check::Address, cause, remedy)];
+    }
+    let check = async |ip| {
+        let (name, spf) = tokio::join!(
+            parts.prober.name_problem(&parts.mailer.hostname, ip),
+            spf(parts, state, ip)
+        );
+        let remedy = "The PTR record of the address must name node.hostname, and that name must \
+                      lead back to the address.";
+        [name.map(|cause| Degraded.of(Check::Address, cause, remedy)), spf]
+    };
+    join_all(all.into_iter().map(check)).await.into_iter().flatten().flatten().collect()
+}
+
+/// With a smarthost, notifications come from its addresses.
+async fn spf(parts: &Parts, state: &State, ip: IpAddr) -> Option<Problem> {
+    let is_direct = state.settings().get(settings::delivery::SMARTHOST).is_none();
+    let sender = parts.mailer.sender(state).ok().filter(|_| is_direct && !is_private(ip))?;
+    if parts.authenticator.confirms(Client { ip, helo: &parts.mailer.hostname }, &sender).await {
+        return None;
+    }
+    let (domain, kind) = (sender.domain(), if ip.is_ipv4() { "ip4" } else { "ip6" });
+    let cause = format!("SPF of {domain} does not allow {ip}, so notifications may be rejected");
+    let remedy = format!("Add `{kind}:{ip}` to the TXT record `v=spf1 ...` of {domain}.");
+    Some(Degraded.of(Check::Address, cause, remedy))
+}
+
+async fn dkim(parts: &Parts, state: &State) -> Option<Problem> {
+    let cause = match state.dkim_key() {
+        None => "notifications and bounces have no DKIM signature, because there is no key".into(),
+        Some(key) => {
+            let domain = signing::signing_domain(state, &parts.mailer.hostname);
+            let (name, text) = signing::record(key, &domain);
+            let record = Proof { name, text };
+            match parts.router.is_published(&record).await {
+                Ok(true) => return None,
+                Ok(false) => format!("the DKIM record {} is missing or differs", record.name),
+                Err(why) => format!("cannot look up the DKIM record {}: {why}", record.name),
+            }
+        }
+    };
+    let remedy = "Publish the record that `mxfleet notification dkim` prints.";
+    Some(Degraded.of(Check::Notification, cause, remedy))
+}
+
+/// Whether mail to postmaster@, abuse@ and the others can reach the operators.
+async fn roles(parts: &Parts, state: &State) -> Vec<Problem> {
+    let remedy = "Name mailboxes outside the fleet: `mxfleet settings set service.operators \
+                  ADDRESS`.";
+    let problem = |cause: String| Degraded.of(Check::Notification, cause, remedy);
+    if state.settings().operators().next().is_none() {
+        let cause = "nobody reads mail to postmaster@ and abuse@: service.operators is empty";
+        return vec![problem(cause.to_owned())];
+    }
+    let check = async |address: &str| {
+        let to = Destination::Generated(domain_of(address).to_ascii_lowercase().into(), None);
+        let why = parts.router.hops(&to).await.err()?;
+        Some(problem(format!("mail to role addresses cannot reach {address}: {why}")))
+    };
+    join_all(state.settings().operators().map(check)).await.into_iter().flatten().collect()
+}
+
+/// The routes that this host will not use. A server that is down or unknown is an incident instead.
+async fn routes(parts: &Parts, state: &State) -> Examination {
+    let mut seen = HashSet::new();
+    let is_new = |row: &&Domain| match &row.route {
+        Route::Alias(_) => false,
+        Route::Mx => !row.name.starts_with('*'),
+        Route::Servers(_) | Route::MxOf { .. } => seen.insert(row.route.to_string()),
+    };
+    let names: Vec<String> =
+        state.domains().iter().filter(is_new).map(|row| row.name.clone()).collect();
+    let (total, mut checked, mut forbidden) = (names.len(), 0, Vec::new());
+    let look = |name: String| async move {
+        let why = parts.router.hops(&Destination::of(state, &name)).await.err();
+        why.filter(is_forbidden).map(|why| format!("it cannot deliver mail for {name}: {why}"))
+    };
+    let lookups = stream::iter(names).map(look).buffer_unordered(LOOKUPS_MAX);
+    let mut lookups = pin!(lookups.take_until(sleep(CHECK_TIMEOUT)));
+    while let Some(found) = lookups.next().await {
+        checked += 1;
+        forbidden.extend(found);
+    }
+    forbidden.sort();
+    let more = forbidden.split_off(forbidden.len().min(NAMED_MAX)).len();
+    forbidden.extend((more > 0).then(|| format!("it will not use {more} more routes")));
+    let remedy = "Correct the route with `mxfleet domain set`, or change `[delivery]` in the \
+                  configuration and restart the node.";
+    let late = format!("{} of {total} routes, because the lookups took too long", total - checked);
+    Examination {
+        problems: forbidden.into_iter().map(|it| Degraded.of(Check::Route, it, remedy)).collect(),
+        omissions: Vec::from_iter((checked < total).then_some(late)),
+        ports: None,
+    }
+}
+
+fn is_forbidden(failure: &RouteFailure) -> bool {
+    match failure {
+        RouteFailure::NotPublic(_)
+        | RouteFailure::OtherProtocol(_)
+        | RouteFailure::LoopsBack
+        | RouteFailure::RouteLoopsBack(_) => true,
+        RouteFailure::NotServed(_)
+        | RouteFailure::EarlierOwner(_)
+        | RouteFailure::NoSubdomain(_)
+        | RouteFailure::NullMx
+        | RouteFailure::Dns(_)
+        | RouteFailure::NoAddress(_) => false,
+    }
+}

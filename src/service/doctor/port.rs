@@ -1,0 +1,89 @@
+//! The SMTP port of a host, as another one sees it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mxfleet_base::smtp::Stage;
+use mxfleet_cluster::{SmtpOptions, TlsPolicy};
+use mxfleet_delivery::client::{Client, Hop};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::Parts;
+use crate::health::{Check, PORT, Problem, Severity};
+
+/// Time for the connection, the greeting and TLS.
+const TIMEOUT: Duration = Duration::from_secs(6);
+const STARTTLS: &str = "Check that no firewall or proxy in front of the host inspects SMTP, and \
+                        read the log of the node.";
+
+/// Where senders expect a host.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Ports {
+    hostname: String,
+    pub(super) addresses: Vec<SocketAddr>,
+    has_certificate: bool,
+}
+
+impl Ports {
+    /// Those of this host; `None` if it is not in service.
+    pub(super) fn own(parts: &Parts) -> Option<Self> {
+        let local = &parts.health.local().parts;
+        let state = local.cluster.view();
+        let host =
+            state.hosts().get(local.cluster.node_id()?).filter(|host| host.is_in_service())?;
+        Some(Self {
+            hostname: parts.mailer.hostname.clone(),
+            addresses: local.listening.expected(host),
+            has_certificate: parts.tls.is_ready(),
+        })
+    }
+
+    /// Begin a session at each address, with TLS if the host has a certificate.
+    pub(super) async fn connect(&self, client: &Client) -> Vec<Problem> {
+        let found = join_all(self.addresses.iter().map(|address| self.try_one(client, *address)));
+        found.await.into_iter().flatten().collect()
+    }
+
+    async fn try_one(&self, client: &Client, address: SocketAddr) -> Option<Problem> {
+        let hop = Hop {
+            name: self.hostname.clone(),
+            address,
+            server: address,
+            tls: if self.has_certificate { TlsPolicy::Encrypt } else { TlsPolicy::Opportunistic },
+            smtp: SmtpOptions::default(),
+            alias_of: None,
+            is_smarthost: false,
+        };
+        let session = async { Ok(client.connect(&hop).await?.quit().await) };
+        let why = match timeout(TIMEOUT, session).await {
+            Ok(Ok(_)) => return None,
+            Ok(Err(mxfleet_base::smtp::Failure { stage: Stage::StartTls, text, .. })) => {
+                let cause = format!("STARTTLS fails at {address}: {text}");
+                return Some(Severity::Degraded.of(Check::Tls, cause, STARTTLS));
+            }
+            Ok(Err(failure)) => failure.text,
+            Err(_) => format!("no answer within {} seconds", TIMEOUT.as_secs()),
+        };
+        let cause = format!("the SMTP port {address} does not work: {why}");
+        Some(Severity::Degraded.of(Check::Port, cause, PORT))
+    }
+}
+
+/// The problems that hosts have seen, each once and with their names. A provider may block outgoing
+/// connections to port 25, so this is no proof that the host fails.
+pub(super) fn combine(seen: Vec<(String, Vec<Problem>)>) -> Vec<Problem> {
+    let mut witnesses: BTreeMap<Problem, Vec<String>> = BTreeMap::new();
+    for (name, problems) in seen {
+        for problem in problems {
+            witnesses.entry(problem).or_default().push(name.clone());
+        }
+    }
+    let named = |(problem, names): (Problem, Vec<String>)| Problem {
+        cause: format!("{} (seen from {})", problem.cause, names.join(" and ")),
+        ..problem
+    };
+    witnesses.into_iter().map(named).collect()
+}

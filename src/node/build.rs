@@ -1,10 +1,9 @@
 //! The composition root: the only place that knows all stages and connects them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::Context as _;
 use mxfleet_admin::Admin;
 use mxfleet_admin::audit::Recorder;
 use mxfleet_admin::desired::Drafts;
@@ -17,12 +16,10 @@ use mxfleet_admin::turns::Turns;
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::{Config, ConsoleAccess, Limits, LogFormat};
 use mxfleet_base::resolver::Dns;
-use mxfleet_base::store::Store;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::public_address::AllowedAddresses;
-use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
-use mxfleet_cluster::{AgreedTime, Clock, Cluster, HostId};
+use mxfleet_cluster::{Clock, Cluster, HostId};
 use mxfleet_delivery::client::{self, Client, Roots};
 use mxfleet_delivery::route::{Aliases, HostIdentity, Router, interface_addresses};
 use mxfleet_delivery::worker::{Crashes, QueueManager};
@@ -36,9 +33,7 @@ use mxfleet_inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity}
 use mxfleet_inbound::filter::Filters;
 use mxfleet_inbound::policy::{Policy, RejectionMonitor, SpoolShares};
 use mxfleet_reports::blacklist::EventRecorder;
-use mxfleet_reports::bounce::verp::VerpRecords;
-use mxfleet_reports::stats::Stats;
-use mxfleet_reports::trace::{Trace, TraceLimits};
+use mxfleet_reports::trace::Trace;
 use mxfleet_service::customers::mail::Mailer;
 use mxfleet_service::customers::portal::Portal;
 use mxfleet_service::doctor::{self, Doctor};
@@ -48,13 +43,14 @@ use mxfleet_service::mx::{self, Acme, MxControllers, TrafficMeter};
 use mxfleet_service::operators::Webhook;
 use mxfleet_service::probe::{self, Prober, Probes};
 use mxfleet_service::retention::Retention;
-use mxfleet_spool::{OsFs, Queued, Recovered, Spool, SpoolConfig};
+use mxfleet_spool::{Queued, Recovered, Spool};
 use mxfleet_web::site::{self, Site};
 
 use super::delivery::{self, Delivery};
 use super::files::acme_account_file;
 use super::last_exit;
 use super::reload::{ConfigFile, load_certificates};
+use super::stores::{Stores, stats};
 
 /// A node whose stages are built but not started.
 pub(super) struct Node {
@@ -81,42 +77,6 @@ pub(super) struct Node {
     pub(super) incidents: Incidents,
     pub(super) site: Site,
     pub(super) retention: Retention,
-}
-
-/// What a node keeps in its data directory.
-struct Stores {
-    spool: Spool,
-    recovered: Recovered,
-    queue_clock: Arc<QueueClock>,
-    blacklist: EventRecorder,
-    trace: Trace,
-    verp_records: VerpRecords,
-    store: Store,
-}
-
-impl Stores {
-    fn open(
-        config: &Config,
-        node_id: HostId,
-        limits: &Arc<Limits>,
-        cluster: &Cluster,
-        clock: Clock,
-    ) -> anyhow::Result<Self> {
-        let data_dir = &config.node.data_dir;
-        let spool_config =
-            SpoolConfig { dir: data_dir.join("spool"), node_id, limits: Arc::clone(limits) };
-        let (spool, recovered) = Spool::open(spool_config, Arc::new(OsFs))?;
-        let queue_clock =
-            QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time(), cluster.clone());
-        queue_clock.catch_up(AgreedTime::new(clock()));
-        spool.use_clock(Arc::clone(&queue_clock));
-        let outbox = data_dir.join("outbox");
-        let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
-        let trace = trace(data_dir, limits).context("cannot write the trace")?;
-        let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
-        let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
-        Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, store })
-    }
 }
 
 impl Node {
@@ -372,32 +332,6 @@ impl Node {
         };
         Ok((node, recovered))
     }
-}
-
-/// The trace may use this part of the disk, so that it does not displace mail.
-const TRACE_PART: u64 = 10;
-
-fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
-    let disk = rustix::fs::statvfs(data_dir)?;
-    let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
-    let limits = TraceLimits {
-        events_max: limits.trace_events_max,
-        bytes_max: limits.trace_bytes_max.min(disk_bytes / TRACE_PART),
-        // The spool stops accepting mail at this reserve, so the trace has to stop before.
-        reserve_bytes: limits.disk_reserve_bytes.saturating_mul(2),
-    };
-    Trace::start(&data_dir.join("trace"), &data_dir.join("trace-log"), limits)
-}
-
-/// The statistics. Like the trace, they stop before the spool does.
-fn stats(data_dir: &Path, cluster: &Cluster, limits: &Limits) -> Stats {
-    let (path, trace) = (data_dir.join("stats.sqlite"), std::fs::read_dir(data_dir.join("trace")));
-    let had_mail = !path.exists() && trace.is_ok_and(|mut days| days.next().is_some());
-    let stats = Stats::new(cluster.clone(), path, limits.disk_reserve_bytes.saturating_mul(2));
-    if had_mail {
-        stats.begin();
-    }
-    stats
 }
 
 /// Receives each message that is durable in the spool.

@@ -7,6 +7,7 @@ mod last_exit;
 mod listen;
 mod reload;
 mod renewal;
+mod stores;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,0 +1,77 @@
+//! Opens what a node keeps in its data directory.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use mxfleet_base::config::{Config, Limits};
+use mxfleet_base::store::Store;
+use mxfleet_base::system::queue_clock::QueueClock;
+use mxfleet_cluster::{AgreedTime, Clock, Cluster, HostId};
+use mxfleet_reports::blacklist::EventRecorder;
+use mxfleet_reports::bounce::verp::VerpRecords;
+use mxfleet_reports::stats::Stats;
+use mxfleet_reports::trace::{Trace, TraceLimits};
+use mxfleet_spool::{OsFs, Recovered, Spool, SpoolConfig};
+
+/// What a node keeps in its data directory.
+pub(super) struct Stores {
+    pub(super) spool: Spool,
+    pub(super) recovered: Recovered,
+    pub(super) queue_clock: Arc<QueueClock>,
+    pub(super) blacklist: EventRecorder,
+    pub(super) trace: Trace,
+    pub(super) verp_records: VerpRecords,
+    pub(super) store: Store,
+}
+
+impl Stores {
+    pub(super) fn open(
+        config: &Config,
+        node_id: HostId,
+        limits: &Arc<Limits>,
+        cluster: &Cluster,
+        clock: Clock,
+    ) -> anyhow::Result<Self> {
+        let data_dir = &config.node.data_dir;
+        let spool_config =
+            SpoolConfig { dir: data_dir.join("spool"), node_id, limits: Arc::clone(limits) };
+        let (spool, recovered) = Spool::open(spool_config, Arc::new(OsFs))?;
+        let queue_clock =
+            QueueClock::open(&data_dir.join("queue-time"), spool.newest_id_time(), cluster.clone());
+        queue_clock.catch_up(AgreedTime::new(clock()));
+        spool.use_clock(Arc::clone(&queue_clock));
+        let outbox = data_dir.join("outbox");
+        let blacklist = EventRecorder::open(&outbox, node_id, &spool.ids(), limits)?;
+        let trace = trace(data_dir, limits).context("cannot write the trace")?;
+        let store = Store::new(data_dir.join("store"), Arc::clone(&clock), limits);
+        let verp_records = VerpRecords::open(&data_dir.join("returns"), clock);
+        Ok(Self { spool, recovered, queue_clock, blacklist, trace, verp_records, store })
+    }
+}
+
+/// The trace may use this part of the disk, so that it does not displace mail.
+const TRACE_PART: u64 = 10;
+
+fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
+    let disk = rustix::fs::statvfs(data_dir)?;
+    let disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
+    let limits = TraceLimits {
+        events_max: limits.trace_events_max,
+        bytes_max: limits.trace_bytes_max.min(disk_bytes / TRACE_PART),
+        // The spool stops accepting mail at this reserve, so the trace has to stop before.
+        reserve_bytes: limits.disk_reserve_bytes.saturating_mul(2),
+    };
+    Trace::start(&data_dir.join("trace"), &data_dir.join("trace-log"), limits)
+}
+
+/// The statistics. Like the trace, they stop before the spool does.
+pub(super) fn stats(data_dir: &Path, cluster: &Cluster, limits: &Limits) -> Stats {
+    let (path, trace) = (data_dir.join("stats.sqlite"), std::fs::read_dir(data_dir.join("trace")));
+    let had_mail = !path.exists() && trace.is_ok_and(|mut days| days.next().is_some());
+    let stats = Stats::new(cluster.clone(), path, limits.disk_reserve_bytes.saturating_mul(2));
+    if had_mail {
+        stats.begin();
+    }
+    stats
+}

@@ -370,7 +370,15 @@ fn condition(problem: &Problem) -> &'static str {
         Check::Filter => "Cannot accept mail: filter problem",
         Check::Resolver => "Cannot accept mail: DNS problem",
         Check::Cluster => "On standby",
-        Check::Delivery | Check::Configuration => "Cannot accept mail",
+        Check::Delivery
+        | Check::Configuration
+        | Check::Tls
+        | Check::Clock
+        | Check::Address
+        | Check::Route
+        | Check::Notification
+        | Check::Name
+        | Check::Token => "Cannot accept mail",
     }
 }
 

@@ -17,9 +17,9 @@ groups:
           (max by (cluster) (probe_success{job="mxfleet-smtp"}) == 0)
             or
           (
-            sum by (cluster) (rate(mxfleet_smtp_connections_total{result="accepted"}[30m])) == 0
+            sum by (cluster) (rate(mxfleet_policy_decisions_total[30m])) == 0
               and
-            sum by (cluster) (rate(mxfleet_smtp_connections_total{result="accepted"}[30m] offset 1h)) > 0.05
+            sum by (cluster) (rate(mxfleet_policy_decisions_total[30m] offset 1h)) > 0.05
           )
         for: 2m
         labels: {severity: critical}
@@ -29,6 +29,17 @@ groups:
             No node accepts mail, no mail server answers from outside, or senders have stopped
             connecting. Senders queue their mail and retry, but customers receive nothing.
           runbook_url: https://docs.example/mxfleet/runbooks/NoServerReachable.md
+      - alert: HostFailing
+        expr: |
+          mxfleet_host_problem{health="failing"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} accepts no mail because of its {{ $labels.check }}"
+          description: >-
+            Senders try the other hosts, or retry later. `mxfleet doctor` has the cause and a
+            remedy.
+          runbook_url: https://docs.example/mxfleet/runbooks/HostFailing.md
       - alert: DomainRejectionsAbnormal
         expr: |
           sum by (cluster) (mxfleet_domains_rejected_abnormally) > 0
@@ -104,17 +115,6 @@ groups:
           runbook_url: https://docs.example/mxfleet/runbooks/BlacklistFrozen.md
   - name: mxfleet_spool
     rules:
-      - alert: SpoolNotWritable
-        expr: |
-          mxfleet_spool_writable == 0 or mxfleet_spool_free_bytes < mxfleet_spool_reserve_bytes
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} accepts no mail because its spool is not writable"
-          description: >-
-            The disk is full or failing. Senders get 452 and retry. Mail that was accepted is safe
-            and is still delivered.
-          runbook_url: https://docs.example/mxfleet/runbooks/SpoolNotWritable.md
       - alert: SpoolDamaged
         expr: |
           increase(mxfleet_spool_quarantined_records_total[1h]) > 0 or increase(mxfleet_spool_fsync_errors_total[1h]) > 0

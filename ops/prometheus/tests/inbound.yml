@@ -20,10 +20,10 @@ tests:
                 connecting. Senders queue their mail and retry, but customers receive nothing.
               runbook_url: "https://docs.example/mxfleet/runbooks/NoServerReachable.md"
               summary: "No mail server of fleet main can be reached"
-  - name: NoServerReachable fires (no connections)
+  - name: NoServerReachable fires (no recipients)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_smtp_connections_total{cluster="main", instance="mx1:9090", job="mxfleet", result="accepted"}', values: '0+60x60 3600x70'}
+      - {series: 'mxfleet_policy_decisions_total{cluster="main", instance="mx1:9090", job="mxfleet", decision="accept"}', values: '0+60x60 3600x70'}
     alert_rule_test:
       - eval_time: 1h45m
         alertname: NoServerReachable
@@ -45,18 +45,39 @@ tests:
       - {series: 'probe_success{cluster="main", instance="mx2:25", job="mxfleet-smtp"}', values: '1x20'}
     alert_rule_test:
       - {eval_time: 15m, alertname: NoServerReachable, exp_alerts: []}
-  - name: NoServerReachable is silent (no connections, 1)
+  - name: NoServerReachable is silent (no recipients, 1)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_smtp_connections_total{cluster="main", instance="mx1:9090", job="mxfleet", result="accepted"}', values: '0+60x130'}
+      - {series: 'mxfleet_policy_decisions_total{cluster="main", instance="mx1:9090", job="mxfleet", decision="accept"}', values: '0+60x130'}
     alert_rule_test:
       - {eval_time: 1h45m, alertname: NoServerReachable, exp_alerts: []}
-  - name: NoServerReachable is silent (no connections, 2)
+  - name: NoServerReachable is silent (no recipients, 2)
     interval: 1m
     input_series:
-      - {series: 'mxfleet_smtp_connections_total{cluster="main", instance="mx1:9090", job="mxfleet", result="accepted"}', values: '0x130'}
+      - {series: 'mxfleet_policy_decisions_total{cluster="main", instance="mx1:9090", job="mxfleet", decision="accept"}', values: '0x130'}
     alert_rule_test:
       - {eval_time: 1h45m, alertname: NoServerReachable, exp_alerts: []}
+  - name: HostFailing fires
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_host_problem{cluster="main", instance="mx1:9090", job="mxfleet", check="disk", health="failing"}', values: '_x5 1x15'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: HostFailing
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", check: "disk", health: "failing", severity: "critical"}
+            exp_annotations:
+              description: >-
+                Senders try the other hosts, or retry later. `mxfleet doctor` has the cause and a
+                remedy.
+              runbook_url: "https://docs.example/mxfleet/runbooks/HostFailing.md"
+              summary: "mx1:9090 accepts no mail because of its disk"
+  - name: HostFailing is silent
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_host_problem{cluster="main", instance="mx1:9090", job="mxfleet", check="filter", health="degraded"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: HostFailing, exp_alerts: []}
   - name: DomainRejectionsAbnormal fires
     interval: 1m
     input_series:

@@ -2,29 +2,6 @@
 rule_files: [../recording.yml, ../alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: SpoolNotWritable fires
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_writable{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x5 0x15'}
-    alert_rule_test:
-      - eval_time: 10m
-        alertname: SpoolNotWritable
-        exp_alerts:
-          - exp_labels: {cluster: "main", instance: "mx1:9090", job: "mxfleet", severity: "critical"}
-            exp_annotations:
-              description: >-
-                The disk is full or failing. Senders get 452 and retry. Mail that was accepted is
-                safe and is still delivered.
-              runbook_url: "https://docs.example/mxfleet/runbooks/SpoolNotWritable.md"
-              summary: "mx1:9090 accepts no mail because its spool is not writable"
-  - name: SpoolNotWritable is silent
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_spool_writable{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '1x20'}
-      - {series: 'mxfleet_spool_free_bytes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '5e9x20'}
-      - {series: 'mxfleet_spool_reserve_bytes{cluster="main", instance="mx1:9090", job="mxfleet"}', values: '268435456x20'}
-    alert_rule_test:
-      - {eval_time: 10m, alertname: SpoolNotWritable, exp_alerts: []}
   - name: SpoolDamaged fires
     interval: 1m
     input_series:

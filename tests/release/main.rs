@@ -8,6 +8,8 @@ pub mod support;
 
 mod ansible;
 mod chaos;
+mod from_postfix;
+mod guide;
 mod octodns;
 mod packages;
 mod tour;

@@ -10,7 +10,6 @@ mod harness;
 
 mod adoption {
     mod compare;
-    mod guide;
     mod import;
     mod lab;
     mod same_answers;
@@ -97,7 +96,6 @@ mod operations {
     mod console;
     mod console_forms;
     mod dev;
-    pub mod guide;
     mod local_store;
     mod monitoring;
     mod operator_mail;

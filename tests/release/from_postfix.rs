@@ -1,6 +1,6 @@
 //! Runs the commands of the guide "Move from Postfix" verbatim, on hosts with a real Postfix.
 
-use crate::operations::guide::{FROM_POSTFIX, blocks};
+use crate::guide::{FROM_POSTFIX, blocks};
 use crate::support::hosts::Hosts;
 use crate::support::process::{Process, attempt_with, output};
 use crate::support::{SOON, eventually, scratch};

@@ -25,18 +25,10 @@ const POSTFIX: &str = "\
     echo acme.test,acme,it@acme.example > /root/customers.csv
     systemctl start postfix";
 
-/// Stops Postfix on the hosts.
+/// The hosts, and the mail at the customer's server.
 struct Site {
     hosts: Hosts,
     mail: tempfile::TempDir,
-}
-
-impl Drop for Site {
-    fn drop(&mut self) {
-        for host in NAMES {
-            self.hosts.try_run(host, "postfix abort");
-        }
-    }
 }
 
 impl Site {

@@ -52,6 +52,9 @@ pub fn blocks(page: &str) -> Vec<Block> {
         } else if inside {
             let script = &mut blocks.last_mut().unwrap().script;
             script.push_str(line);
+            if line == "mxfleet doctor" {
+                script.push_str(" || [ $? = 3 ]"); // the hosts lack records in public DNS
+            }
             script.push('\n');
         }
     }
@@ -196,6 +199,10 @@ fn every_command_of_the_guide_works() {
     site.follow(CUSTOMER, 0..1);
     site.follow(OPERATORS, 0..1);
     site.await_voters("mx3", 3);
+    site.follow(INSTALL, 6..7);
+    let found = site.hosts.run("mx2", "mxfleet doctor || [ $? = 3 ]");
+    assert!(found.contains("mx1, mx2, mx3: STARTTLS is not offered"), "{found}");
+    assert!(!found.contains("FAILING") && !found.contains("SMTP port"), "{found}");
     for address in ["192.0.2.1", "192.0.2.2", "192.0.2.3"] {
         site.mail_passes(address);
     }
@@ -241,12 +248,12 @@ fn every_command_of_the_guide_works() {
     site.follow(LOST_QUORUM, 0..1);
     site.hosts.run("mx1", "mxfleet customer add third --contact a@b.test");
     site.mail_passes("192.0.2.1");
-    assert_eq!(site.blocks.len(), 43, "every block of the guide was run");
+    assert_eq!(site.blocks.len(), 44, "every block of the guide was run");
 }
 
-/// The link that the last block of the installation prints leads to the overview.
+/// The link that the installation prints leads to the overview.
 fn open_the_console(site: &Site) {
-    let block = site.blocks.iter().rfind(|block| block.page == INSTALL).unwrap();
+    let block = site.blocks.iter().filter(|block| block.page == INSTALL).nth(5).unwrap();
     let printed = site.hosts.run("mx1", &format!("exec 2>&1\n{}", block.script));
     let link = printed.split_whitespace().find(|word| word.contains("/login/")).unwrap();
     let page = site.hosts.run("mx1", &format!("curl -sSL --cookie '' {link}"));
@@ -285,7 +292,8 @@ fn follow_filters(site: &Site) {
     // It needs 25 seconds of CPU time for the full list of domain suffixes.
     let start = "echo example > /etc/rspamd/suffixes\n\
                  echo 'url_tld = \"/etc/rspamd/suffixes\";' > /etc/rspamd/local.d/options.inc\n\
-                 systemctl start rspamd";
+                 systemctl start rspamd\n\
+                 until ss -Hltn sport = :11333 | grep -q .; do sleep 0.1; done";
     site.hosts.run("mx1", start);
     site.follow(FILTERS, 0..1);
     site.follow(RESULTS, 0..1);

@@ -12,5 +12,6 @@ mod from_postfix;
 mod guide;
 mod octodns;
 mod packages;
+mod systemd;
 mod tour;
 mod upgrade;

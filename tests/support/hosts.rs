@@ -1,5 +1,5 @@
-//! Hosts with their own address, name and files, as the operator's guide expects them. A stand-in
-//! for systemd starts and stops nodes and name servers; `ssh` connects the hosts.
+//! Hosts as the operator's guide expects them: each is a copy of this machine that boots its own
+//! systemd in a container, and root can log in from one to another with SSH.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -9,89 +9,44 @@ use super::node::PROGRAM;
 use super::process::{Process, attempt, attempt_with, output};
 use super::{SOON, eventually, scratch};
 
-/// Runs as long as the host, in place of systemd.
-const INIT: &str = r#"
-hostname "$NAME"
-for top in etc usr var root; do
-  own=$HOME_DIR/$top
-  mkdir -p "$own/upper" "$own/work"
-  mount -t overlay overlay -o "lowerdir=/$top,upperdir=$own/upper,workdir=$own/work" "/$top"
-done
-rm -f /var/lib/man-db/auto-update # otherwise each installed package takes 5 seconds longer
-mount -t tmpfs tmpfs /run
-mkdir -p /run/systemd/system
-mkfifo /run/init
-touch "$HOME_DIR/up"
-exec 3<>/run/init
-while true; do
-  # A process that ends interrupts the reading.
-  read -r unit <&3 || continue
-  case $unit in
-    mxfleet) user=mxfleet program="/usr/bin/mxfleet run --config /etc/mxfleet/mxfleet.toml" ;;
-    named) user=bind program="/usr/sbin/named -f -n 1" ;;
-    knot) user=knot program="/usr/sbin/knotd -c /etc/knot/knot.conf" ;;
-    rspamd)
-      install -d -o _rspamd /run/rspamd
-      # When it is killed, its worker processes must end, too.
-      user=root program="unshare --pid --fork --kill-child rspamd -f -u _rspamd -g _rspamd"
-      ;;
-  esac
-  [ -d "/run/$unit" ] || install -d -o "$user" "/run/$unit"
-  setpriv --reuid "$user" --regid "$user" --init-groups --inh-caps=+net_bind_service \
-    --ambient-caps=+net_bind_service setpriv --pdeathsig KILL \
-    $program </dev/null >>"$HOME_DIR/$unit.log" 2>&1 3>&- &
-  echo $! >"/run/$unit.pid"
-done
+/// Runs as long as the host. Its files are in memory, above those of this machine. systemd needs a
+/// tree of control groups, which a machine with version 1 has nowhere mounted.
+const BOOT: &str = r#"
+mount -t tmpfs tmpfs "$HOME_DIR"
+cd "$HOME_DIR"
+mkdir upper work root cgroup
+mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root
+# No service of this machine starts. With auto-update, each installed package takes 5 seconds longer.
+rm -rf root/etc/systemd/system/* root/etc/rc?.d/* root/usr/sbin/policy-rc.d root/root/.ssh \
+  root/var/lib/man-db/auto-update root/etc/machine-id root/etc/resolv.conf
+systemd-id128 new >root/etc/machine-id
+touch root/etc/resolv.conf
+echo "$NAME" >root/etc/hostname
+cp ../hosts root/etc/hosts
+install -d -m 700 root/root/.ssh
+install -m 600 ../key root/root/.ssh/id_ed25519
+install -m 600 ../key.pub root/root/.ssh/authorized_keys
+printf 'StrictHostKeyChecking no\nLogLevel ERROR\n' >root/root/.ssh/config
+echo 'UsePAM no' >root/etc/ssh/sshd_config.d/test.conf
+mount -t cgroup2 cgroup2 cgroup
+mkdir "cgroup/$GROUP"
+echo $$ >"cgroup/$GROUP/cgroup.procs"
+exec unshare --cgroup --pid --fork --kill-child --mount-proc bash -ec '
+  umount --quiet --recursive /sys/fs/cgroup || true
+  mount -t cgroup2 cgroup2 /sys/fs/cgroup
+  mount -t tmpfs tmpfs /run
+  exec systemd-nspawn --boot --quiet --register=no --keep-unit --console=pipe --directory=root \
+    --resolv-conf=off --timezone=off --link-journal=no \
+    systemd.unit=basic.target'
 "#;
 
-/// The systemctl commands that the guides and Ansible use.
-const SYSTEMCTL: &str = r#"#!/bin/bash
-set -e
-if [ "$1" = is-enabled ]; then exec test -e "/run/$2.enabled"; fi
-unit=${*: -1}
-if [ "$1" = enable ]; then touch "/run/$unit.enabled"; fi
-unit=${unit%.service}
-unit=${unit%.socket}
-if [ "$unit" = postfix ]; then
-  if [ "$1" = restart ]; then postfix stop; fi
-  exec postfix start
-fi
-pid=/run/$unit.pid
-running() { [ -e "$pid" ] && kill -0 "$(cat "$pid")" 2>/dev/null; }
-answers() {
-  case $unit in
-    mxfleet) mxfleet health --config /etc/mxfleet/mxfleet.toml 2>/dev/null ;;
-    rspamd) [ -n "$(ss -Hltn sport = :11333)" ] ;;
-    *) [ -n "$(ss -Hlun sport = :53)" ] ;;
-  esac
-}
-start() {
-  ! running || return 0
-  rm -f "$pid"
-  echo "$unit" >/run/init
-  until [ -s "$pid" ]; do sleep 0.05; done
-  until answers; do running; sleep 0.1; done
-}
-stop() { if running; then kill "$(cat "$pid")"; while running; do sleep 0.05; done; fi; }
-case "$1" in
-  enable | start) start ;;
-  stop) stop ;;
-  restart) stop; start ;;
-  try-restart) if running; then stop; start; fi ;;
-  daemon-reload) ;;
-  show)
-    echo LoadState=loaded
-    if running; then echo ActiveState=active; else echo ActiveState=inactive; fi
-    ;;
-  *) echo "no systemctl $1 here" >&2; exit 1 ;;
-esac
+/// Removes the control groups of a host as soon as its processes have ended.
+const CLEAN_UP: &str = r#"
+mount -t cgroup2 cgroup2 "$1"
+for _ in $(seq 100); do find "$1/$2" -depth -type d -delete && break; sleep 0.1; done
 "#;
 
-const SSH: &str = r#"#!/bin/bash
-host=$1
-shift
-exec nsenter -t "$(cat "$SHIMS/$host.pid")" -m -u -n -- bash -ec "$*"
-"#;
+const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Hosts on an isolated network. [`Hosts::outside`] is on it too.
 #[derive(Debug)]
@@ -108,8 +63,8 @@ impl Hosts {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let network =
             format!("guide{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
-        let mut hosts = Self { network, names, holders: Vec::new(), folder: scratch() };
+        let owned: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
+        let mut hosts = Self { network, names: owned, holders: Vec::new(), folder: scratch() };
         let outside = hosts.space("outside");
         ip(&["netns", "add", &outside]);
         let inside = |words: &str| {
@@ -121,14 +76,20 @@ impl Hosts {
         inside("link set lo up");
         inside("addr add 192.0.2.254/24 dev bridge");
         inside("addr add 192.0.2.99/24 dev bridge");
-        for (shim, text) in [("systemctl", SYSTEMCTL), ("ssh", SSH)] {
-            let path = hosts.folder.path().join(shim);
-            std::fs::write(&path, text).unwrap();
-            output("chmod", &["755", path.to_str().unwrap()]);
-        }
-        output("chmod", &["755", hosts.folder.path().to_str().unwrap()]);
-        for number in 0..hosts.names.len() {
-            hosts.add(number);
+        let line = |(number, name)| format!("192.0.2.{number} {name}\n");
+        let lines: String = (1..).zip(&hosts.names).map(line).collect();
+        std::fs::write(hosts.folder.path().join("hosts"), lines + "127.0.0.1 localhost\n").unwrap();
+        output(
+            "ssh-keygen",
+            &["-q", "-t", "ed25519", "-N", "", "-f", hosts.key().to_str().unwrap()],
+        );
+        (0..names.len()).for_each(|number| hosts.add(number));
+        for name in names {
+            let is_up = || {
+                hosts.systemd(name).is_some()
+                    && hosts.try_run(name, "systemctl start ssh").status.success()
+            };
+            eventually("a host that is up", SOON, is_up);
         }
         hosts
     }
@@ -151,22 +112,27 @@ impl Hosts {
         let mut words = words.to_vec();
         words.push(format!("NAME={name}"));
         words.push(format!("HOME_DIR={}", home.display()));
-        words.push(self.path());
-        words.push(format!("SHIMS={}", self.folder.path().display()));
+        words.push(format!("GROUP={space}"));
         words.extend(
-            ["unshare", "--mount", "--uts", "--propagation", "private", "bash", "-ec", INIT]
+            ["unshare", "--mount", "--propagation", "private", "bash", "-ec", BOOT]
                 .map(str::to_owned),
         );
-        let holder = Process::start(&words, &home.join("init.log"));
-        eventually("a host that is up", SOON, || home.join("up").exists());
-        let pid = self.folder.path().join(format!("{name}.pid"));
-        std::fs::write(pid, holder.id().to_string()).unwrap();
-        self.holders.push(holder);
+        self.holders.push(Process::start(&words, &home.with_extension("log")));
     }
 
-    fn path(&self) -> String {
-        let shims = self.folder.path().display();
-        format!("PATH={shims}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+    /// The private key with which root can log in to every host.
+    pub fn key(&self) -> PathBuf {
+        self.folder.path().join("key")
+    }
+
+    /// The process ID of a host's systemd, once it runs.
+    fn systemd(&self, host: &str) -> Option<String> {
+        let number = self.names.iter().position(|name| name == host).unwrap();
+        let child = |name: &str, parent: &str| {
+            let found = attempt("pgrep", &["-x", "-P", parent, name]).stdout;
+            String::from_utf8(found).unwrap().lines().next().map(str::to_owned)
+        };
+        child("systemd", &child("systemd-nspawn", &self.holders[number].id().to_string())?)
     }
 
     fn space(&self, name: &str) -> String {
@@ -174,14 +140,10 @@ impl Hosts {
     }
 
     /// The prefix of a command that runs on a host.
-    pub fn inside(&self, host: &str) -> Vec<String> {
-        let number = self.names.iter().position(|name| name == host).unwrap();
-        let target = self.holders[number].id().to_string();
-        let shims = format!("SHIMS={}", self.folder.path().display());
-        let words = ["nsenter", "-t", &target, "-m", "-u", "-n", "--", "env"];
-        let mut words = words.map(str::to_owned).to_vec();
-        words.extend([self.path(), shims]);
-        words
+    fn inside(&self, host: &str) -> Vec<String> {
+        let target = self.systemd(host).unwrap();
+        let words = ["nsenter", "--all", "-t", &target, "--", "env", "-i", PATH, "HOME=/root"];
+        words.map(str::to_owned).to_vec()
     }
 
     /// Run a script as root in its home folder. The first failing command ends it.
@@ -200,10 +162,12 @@ impl Hosts {
         let done = self.try_run(host, script);
         let out = String::from_utf8_lossy(&done.stdout).into_owned();
         let errors = String::from_utf8_lossy(&done.stderr).into_owned();
-        let log = std::fs::read_to_string(self.folder.path().join(host).join("mxfleet.log"));
-        let log = log.unwrap_or_default();
-        let tail = &log[log.ceil_char_boundary(log.len().saturating_sub(2000))..];
-        assert!(done.status.success(), "{host}: {script}\n{out}{errors}\nlog of the node:\n{tail}");
+        let log = || self.try_run(host, "journalctl -n 30 -o cat").stdout;
+        assert!(
+            done.status.success(),
+            "{host}: {script}\n{out}{errors}\nthe journal:\n{}",
+            String::from_utf8_lossy(&log())
+        );
         out
     }
 
@@ -214,9 +178,7 @@ impl Hosts {
 
     /// Kill the node of a host.
     pub fn kill(&self, host: &str) {
-        let script = "pid=$(cat /run/mxfleet.pid); kill -9 $pid; \
-                      while kill -0 $pid 2>/dev/null; do sleep 0.05; done";
-        self.run(host, script);
+        self.run(host, "systemctl kill --signal=KILL mxfleet; systemctl stop mxfleet");
     }
 
     /// Build the Debian package in an empty folder.
@@ -229,18 +191,24 @@ impl Hosts {
     /// Copy a file to the home folder of root on every host.
     pub fn copy(&self, file: &Path) {
         for host in &self.names {
-            self.run(host, &format!("cp {} /root/", file.display()));
+            let (from, name) = (file.display(), file.file_name().unwrap().display());
+            let inside = self.inside(host).join(" ");
+            output("sh", &["-c", &format!("{inside} dd status=none of=/root/{name} < {from}")]);
         }
     }
 }
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        for name in self.names.iter().take(self.holders.len()) {
-            self.try_run(name, "kill -9 $(cat /run/mxfleet.pid)");
-        }
         for holder in &mut self.holders {
             holder.kill();
+        }
+        for name in self.names.iter().take(self.holders.len()) {
+            let (home, group) = (self.folder.path().join(name), self.space(name));
+            attempt(
+                "unshare",
+                &["--mount", "bash", "-c", CLEAN_UP, "-", home.to_str().unwrap(), &group],
+            );
         }
         for name in self.names.iter().map(String::as_str).chain(["outside"]) {
             attempt("ip", &["netns", "delete", &self.space(name)]);

@@ -2,8 +2,9 @@
 //!
 //! Packets are dropped on arrival: a host whose outgoing packets are dropped would see an error.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::node::Setup;
 use super::process::{attempt, output};
 
 /// Hosts on a bridge, removed on drop.
@@ -81,6 +82,18 @@ impl Network {
         ["ip", "netns", "exec", &self.space(host)].map(str::to_owned).to_vec()
     }
 
+    /// The setup of a node on a host, with the standard ports.
+    pub fn setup(&self, host: usize) -> Setup {
+        let ip = self.address(host);
+        Setup {
+            name: Some(format!("mx{}", host + 1)),
+            ip: Some(ip),
+            cluster: Some(SocketAddr::from((ip, 4190))),
+            wrapper: self.on(host),
+            ..Setup::default()
+        }
+    }
+
     /// Drop packets from one host to another, but not the reverse.
     pub fn cut_one_way(&self, from: usize, to: usize) {
         self.rule(to, &format!("ip saddr {} drop", self.address(from)));
@@ -112,7 +125,8 @@ impl Network {
         }
     }
 
-    fn rule(&self, host: usize, rule: &str) {
+    /// Add a rule of nftables for the packets that arrive at a host.
+    pub fn rule(&self, host: usize, rule: &str) {
         let script = format!(
             "add table inet cut; \
              add chain inet cut in {{ type filter hook input priority 0; }}; \

@@ -106,6 +106,11 @@ impl Postfix {
         Self::run(scratch(), address, domain, users, (more, &master_cf(address)), None)
     }
 
+    /// The same at another address than loopback.
+    pub fn at(address: SocketAddr, domain: &str, users: &[&str], more: &str) -> Self {
+        Self::run(scratch(), address, domain, users, (more, &master_cf(address)), None)
+    }
+
     fn run(
         folder: tempfile::TempDir,
         address: SocketAddr,

@@ -55,9 +55,11 @@ mod fleet {
     mod copies;
     mod failover;
     mod failpoints;
+    mod health;
     mod identity;
     mod membership;
     mod monitoring;
+    mod moves;
     mod partition;
     mod power_loss;
     mod raft_log;

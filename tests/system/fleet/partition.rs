@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use crate::support::fleet::Fleet;
 use crate::support::load::{Load, Plan};
 use crate::support::network::Network;
-use crate::support::node::Setup;
 use crate::support::process::{output, with_clock_shifted_by};
 use crate::support::sink::{Sink, SinkOptions};
 use crate::support::writer::{Writer, customers};
@@ -33,18 +32,11 @@ impl Site {
         let here = SocketAddr::from((network.here(), 0));
         let sink = Sink::with(SinkOptions { listen: Some(here), ..customer });
         let setup = |host: usize| {
-            let mut wrapper = network.on(host);
+            let mut setup = network.setup(host);
             if clock_ahead == Some(host) {
-                wrapper.extend(with_clock_shifted_by("+10d"));
+                setup.wrapper.extend(with_clock_shifted_by("+10d"));
             }
-            let ip = network.address(host);
-            Setup {
-                name: Some(format!("mx{}", host + 1)),
-                ip: Some(ip),
-                cluster: Some(SocketAddr::from((ip, 4190))),
-                wrapper,
-                ..Setup::default()
-            }
+            setup
         };
         let setups: Vec<_> = (0..3).map(setup).collect();
         let fleet = Fleet::with(&setups);

@@ -100,17 +100,22 @@ pub fn needed(call: &Call) -> Permission {
             | OperatorCall::Logout { .. }
             | OperatorCall::Remove { .. } => Socket,
         },
-        Call::Cluster(call) => match call {
-            ClusterCall::Status | ClusterCall::Members => Read,
-            ClusterCall::Audit(_) => Audit,
-            ClusterCall::Token { .. }
-            | ClusterCall::Remove { .. }
-            | ClusterCall::Prefer { .. }
-            | ClusterCall::Activate
-            | ClusterCall::Finalize
-            | ClusterCall::RotateCa
-            | ClusterCall::Backup { .. } => Socket,
-        },
+        Call::Cluster(call) => cluster(call),
+    }
+}
+
+fn cluster(call: &ClusterCall) -> Permission {
+    use Permission::{Audit, Read, Socket};
+    match call {
+        ClusterCall::Status | ClusterCall::Members => Read,
+        ClusterCall::Audit(_) => Audit,
+        ClusterCall::Token { .. }
+        | ClusterCall::Remove { .. }
+        | ClusterCall::Prefer { .. }
+        | ClusterCall::Activate
+        | ClusterCall::Finalize
+        | ClusterCall::RotateCa
+        | ClusterCall::Backup { .. } => Socket,
     }
 }
 

@@ -200,26 +200,10 @@ impl Node {
                 Ok(())
             });
         };
-        let (delivery, cluster) = (self.delivery.clone(), self.cluster.clone());
-        let (is_paused, token) = (self.is_paused, stop.clone());
-        spawn(Box::pin(async move {
-            let is_active = token.run_until_cancelled(cluster.wait_until_active()).await.is_some();
-            if is_active && !is_paused {
-                delivery.run(token).await
-            } else {
-                delivery.pause(token).await
-            }
-        }));
+        self.start_queue(stop, &mut spawn);
         let (cluster, spool) = (self.cluster.clone(), self.spool.clone());
         spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool, stop.clone())));
         spawn(Box::pin(self.mx.clone().run(stop.clone())));
-        let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
-        let fleet = cluster.clone();
-        let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
-        let (moves, wanted) = tokio::sync::mpsc::channel(Mover::REQUESTS_MAX);
-        let mover = Mover::new(cluster.clone(), queue.clone(), self.admin.health.clone(), moves);
-        spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
-        spawn(Box::pin(self.copies.clone().run(queue, is_leaving, wanted, stop.clone())));
         spawn(Box::pin(self.trace_log.clone().run(stop.clone())));
         spawn(Box::pin(mxfleet_fleet::stats::run(
             self.admin.stats.clone(),
@@ -273,6 +257,31 @@ impl Node {
         }
         let (admin, token) = (Arc::clone(&self.admin), stop.clone());
         tasks.spawn(async move { Ok(mxfleet_admin::serve(listeners.admin, admin, token).await?) });
+    }
+
+    /// Start the tasks that deliver queued mail, copy it, and transfer it.
+    fn start_queue(
+        &self,
+        stop: &CancellationToken,
+        spawn: &mut impl FnMut(BoxFuture<'static, ()>),
+    ) {
+        let (delivery, cluster) = (self.delivery.clone(), self.cluster.clone());
+        let (is_paused, token) = (self.is_paused, stop.clone());
+        spawn(Box::pin(async move {
+            let is_active = token.run_until_cancelled(cluster.wait_until_active()).await.is_some();
+            if is_active && !is_paused {
+                delivery.run(token).await
+            } else {
+                delivery.pause(token).await
+            }
+        }));
+        let (queue, serving) = (self.delivery.queue.clone(), self.serving.clone());
+        let (cluster, fleet) = (self.cluster.clone(), self.cluster.clone());
+        let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
+        let (moves, wanted) = tokio::sync::mpsc::channel(Mover::REQUESTS_MAX);
+        let mover = Mover::new(cluster, queue.clone(), self.admin.health.clone(), moves);
+        spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
+        spawn(Box::pin(self.copies.clone().run(queue, is_leaving, wanted, stop.clone())));
     }
 
     fn serve_pages(

@@ -452,7 +452,8 @@ class FaultInjector(Worker):
         try:
             Fleet.require_success(restored.run_offline("cluster", "restore", path))
             restored.start()
-            self.fleet.wait_ready(restored)
+            if not wait_for(lambda: restored.call({"call": "cluster_activate"})[0] == 200, READY_S):
+                raise RuntimeError(f"the restored fleet does not start: {restored.last_output()}")
             rows = restored.call({"call": "customer_list"})[1]
             missing = before - removed - {row["id"] for row in rows}
             self.record.log(f"backup restored with {len(rows)} customers")

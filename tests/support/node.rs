@@ -217,6 +217,17 @@ impl Node {
         });
     }
 
+    /// Start the node of a restored fleet, and put that into service.
+    pub fn activate(&mut self) {
+        if self.process.is_none() {
+            self.begin();
+        }
+        eventually("the activation", SOON, || {
+            self.try_admin(&["cluster", "activate"]).status.success()
+        });
+        self.await_ready();
+    }
+
     /// Whether the node accepts mail.
     pub fn is_ready(&self) -> bool {
         http_get(self.http, "/readyz").is_some_and(|(status, _)| status == 200)

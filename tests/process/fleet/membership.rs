@@ -4,8 +4,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use crate::support::fleet::{Fleet, assert_fails, assert_succeeds, join, on_loopback, token};
-use crate::support::node::Node;
+use crate::support::node::{Node, http_get};
 use crate::support::process::stderr;
+use crate::support::smtp::Smtp;
+use crate::support::{SOON, eventually};
 
 #[test]
 fn only_a_valid_token_for_its_name_lets_a_host_join() {
@@ -59,7 +61,14 @@ fn a_backup_is_restored_as_a_new_fleet_that_others_can_join() {
 
     let mut restored = Node::stopped(&on_loopback("mx8"));
     assert_succeeds("restore", &restored.offline(&["cluster", "restore", file], ""));
-    restored.restart();
+    restored.begin();
+    eventually("a fleet on standby", SOON, || {
+        let answer = http_get(restored.http(), "/readyz");
+        answer.is_some_and(|(status, text)| status == 503 && text.contains("standby"))
+    });
+    let mut client = Smtp::open(restored.smtp()).unwrap();
+    assert_eq!(client.reply().code, 421);
+    restored.activate();
     let domain = restored.json(&["domain", "show", "acme.test"]);
     assert_eq!(domain["route"], "mail.acme.test:25");
     let mut fleet = Fleet { nodes: vec![restored] };

@@ -344,7 +344,7 @@ fn a_restored_fleet_keeps_the_records_of_missing_hosts() {
     let done = restored.offline(&["cluster", "restore", &file], "");
     let printed = crate::support::process::stderr(&done);
     assert!(printed.contains("2 MX names point to hosts that are not in this fleet"), "{printed}");
-    restored.restart();
+    restored.activate();
     await_reason(&restored, "not in the fleet");
     std::thread::sleep(A_FEW_LOOKS);
     assert_eq!(addresses(&server), before);

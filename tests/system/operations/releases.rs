@@ -29,8 +29,7 @@ fn node_after(release: &Path) -> Node {
 }
 
 fn start_and_compare(node: &mut Node, release: &Path) {
-    node.begin();
-    node.await_ready();
+    node.activate(); // which changes nothing unless it was restored
     node.admin(&["apply", "--dry-run", "--prune", &file(release, "export.toml")]);
     assert!(node.admin(&["operator", "list"]).contains("jane"));
 }

@@ -4,7 +4,8 @@ use mxfleet_admin::protocol::{EXPECTED_VERSION_HEADER, IDEMPOTENCY_KEY};
 use serde_json::{Value, json};
 
 /// Calls that need the command line on a host. A test compares this with the permissions.
-pub(super) const LOCAL_CALLS: [&str; 11] = [
+pub(super) const LOCAL_CALLS: [&str; 12] = [
+    "cluster/activate",
     "cluster/backup",
     "cluster/finalize",
     "cluster/prefer",

@@ -120,7 +120,10 @@ impl State {
         }
         // A host has been silent for this time when it is declared lost.
         let silence = self.settings.get(settings::host::LOST_AFTER);
-        let hosts = self.hosts.iter().filter(|host| !host.is_retired());
+        // One that has joined, but has never run, reports no hostname. Nobody misses it.
+        let is_awaited =
+            |host: &super::Host| host.outbound.hostname.is_empty() && self.is_out(host.id);
+        let hosts = self.hosts.iter().filter(|host| !host.is_retired() && !is_awaited(host));
         let (out, others): (Vec<_>, Vec<_>) = hosts.partition(|host| self.is_out(host.id));
         let delay = |id| self.losses.epoch(id).map_or(Duration::ZERO, |_| silence);
         let out = out.iter().map(|host| (Some((host.id, host.name.clone())), delay(host.id)));

@@ -8,7 +8,6 @@ use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -26,8 +25,6 @@ use super::milter::{Ending, Link, Opening, Request, Session, Verdict};
 use super::rspamd::{About, Action};
 use super::text::{Pieces, Source, Text, whole};
 
-/// The longest wait for each of the two steps. `doctor` has time for both.
-const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The queue ID of the sample in the logs of filters.
 const ID: &str = "HEALTHCHECK";
 /// The size of a body that a milter may put in place of the sample's.
@@ -86,7 +83,8 @@ impl Filters {
 
     /// Test whether a filter answers, and `with_sample`, whether it judges a message.
     pub async fn examine(&self, filter: &Filter, with_sample: bool) -> Result<(), FilterFault> {
-        let wait = self.cluster.view().settings().get(settings::filter::TIMEOUT).min(WAIT_MAX);
+        // As long as mail waits: a slow filter still works.
+        let wait = self.cluster.view().settings().get(settings::filter::TIMEOUT);
         let greeted = match filter {
             Filter::Milter(address) => answer(wait, self.milter(address).test()).await,
             Filter::Rspamd(url) => answer(wait, self.rspamd.test(url)).await,

@@ -16,7 +16,7 @@ const CODES: [u16; 19] =
 pub(super) static COUNTERS: LazyLock<Counters> = LazyLock::new(Counters::new);
 
 pub(super) struct Counters {
-    /// All connections, whatever becomes of them.
+    /// Connections from other machines, whatever becomes of them.
     pub(super) arrivals: AtomicU64,
     pub(super) accepted: IntCounter,
     pub(super) busy: IntCounter,

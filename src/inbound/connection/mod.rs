@@ -277,7 +277,7 @@ impl<I: Intake> Inbound<I> {
     }
 }
 
-/// The number of connections that have reached this node since its start.
+/// The number of connections that have reached this node from other machines.
 pub fn arrivals() -> u64 {
     COUNTERS.arrivals.load(Ordering::Relaxed)
 }
@@ -336,7 +336,11 @@ async fn accept_until<I: Intake>(
         match accepted {
             Ok((stream, peer)) => {
                 failing = false;
-                COUNTERS.arrivals.fetch_add(1, Ordering::Relaxed);
+                let ip = peer.ip().to_canonical();
+                let is_own = |own: SocketAddr| own.ip().to_canonical() == ip;
+                if !ip.is_loopback() && !stream.local_addr().is_ok_and(is_own) {
+                    COUNTERS.arrivals.fetch_add(1, Ordering::Relaxed);
+                }
                 admit(inbound, stream, peer, stop, sessions);
             }
             Err(error) if is_about_one_client(&error) => {}

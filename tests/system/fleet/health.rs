@@ -224,7 +224,11 @@ fn junk_raises_no_alert(site: &Site) {
 }
 
 fn break_the_network(site: &mut Site) {
-    site.network.rule(MX3, "tcp dport 25 drop");
+    // A monitor on the host itself still gets through.
+    let own = site.network.address(MX3);
+    let _monitor =
+        site.start(MX3, &["bash", "-c", &format!("while sleep 1; do : </dev/tcp/{own}/25; done")]);
+    site.network.rule(MX3, "iif != lo tcp dport 25 drop");
     site.suffers("no answer within", true);
     site.network.heal();
     site.await_health();

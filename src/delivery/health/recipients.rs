@@ -11,7 +11,7 @@ use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, UnixTime};
 
 use super::streak::Streak;
 use crate::verdict::{
-    Class, Grounds, Reason, Scope, Verdict, classify_deferral, names_greylisting,
+    Class, Grounds, Reason, Scope, Verdict, classify_deferral, is_about_setup, names_greylisting,
 };
 
 /// Different recipients that are refused before it concerns all of them.
@@ -142,12 +142,15 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
     };
     // Unless the mail system or the network fails, a deferral may be greylisting.
     let Enhanced(_, subject, detail) = failure.status;
-    let may_be_greylisting = seen.age < GREYLISTING || names_greylisting(reply);
+    // Postfix denies relaying with 454 by default, and 4.7.25 is about our PTR record (RFC 7372).
+    let found = classify_deferral(reply);
+    let is_lasting = found.class == Class::RelayRejected
+        && (is_about_setup(reply) || (subject, detail) == (7, 25));
+    let may_be_greylisting = (seen.age < GREYLISTING && !is_lasting) || names_greylisting(reply);
     if !reply.is_transient() || (may_be_greylisting && !matches!(subject, 3 | 4)) {
         return None;
     }
     let is_system = subject == 3 && detail != 4; // 4.3.4: the message is too large
-    let found = classify_deferral(reply);
     match (found.class, found.grounds) {
         (Class::RelayRejected, _) => Some(ProblemKind::RejectsRelay),
         (Class::UnknownUser, _) => None,
@@ -236,6 +239,11 @@ mod tests {
         let blocked = all("450 4.7.1 Client host rejected: cannot find your hostname");
         assert_eq!(problems(&blocked, Duration::ZERO), [None; 3]);
         assert_eq!(problems(&blocked, GREYLISTING), expected(ProblemKind::RejectsRelay));
+        for reply in
+            ["454 4.7.1 <a@acme.test>: Relay access denied", "450 4.7.25 Client host rejected"]
+        {
+            assert_eq!(problems(&all(reply), Duration::ZERO), expected(ProblemKind::RejectsRelay));
+        }
         let greylisted = all("450 4.2.0 Greylisted");
         assert_eq!(problems(&greylisted, GREYLISTING), [None; 3]);
     }

@@ -238,7 +238,7 @@ fn is_by_policy(reply: &Reply, found: &Classification) -> bool {
 
 /// Whether the server does not know the domain, or wants TLS or a login. Its administrator can
 /// repair that, so the message waits.
-fn is_about_setup(reply: &Reply) -> bool {
+pub(crate) fn is_about_setup(reply: &Reply) -> bool {
     let words = normalize(&reply.text()).unwrap_or_default();
     reply.code == 530
         || [&PATTERNS.setup, &PATTERNS.domain].iter().any(|l| l.find(&words).is_some())

@@ -20,7 +20,7 @@ pub use classify::{
 pub use dsn::{DsnRecipient, classify_dsn};
 pub use grounds::Grounds;
 pub use judge::{FailureContext, Later, judge};
-pub(crate) use judge::{is_server_down, pause_after_unconfirmed, revise};
+pub(crate) use judge::{is_about_setup, is_server_down, pause_after_unconfirmed, revise};
 pub(crate) use normalize::normalize;
 
 /// What an attempt means for one recipient.

@@ -303,6 +303,7 @@ impl State {
     pub(crate) fn restore_with(&mut self, host: &NewHost) -> Result<HostId, CommandError> {
         self.keep_only(0);
         self.hosts.is_standby = true;
+        self.incidents.forget_notifications();
         self.hosts.add_first(host, self.clock)
     }
 }

@@ -170,6 +170,12 @@ pub(crate) enum IncidentsPart {
 }
 
 impl Incidents {
+    /// After a restore, the reports of the old hosts count no more. That must not look like the end
+    /// of the incidents that customers were notified of.
+    pub(super) fn forget_notifications(&mut self) {
+        self.notifications = Notifications::default();
+    }
+
     /// Delete what has expired.
     pub(super) fn sweep(&mut self, now: UnixTime) {
         let is_old = |row: &DomainReports| row.hosts.values().any(|one| !one.is_current(now));

@@ -57,6 +57,7 @@ mod operations {
     mod admin_api;
     mod apply;
     mod command_line;
+    mod doctor;
     mod explain;
     mod http_api;
     mod http_limits;

@@ -63,3 +63,22 @@ impl State {
         commands.filter(|command| future.clone().change(0, command).is_ok()).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::duration::{MINUTE, days};
+    use crate::state::Request;
+
+    #[test]
+    fn the_time_goes_back_only_when_a_clock_was_corrected() {
+        let (mut state, now) = (State::default(), UnixTime::EPOCH + days(20_000));
+        let times = [now, now - 5 * MINUTE, now + days(365), now + MINUTE];
+        let after = |(index, at): (u64, UnixTime)| {
+            state.apply(index, &Request::new(index.into(), "test", at, Command::Tick)).unwrap();
+            state.changed_at()
+        };
+        let seen: Vec<_> = (1..).zip(times).map(after).collect();
+        assert_eq!(seen, [now, now, now + days(365), now + MINUTE]);
+    }
+}

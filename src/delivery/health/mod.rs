@@ -142,6 +142,14 @@ impl ServerHealth {
         self.domains.lock().iter().filter_map(finding).collect()
     }
 
+    /// Forget the refusals of a domain's server.
+    pub fn forget_problem(&self, domain: &str) {
+        if let Some(row) = self.domains.lock().get_mut(domain) {
+            row.senders = SenderHistory::default();
+            row.recipients.forget_refusals();
+        }
+    }
+
     /// Forget the replies about domains that have another owner now.
     pub(crate) fn forget(&self, is_meant: impl Fn(&str) -> bool) {
         self.domains.lock().retain(|domain, _| !is_meant(domain));

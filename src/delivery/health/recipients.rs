@@ -78,6 +78,10 @@ impl RecipientHistory {
         }
     }
 
+    pub(super) fn forget_refusals(&mut self) {
+        self.refused = None;
+    }
+
     fn record_duration(&mut self, seen: &Observation<'_>, now: UnixTime) {
         if seen.took < SLOW + Duration::from_secs(seen.bytes / LINE_BYTES) {
             self.slow = None;

@@ -3,7 +3,7 @@
 //! Only changes are reported. About a server that another host reports, this host reports what it
 //! knows from its own mail, or finds out by connecting to it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
@@ -47,6 +47,10 @@ struct Checks {
     running: JoinSet<(Destination, Finding)>,
     waiting: Vec<Destination>,
     silence: Silence,
+    /// The names of the hosts that have had the problem of an open incident, by domain.
+    failed: HashMap<String, HashSet<String>>,
+    /// Domains whose problem this host has forgotten.
+    doubted: HashSet<String>,
 }
 
 impl IncidentReporter {
@@ -64,18 +68,24 @@ impl IncidentReporter {
 
     async fn report(&self, host: HostId, state: &State, after: Duration, checks: &mut Checks) {
         let now = self.cluster.clock(wall_time()).agreed();
+        let (incidents, open) = (state.incidents(), state.incidents().open(now));
+        for incident in checks.repaired(&open) {
+            self.forget_if_idle(state, incident.domain, checks);
+        }
         let mut findings = self.queue.findings(state, after);
-        let incidents = state.incidents();
         let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
         checks.collect();
+        checks.doubted.retain(|domain| open.iter().any(|incident| incident.domain == domain));
         // A connection shows nothing about later steps of the dialog.
-        let down = incidents.open(now).into_iter().filter(|i| i.kind == ProblemKind::Down);
-        let is_unknown = |incident: &Incident<'_>| match findings.get(incident.domain) {
+        let is_checked = |one: &&Incident<'_>| {
+            one.kind == ProblemKind::Down || checks.doubted.contains(one.domain)
+        };
+        let is_unknown = |incident: &&Incident<'_>| match findings.get(incident.domain) {
             None => true,
             Some(Finding::Works { at } | Finding::Greets { at }) => *at <= incident.since,
             Some(Finding::Fails(_)) => false,
         };
-        let unknown: Vec<_> = down.filter(is_unknown).collect();
+        let unknown: Vec<_> = open.iter().filter(is_checked).filter(is_unknown).collect();
         // The server may be back. This host's old result must not prolong the incident.
         for incident in unknown.iter().filter(|incident| !incident.working.is_empty()) {
             checks.forget_failure(&Destination::of(state, incident.domain), after);
@@ -98,9 +108,33 @@ impl IncidentReporter {
             Err(error) => tracing::debug!(%error, "cannot report problems of servers yet"),
         }
     }
+
+    /// A server has been repaired for another host. Without mail, this one could never show that
+    /// its own problem is over, so a connection decides.
+    fn forget_if_idle(&self, state: &State, domain: &str, checks: &mut Checks) {
+        let is_idle = || self.queue.ids(Some(&Destination::of(state, domain))).is_empty();
+        // Only once: if the problem lasts, the next message shows that.
+        if !checks.doubted.contains(domain) && is_idle() {
+            self.queue.health().forget_problem(domain);
+            checks.doubted.insert(domain.to_owned());
+        }
+    }
 }
 
 impl Checks {
+    /// The incidents in which a host can deliver that has had the problem.
+    fn repaired<'a>(&mut self, open: &'a [Incident<'a>]) -> Vec<&'a Incident<'a>> {
+        let mut before = std::mem::take(&mut self.failed);
+        let is_repaired = |incident: &&Incident<'_>| {
+            let mut failed = before.remove(incident.domain).unwrap_or_default();
+            failed.extend(incident.failing.iter().map(|&host| host.to_owned()));
+            let is_repaired = incident.working.iter().any(|host| failed.contains(*host));
+            self.failed.insert(incident.domain.to_owned(), failed);
+            is_repaired
+        };
+        open.iter().filter(is_repaired).collect()
+    }
+
     fn collect(&mut self) {
         self.results.retain(|_, (at, _)| at.elapsed() < CHECK_LIFETIME);
         while let Some(ended) = self.running.try_join_next() {

@@ -58,6 +58,11 @@ fn failing_servers_are_named_everywhere_and_their_customers_notified() {
         "<down@office.test> Action required: we cannot reach your mail server",
     ];
     assert_eq!(subjects(&notifications), expected);
+    // If only one had failed, and the other delivered its mail, the server might block that one.
+    eventually("the problem at both hosts", SOON, || {
+        let row = node.json(&["domain", "show", "blocking.test"]);
+        row["incident"]["failing_hosts"].as_array().is_some_and(|hosts| hosts.len() == 2)
+    });
     blocks.store(false, Ordering::SeqCst);
     let back = Sink::with(SinkOptions { listen: Some(down), ..SinkOptions::default() });
     back.await_count(2, SOON);

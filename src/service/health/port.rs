@@ -48,7 +48,9 @@ impl Listening {
     /// not: it stops forwarding to a host that is not ready, which would then never recover.
     pub(super) fn watched(&self, host: &Host) -> Vec<SocketAddr> {
         let mut addresses = self.expected(host);
-        addresses.retain(|address| self.interfaces.contains(&address.ip()));
+        let is_bound = |ip| self.listeners.iter().any(|listener| listener.ip() == ip);
+        addresses
+            .retain(|address| self.interfaces.contains(&address.ip()) || is_bound(address.ip()));
         addresses
     }
 }

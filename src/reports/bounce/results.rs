@@ -64,7 +64,9 @@ impl ResultReporter {
         if attempt.domain.is_none() || envelope.first_spelling(recipient) != recipient {
             return None;
         }
-        let (to, now) = (envelope.recipients.get(recipient as usize)?, wall_time());
+        let to = envelope.recipients.get(recipient as usize)?;
+        // The fleet recognizes a repeated report by the order of the times.
+        let now = self.cluster.corrected_time(wall_time());
         let key = self.blacklist.rejected_key(&self.cluster.view(), to, now);
         self.blacklist.observations().verify(to, Trigger::Rejection);
         Some(Event::rejected(attempt.id, recipient, key, now, &failure.text))

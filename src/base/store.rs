@@ -45,6 +45,8 @@ pub enum Table {
     Bounces = 1,
     /// What was learned about servers.
     Servers = 2,
+    /// The networks of known senders, in shards.
+    Networks = 3,
 }
 
 /// Whether a table has a key.
@@ -192,6 +194,7 @@ impl Store {
             Table::AutoReplies => AUTO_REPLIES_MAX,
             Table::Bounces => self.bounces_max,
             Table::Servers => SERVERS_MAX,
+            Table::Networks => usize::from(u8::MAX) + 1,
         };
         let request = Request { table, entries_max, now: (self.clock)(), action };
         let (caller, outcome) = oneshot::channel();
@@ -216,7 +219,7 @@ struct Database {
     db: sled::Db,
     hash_key: hmac::Key,
     /// Entries of each table, also those that expired since the last sweep.
-    entries: [usize; 3],
+    entries: [usize; 4],
     swept_at: Option<UnixTime>,
 }
 
@@ -239,7 +242,7 @@ impl Database {
             }
         };
         let hash_key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
-        Ok(Self { db, hash_key, entries: [0; 3], swept_at: None })
+        Ok(Self { db, hash_key, entries: [0; 4], swept_at: None })
     }
 
     fn apply(&mut self, request: Request) -> io::Result<Outcome> {

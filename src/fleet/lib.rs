@@ -3,6 +3,7 @@
 
 pub mod connections;
 pub mod copies;
+pub mod known_networks;
 mod messages;
 pub mod outbound;
 pub mod peers;

@@ -81,6 +81,7 @@ impl World {
             client: Client::new(HOSTNAME.into(), Arc::clone(&limits), &Roots::unrelated()).unwrap(),
             cluster: cluster.clone(),
             reporter: Arc::new(ResultReporter {
+                known: mxfleet_base::system::known_networks::KnownNetworks::default(),
                 notifier: Arc::clone(&notifier),
                 blacklist: blacklist.clone(),
                 cluster: cluster.clone(),

@@ -17,6 +17,7 @@ use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::{Config, ConsoleAccess, Limits, LogFormat};
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
+use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::system::public_address::AllowedAddresses;
 use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
 use mxfleet_cluster::{Clock, Cluster, HostId};
@@ -25,6 +26,7 @@ use mxfleet_delivery::route::{Aliases, HostIdentity, Router, interface_addresses
 use mxfleet_delivery::worker::{Crashes, QueueManager};
 use mxfleet_fleet::JoinedCluster;
 use mxfleet_fleet::copies::{self, Copies};
+use mxfleet_fleet::known_networks::NetworkKeeper;
 use mxfleet_fleet::peers::QueryAll;
 use mxfleet_fleet::stats::StatsHandler;
 use mxfleet_fleet::trace_log::TraceReplicator;
@@ -59,6 +61,7 @@ pub(super) struct Node {
     pub(super) inbound: Arc<Inbound<Spool>>,
     pub(super) copies: Copies,
     pub(super) trace_log: TraceReplicator,
+    pub(super) networks: NetworkKeeper,
     pub(super) delivery: Delivery,
     pub(super) is_paused: bool,
     pub(super) blacklist: EventRecorder,
@@ -130,6 +133,8 @@ impl Node {
             .with_login(config.smarthost.clone())
             .with_store(store.clone())
             .with_loop_detector(router.clone());
+        let (name, known) = (&config.node.name, KnownNetworks::default());
+        let networks = NetworkKeeper::new(cluster.clone(), name, known.clone(), store.clone());
         let delivery = Delivery::new(delivery::Parts {
             spool: spool.clone(),
             cluster: cluster.clone(),
@@ -141,6 +146,7 @@ impl Node {
             verp_records,
             webhook: webhook.clone(),
             store,
+            known: known.clone(),
             holders: Arc::new(copies.clone()),
             crashes: crashes(config),
             clock: queue_clock,
@@ -161,7 +167,6 @@ impl Node {
             deliveries: queue.clone(),
             hostname: hostname.clone(),
         };
-        let name = &config.node.name;
         let portal = Portal::new(cluster.clone(), name, mailer.clone(), trace.clone());
         let incidents = Incidents::new(incidents::Parts {
             cluster: cluster.clone(),
@@ -311,6 +316,7 @@ impl Node {
             inbound: Arc::new(inbound),
             copies,
             trace_log,
+            networks,
             delivery,
             is_paused: config.delivery.paused,
             blacklist,

@@ -205,6 +205,7 @@ impl Node {
         spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool, stop.clone())));
         spawn(Box::pin(self.mx.clone().run(stop.clone())));
         spawn(Box::pin(self.trace_log.clone().run(stop.clone())));
+        spawn(Box::pin(self.networks.clone().run(stop.clone())));
         spawn(Box::pin(mxfleet_fleet::stats::run(
             self.admin.stats.clone(),
             self.node_id,

@@ -55,6 +55,8 @@ impl Topic {
     pub const HEALTH: Self = Self(14);
     /// The checks of `mxfleet doctor`.
     pub const DOCTOR: Self = Self(15);
+    /// The networks of known senders.
+    pub const KNOWN_NETWORKS: Self = Self(16);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

@@ -8,10 +8,13 @@ use mxfleet_cluster::{OwnerId, State};
 use serde::{Deserialize, Serialize};
 
 use super::address::Address;
-use super::authentication::Authentication;
+use super::authentication::{Authentication, Checked, Finding};
 use super::generated::{Generated, GeneratedKind, OperatorMail};
 use super::insertion::{Inserter, Insertion};
 use super::recipient::{Notify, Recipient};
+
+/// The field with which this relay marks spam.
+pub const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
 
 /// The envelope of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +152,18 @@ impl Envelope {
         }
     }
 
+    /// The client, unless the message is marked as spam or nothing confirms its origin. Bots reach
+    /// working mailboxes too, but rarely pass SPF or DKIM.
+    pub fn reputable_client(&self) -> Option<IpAddr> {
+        let domain = self.mail_from.as_ref().map_or("", Address::domain);
+        let is_confirmed = self.authentication.as_ref().is_none_or(|found| {
+            found.checked == Checked::Nothing
+                || found.is_of(domain)
+                || found.dmarc.as_ref().is_some_and(|dmarc| dmarc.result == Finding::Pass)
+        });
+        self.origin.ip.filter(|_| is_confirmed && !self.added_fields().contains(SPAM_FLAG))
+    }
+
     /// Whether the relay wrote the message itself.
     pub fn is_generated(&self) -> bool {
         self.generated.is_some() || self.is_notification
@@ -225,6 +240,22 @@ pub enum Ret {
 mod tests {
     use super::*;
     use crate::smtp::DsnKind;
+
+    #[test]
+    fn a_client_is_reputable_if_its_mail_is_authentic_and_no_spam() {
+        for (checked, spf, fields, expected) in [
+            (Checked::Sender, Finding::Pass, "", true),
+            (Checked::Sender, Finding::Pass, SPAM_FLAG, false),
+            (Checked::Sender, Finding::None, "", false),
+            (Checked::Nothing, Finding::None, "", true),
+        ] {
+            let mut envelope = Envelope::question(&Address::parse("a@b.test", false).unwrap());
+            let (by, dkim) = (String::new(), Vec::new());
+            envelope.authentication = Some(Authentication { by, checked, spf, dkim, dmarc: None });
+            (envelope.origin.ip, envelope.filter_fields) = (Some([1; 4].into()), fields.into());
+            assert_eq!(envelope.reputable_client().is_some(), expected, "{envelope:?}");
+        }
+    }
 
     #[test]
     fn generated_mail_has_a_stable_form_in_the_spool() {

@@ -21,9 +21,15 @@ pub(crate) fn client_networks(ip: IpAddr) -> impl Iterator<Item = (IpNet, usize)
 }
 
 /// The network that usually belongs to one customer of a provider: IPv4 /24 or IPv6 /48.
-pub(crate) fn site_network(ip: IpAddr) -> IpNet {
+pub fn site_network(ip: IpAddr) -> IpNet {
     let ip = ip.to_canonical();
     network(ip, if ip.is_ipv4() { 24 } else { 48 })
+}
+
+/// The network that usually belongs to one provider: IPv4 /16 or IPv6 /32.
+pub fn provider_network(ip: IpAddr) -> IpNet {
+    let ip = ip.to_canonical();
+    network(ip, if ip.is_ipv4() { 16 } else { 32 })
 }
 
 fn network(ip: IpAddr, prefix: u8) -> IpNet {

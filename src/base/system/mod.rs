@@ -1,11 +1,12 @@
 //! Interfaces to the operating system: clock, random numbers, file permissions and the supervisor.
 //! Also limits that clients share: [`gate`] and [`quota`].
 
-pub(crate) mod client_network;
+pub mod client_network;
 pub mod clock;
 pub mod crypto;
 pub mod gate;
 pub mod http_client;
+pub mod known_networks;
 pub mod pid_file;
 pub mod private;
 pub mod public_address;

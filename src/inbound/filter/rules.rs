@@ -1,5 +1,6 @@
 //! What happens to a message, given the report of a filter. Pure.
 
+use mxfleet_base::smtp::envelope::SPAM_FLAG;
 use mxfleet_base::smtp::{Enhanced, Reply};
 use mxfleet_cluster::settings::{self, FilterFailure, FilterKind, FilterMode};
 use mxfleet_cluster::{Domain, Score, State};
@@ -7,8 +8,6 @@ use mxfleet_cluster::{Domain, Score, State};
 use super::Refusal;
 use super::breaker::Failure;
 use super::rspamd::{Action, Report};
-
-const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
 
 /// What an accepted message is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::Limits;
 use mxfleet_base::store::Store;
+use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::system::queue_clock::QueueClock;
 use mxfleet_base::telemetry::delivery_log::DeliveryLog;
 use mxfleet_cluster::Cluster;
@@ -40,6 +41,7 @@ pub(crate) struct Parts {
     pub(crate) verp_records: VerpRecords,
     pub(crate) webhook: Option<Webhook>,
     pub(crate) store: Store,
+    pub(crate) known: KnownNetworks,
     pub(crate) trace: Trace,
     pub(crate) holders: Arc<dyn Holders>,
     pub(crate) crashes: Crashes,
@@ -89,6 +91,7 @@ impl Delivery {
         let queue = QueueManager::new(worker::Parts {
             connections: Arc::<FleetConnections>::clone(&connections),
             reporter: Arc::new(ResultReporter {
+                known: parts.known,
                 notifier: Arc::clone(&notifier),
                 blacklist: blacklist.clone(),
                 cluster: cluster.clone(),

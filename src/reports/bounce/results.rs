@@ -7,6 +7,7 @@ use mxfleet_base::smtp::authentication::Finding;
 use mxfleet_base::smtp::generated::GeneratedKind;
 use mxfleet_base::smtp::{self, Authentication, Enhanced, Recipient};
 use mxfleet_base::system::clock::{wall_time, wall_us};
+use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult};
@@ -26,6 +27,8 @@ pub struct ResultReporter {
     pub blacklist: EventRecorder,
     /// Has the customers' domains.
     pub cluster: Cluster,
+    /// Learns the networks whose mail is accepted.
+    pub known: KnownNetworks,
 }
 
 impl ResultReporter {
@@ -124,6 +127,9 @@ impl Reporter for ResultReporter {
         let Some(domain) = attempt.domain.as_deref().filter(|_| result.is_delivered()) else {
             return;
         };
+        if let Some(client) = attempt.message.envelope.reputable_client() {
+            self.known.add(client, self.cluster.corrected_time(wall_time()));
+        }
         let view = self.cluster.view();
         // A server that sends bounces later accepts everything, which shows nothing.
         if view.domains().uses_verp(domain) {

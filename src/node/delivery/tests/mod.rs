@@ -162,6 +162,7 @@ impl World {
             webhook: Webhook::open(&dir.path().join(WEBHOOK_FILE), &Roots::unrelated()).ok(),
             store: store.clone(),
             verp_records: verp_records.clone(),
+            known: KnownNetworks::default(),
             holders: Arc::new(Absent),
             crashes: Crashes::open(&dir.path().join("crashes"), worker::Exit::Unexplained),
             clock: QueueClock::open(

@@ -31,7 +31,7 @@ use mxfleet_fleet::peers::QueryAll;
 use mxfleet_fleet::stats::StatsHandler;
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::callout::{self, Callout};
-use mxfleet_inbound::connection::{self, Accepted, Inbound, Serving, TlsIdentity};
+use mxfleet_inbound::connection::{self, Accepted, Admission, Inbound, Serving, TlsIdentity};
 use mxfleet_inbound::filter::Filters;
 use mxfleet_inbound::policy::{Policy, RejectionMonitor, SpoolShares};
 use mxfleet_reports::blacklist::EventRecorder;
@@ -59,6 +59,7 @@ pub(super) struct Node {
     pub(super) cluster: Cluster,
     pub(super) spool: Spool,
     pub(super) inbound: Arc<Inbound<Spool>>,
+    pub(super) admission: Admission,
     pub(super) copies: Copies,
     pub(super) trace_log: TraceReplicator,
     pub(super) networks: NetworkKeeper,
@@ -160,6 +161,7 @@ impl Node {
             callout(client.clone(), &cluster, router.clone(), &queue, &blacklist, &limits);
         let policy = policy(&cluster, hostname, &limits, callout).with_webhook(webhook.is_some());
         let policy = Arc::new(policy);
+        let admission = Admission::new(known, config.smtp.exempt_networks.clone());
         let serving = Serving::default();
         let mailer = Mailer {
             cluster: cluster.clone(),
@@ -235,6 +237,7 @@ impl Node {
             accepted: accepted(delivery.clone(), controllers.traffic()),
             tls: Some(Arc::clone(&tls)),
             unlimited_networks: config.smtp.exempt_networks.clone(),
+            admission: admission.clone(),
             proxies: config.smtp.proxies.clone(),
             retry: retry_for_clients(queues.clone()),
             serving: serving.clone(),
@@ -314,6 +317,7 @@ impl Node {
             cluster,
             spool,
             inbound: Arc::new(inbound),
+            admission,
             copies,
             trace_log,
             networks,

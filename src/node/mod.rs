@@ -252,6 +252,8 @@ impl Node {
                 metrics::serve(listener, sources, exempt, &limits, token).await;
             }));
         }
+        let shedding = stop.clone().run_until_cancelled_owned(self.admission.clone().run());
+        tasks.spawn_on(shedding.map(|_| Ok(())), &listeners.inbound);
         for listener in listeners.smtp {
             let serving = connection::serve(listener, Arc::clone(&self.inbound), stop.clone());
             tasks.spawn_on(serving.map(Ok), &listeners.inbound);

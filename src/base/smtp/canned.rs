@@ -177,6 +177,8 @@ canned! {
     TOO_MUCH = "421 4.7.0 Too much data";
     /// The host, or the client's network, has too many sessions.
     BUSY = "421 4.7.0 Too many sessions, try again later";
+    /// The host sheds load.
+    OVERLOADED = "421 4.3.2 This host is overloaded, try again later";
     /// The client was silent for too long.
     TIMED_OUT = "421 4.4.2 Timed out";
     /// The node is stopping.

@@ -1,9 +1,10 @@
 //! Limits connections, in total and by client network.
 //!
 //! When all places are in use, a new client replaces the connection that has been idle the longest,
-//! of the site with the most connections. So one network cannot lock out other clients.
+//! of the site with the most connections. So one network cannot lock out other clients. Strangers
+//! from many networks cannot either: a known client replaces the oldest of them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,10 +16,13 @@ use prometheus::IntGauge;
 use tokio::sync::Notify;
 
 use super::client_network::{client_networks, site_network};
+use super::clock;
 
 /// After this time a busy connection may be replaced too, so that no client can keep a place
 /// forever.
 const PROTECTED_US: u64 = 30_000_000;
+/// After this time a stranger's only connection may be replaced by that of another stranger.
+const STRANGER_US: u64 = 10_000_000;
 
 /// The limits.
 #[derive(Debug)]
@@ -69,6 +73,10 @@ struct Inside {
     sites: HashMap<IpNet, Vec<Arc<Seat>>>,
     /// The same sites by their number of connections.
     sizes: BTreeSet<(usize, IpNet)>,
+    /// The connections of strangers, oldest first.
+    strangers: BTreeMap<u64, Arc<Seat>>,
+    /// When the newest connection began.
+    newest_us: u64,
 }
 
 /// The state of one connection.
@@ -76,6 +84,9 @@ struct Inside {
 struct Seat {
     ip: IpAddr,
     is_exempt: bool,
+    is_known: bool,
+    /// When it began, in microseconds since the gate was created. No two have the same time.
+    since_us: u64,
     /// Last activity, in microseconds since the gate was created.
     active_us: AtomicU64,
     /// Since when the connection is busy, plus one; 0 if it is idle.
@@ -98,7 +109,7 @@ impl Gate {
     pub fn new(rules: Rules, gauge: Option<IntGauge>) -> Self {
         Self {
             rules,
-            epoch: Instant::now(),
+            epoch: clock::now(),
             gauge,
             crowded: AtomicBool::new(false),
             protected: AtomicUsize::new(0),
@@ -108,17 +119,26 @@ impl Gate {
 
     /// Admit the client at `ip`, possibly by replacing another connection.
     pub fn enter(self: &Arc<Self>, ip: IpAddr) -> Result<Pass, Busy> {
+        self.enter_as(ip, false)
+    }
+
+    /// The same for a client that may be known, and then has priority over strangers.
+    pub fn enter_as(self: &Arc<Self>, ip: IpAddr, is_known: bool) -> Result<Pass, Busy> {
         let ip = ip.to_canonical();
         let is_exempt = self.rules.exempt.iter().any(|network| network.contains(&ip));
         let mut inside = self.inside.lock();
         if !is_exempt {
             self.make_room_in_networks(&mut inside, ip)?;
         }
-        self.make_room(&mut inside, ip, is_exempt)?;
+        let is_known = is_known || is_exempt;
+        self.make_room(&mut inside, ip, is_exempt, is_known)?;
         let now_us = self.now_us();
+        inside.newest_us = now_us.max(inside.newest_us + 1);
         let seat = Arc::new(Seat {
             ip,
             is_exempt,
+            is_known,
+            since_us: inside.newest_us,
             active_us: AtomicU64::new(now_us),
             busy_us: AtomicU64::new(0),
             index: AtomicUsize::new(0),
@@ -150,7 +170,13 @@ impl Gate {
         Ok(())
     }
 
-    fn make_room(&self, inside: &mut Inside, ip: IpAddr, is_exempt: bool) -> Result<(), Busy> {
+    fn make_room(
+        &self,
+        inside: &mut Inside,
+        ip: IpAddr,
+        is_exempt: bool,
+        is_known: bool,
+    ) -> Result<(), Busy> {
         let rules = &self.rules;
         let own = inside.sites.get(&site_network(ip)).map_or(0, Vec::len);
         let may_use_all = is_exempt || own == 0;
@@ -160,10 +186,30 @@ impl Gate {
         }
         // Otherwise two sites of the same size would replace each other's connections forever.
         let least = if is_exempt || rules.replaces_idle { 1 } else { own + 2 };
-        let mut larger = inside.sizes.iter().rev().take_while(|(size, _)| *size >= least);
-        let idle = larger.find_map(|(_, site)| self.idlest(inside, *site, |_| true));
-        self.dismiss(inside, &idle.ok_or(Busy::Everywhere)?);
+        let larger = || inside.sizes.iter().rev().take_while(|(size, _)| *size >= least);
+        // A known site keeps its connections while it is within its limit.
+        let spare = larger().find_map(|(size, site)| {
+            let is_too_large = *size > rules.per_client_max.saturating_mul(2);
+            self.idlest(inside, *site, |seat| is_too_large || !seat.is_known)
+        });
+        let oldest = || match is_known {
+            // Strangers keep the reserved places.
+            true if is_exempt || inside.strangers.len() > rules.reserved => self.oldest(inside, 0),
+            false if own == 0 => self.oldest(inside, STRANGER_US),
+            true | false => None,
+        };
+        let any = || larger().find_map(|(_, site)| self.idlest(inside, *site, |_| true));
+        let may_replace_any = is_known || rules.replaces_idle || inside.strangers.is_empty();
+        let replaced = spare.or_else(oldest).or_else(|| may_replace_any.then(any)?);
+        self.dismiss(inside, &replaced.ok_or(Busy::Everywhere)?);
         Ok(())
+    }
+
+    /// The oldest connection of a stranger that has at least this age and can be replaced.
+    fn oldest(&self, inside: &Inside, age_us: u64) -> Option<Arc<Seat>> {
+        let now_us = self.now_us().max(inside.newest_us);
+        let mut old = inside.strangers.range(..=now_us.checked_sub(age_us)?).map(|(_, seat)| seat);
+        old.find(|seat| !seat.is_protected(now_us)).cloned()
     }
 
     /// The connection of a site that has been idle the longest and can be replaced.
@@ -191,6 +237,9 @@ impl Gate {
 
     fn add(&self, inside: &mut Inside, seat: &Arc<Seat>) {
         inside.all += 1;
+        if !seat.is_known {
+            inside.strangers.insert(seat.since_us, Arc::clone(seat));
+        }
         if !seat.is_exempt {
             for (network, _) in client_networks(seat.ip) {
                 *inside.networks.entry(network).or_default() += 1;
@@ -213,6 +262,7 @@ impl Gate {
             return;
         }
         inside.all -= 1;
+        inside.strangers.remove(&seat.since_us);
         if !seat.is_exempt {
             for (network, _) in client_networks(seat.ip) {
                 if let Some(count) = inside.networks.get_mut(&network) {
@@ -249,7 +299,7 @@ impl Gate {
     }
 
     fn now_us(&self) -> u64 {
-        u64::try_from(self.epoch.elapsed().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from((clock::now() - self.epoch).as_micros()).unwrap_or(u64::MAX)
     }
 }
 

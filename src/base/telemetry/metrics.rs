@@ -89,8 +89,11 @@ declare! {
     // Incoming mail.
     smtp_connections_total: counters(&["result"]),
         "SMTP connections by result: accepted, busy (no session free), network_busy (too many from \
-         one network), replaced (closed for a new client), early_talker, bad_proxy (a PROXY header \
-         is missing, invalid or not trusted)";
+         one network), shed (no processor time left), replaced (closed for a new client), \
+         early_talker, bad_proxy (a PROXY header is missing, invalid or not trusted)";
+    smtp_shedding_load: gauge(),
+        "1 if this node has turned clients away in the last 30 seconds, for lack of processor time \
+         or of sessions";
     smtp_sessions: gauge(), "Open SMTP sessions";
     smtp_replies_total: counters(&["code"]), "SMTP replies sent, by code";
     smtp_transaction_duration_seconds: histogram(TRANSACTION_SECONDS),

@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::admission::Ticket;
 use super::counters::COUNTERS;
 use super::deadline::{Deadline, Interrupt};
 use super::intake::Intake;
@@ -59,7 +60,7 @@ pub(super) async fn converse<S, I>(
     inbound: &Inbound<I>,
     stream: S,
     link: Link,
-    pass: &Pass,
+    (pass, ticket): (&Pass, Ticket),
     stop: &CancellationToken,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -81,6 +82,7 @@ pub(super) async fn converse<S, I>(
         lines: LineReader::default(),
         out: Outbox::default(),
         session: Session::new(Arc::clone(&inbound.server), client),
+        ticket,
         message: None,
         link,
         screening: Screening::default(),
@@ -112,6 +114,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     lines: LineReader,
     pub(super) out: Outbox,
     pub(super) session: Session,
+    ticket: Ticket,
     /// A message of which more chunks follow.
     pub(super) message: Option<Message<I::Draft>>,
     pub(super) link: Link,
@@ -206,6 +209,9 @@ where
         };
         let line = &self.input[..bytes - 1];
         let line = line.strip_suffix(b"\r").unwrap_or(line);
+        if !self.inbound.admission.allows(&mut self.ticket, line) {
+            return self.close(self.inbound.shed());
+        }
         let step = self.session.line(line, &context, &mut self.out);
         self.input.advance(bytes);
         if !self.session.is_chunking() {

@@ -1,6 +1,7 @@
 //! Accepts connections within their limits, and connects each socket with a
 //! [`Session`](crate::session::Session).
 
+mod admission;
 mod conversation;
 mod counters;
 mod deadline;
@@ -34,6 +35,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use admission::Admission;
 pub use etrn::Retry;
 pub use intake::{Draft, Full, Intake, NotStored};
 pub use listener::{inherit, listen};
@@ -52,6 +54,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use crate::filter::{Filters, Link, Screening};
 use crate::policy::{Policy, SpoolShares};
 use crate::session::{ServerIdentity, Session};
+use admission::Ticket;
 use counters::COUNTERS;
 use etrn::Etrn;
 use message::Filtered;
@@ -83,6 +86,8 @@ pub struct Parts<I: Intake> {
     pub tls: Option<Arc<TlsIdentity>>,
     /// Client networks without limits of their own, for which some sessions are reserved.
     pub unlimited_networks: Vec<IpNet>,
+    /// Sheds load.
+    pub admission: Admission,
     /// Load balancers, whose connections begin with a PROXY header.
     pub proxies: Vec<IpNet>,
     /// What ETRN does.
@@ -104,6 +109,7 @@ pub struct Inbound<I: Intake> {
     accepted: Accepted<<I::Draft as Draft>::Queued>,
     tls: Option<Arc<TlsIdentity>>,
     gate: Arc<Gate>,
+    admission: Admission,
     proxies: Proxies,
     etrn: Etrn,
     patient: PatientClients,
@@ -134,6 +140,7 @@ impl<I: Intake> Inbound<I> {
             accepted: parts.accepted,
             tls: parts.tls,
             gate: Arc::new(gate),
+            admission: parts.admission,
             patient: PatientClients::new(Instant::now()),
             serving: parts.serving,
             shares: parts.shares,
@@ -234,19 +241,29 @@ impl<I: Intake> Inbound<I> {
     }
 
     /// A place for the session of a client, or the reply if there is none.
-    fn enter(&self, ip: IpAddr) -> Result<Pass, Canned> {
+    fn enter(&self, ip: IpAddr) -> Result<(Pass, Ticket), Canned> {
         match self.serving.state() {
             ServingState::Serving => {}
             ServingState::Closed => return Err(canned::STOPPING),
             ServingState::Retired => return Err(canned::RETIRED),
         }
-        self.gate.enter(ip).map_err(|busy| {
-            match busy {
-                Busy::Everywhere => COUNTERS.busy.inc(),
-                Busy::Network => COUNTERS.network_busy.inc(),
+        let ticket = self.admission.admit(ip).ok_or_else(|| self.shed())?;
+        match self.gate.enter_as(ip, ticket.is_known) {
+            Ok(pass) => return Ok((pass, ticket)),
+            Err(Busy::Network) => COUNTERS.network_busy.inc(),
+            Err(Busy::Everywhere) => {
+                COUNTERS.busy.inc();
+                self.admission.record_refusal();
             }
-            canned::BUSY
-        })
+        }
+        Err(canned::BUSY)
+    }
+
+    /// Count a client that is not admitted. Returns the reply.
+    fn shed(&self) -> Canned {
+        COUNTERS.shed.inc();
+        self.admission.record_refusal();
+        canned::OVERLOADED
     }
 
     /// Reply to a client without a session, and close. One small write into an empty buffer never
@@ -331,7 +348,6 @@ async fn accept_until<I: Intake>(
             () = &mut stopped => return,
             accepted = listener.accept() => accepted,
         };
-        turn::count_command().await;
         while sessions.try_join_next().is_some() {}
         match accepted {
             Ok((stream, peer)) => {
@@ -383,10 +399,10 @@ fn admit<I: Intake>(
         return;
     }
     match inbound.enter(ip) {
-        Ok(pass) => {
+        Ok(admitted) => {
             let (inbound, stop, link) = (Arc::clone(inbound), stop.clone(), link(&stream, peer));
             sessions.spawn(async move {
-                converse(&inbound, stream, link, &pass, &stop).await;
+                converse(&inbound, stream, link, admitted, &stop).await;
             });
         }
         Err(reply) => inbound.turn_away(ip, stream, reply),
@@ -417,8 +433,8 @@ async fn serve_proxied<I: Intake>(
         }
         Some(Ok(Start::Header { link, has_more: false })) => {
             match inbound.enter(link.client.ip().to_canonical()) {
-                Ok(pass) => {
-                    return converse(&inbound, stream, link, &pass, &stop).await;
+                Ok(admitted) => {
+                    return converse(&inbound, stream, link, admitted, &stop).await;
                 }
                 Err(reply) => (link.client, reply),
             }
@@ -432,10 +448,11 @@ async fn converse<I: Intake>(
     inbound: &Inbound<I>,
     stream: TcpStream,
     link: Link,
-    pass: &Pass,
+    (pass, ticket): (Pass, Ticket),
     stop: &CancellationToken,
 ) {
-    let session = std::pin::pin!(conversation::converse(inbound, stream, link, pass, stop));
+    let session = conversation::converse(inbound, stream, link, (&pass, ticket), stop);
+    let session = std::pin::pin!(session);
     if let Err(panic) = panics::contain_future(session).await {
         tracing::error!(client = %pass.ip(), "closing a session: {panic}");
     }

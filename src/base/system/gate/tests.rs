@@ -125,3 +125,20 @@ fn only_busy_connections_keep_their_place_if_idle_ones_are_replaced() {
     drop((first, second, third, exempt, last));
     assert_eq!((gate.inside.lock().all, gate.protected.load(Ordering::Relaxed)), (0, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn strangers_from_many_networks_lock_out_neither_known_clients_nor_other_strangers() {
+    let gate = gate(Rules { reserved: 2, ..rules(10, 64) });
+    let site = |n: usize| ip(&format!("2001:db8:{n}::1"));
+    let strangers: Vec<Pass> = (0..10).map(|n| gate.enter(site(n)).unwrap()).collect();
+    let known: Vec<Pass> =
+        (0..10).filter_map(|_| gate.enter_as(ip("192.0.2.1"), true).ok()).collect();
+    assert_eq!(known.len(), 8, "strangers keep the reserved places");
+    assert!(strangers[..8].iter().all(is_dismissed));
+    assert_eq!(gate.enter(site(10)).err(), Some(Busy::Everywhere));
+    tokio::time::advance(std::time::Duration::from_secs(11)).await;
+    let _late = gate.enter(site(10)).unwrap();
+    assert!(is_dismissed(&strangers[8]) && !known.iter().any(is_dismissed));
+    let _other = gate.enter_as(ip("198.51.100.1"), true).unwrap();
+    assert_eq!(known.iter().filter(|pass| is_dismissed(pass)).count(), 1);
+}

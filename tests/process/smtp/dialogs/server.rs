@@ -7,13 +7,14 @@ use std::{fmt, io};
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::Envelope;
+use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_cluster::{
     Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
     UnixTime,
 };
 use mxfleet_inbound::connection::{
-    CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving, TlsIdentity, listen,
-    serve,
+    Admission, CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving,
+    TlsIdentity, listen, serve,
 };
 use mxfleet_inbound::filter::{Pieces, whole};
 use mxfleet_inbound::policy::Policy;
@@ -141,6 +142,7 @@ impl Server {
             accepted: Arc::new(move |message| sink.lock().push(message)),
             tls: setup.tls.then(|| Arc::new(certificate(dir.path()))),
             unlimited_networks: Vec::new(),
+            admission: Admission::new(KnownNetworks::default(), Vec::new()),
             proxies: Vec::new(),
             retry: Arc::new(|_, _| Box::pin(async {})),
             shares: None,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::Write as _;
-use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{JoinHandle, scope, spawn};
@@ -12,21 +12,22 @@ use socket2::{Domain, Socket, Type};
 
 use crate::support::disk::Disk;
 use crate::support::fixtures::hostile::{CONTROL, Relay, USER};
+use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::network::Network;
 use crate::support::node::{Node, Setup, http_get};
 use crate::support::process::raise_open_files;
 use crate::support::sink::Sink;
 use crate::support::smtp::{Smtp, stuffed};
-use crate::support::{SOON, message};
+use crate::support::{SOON, eventually, message};
 
 const MIB: usize = 1024 * 1024;
 /// HTTP requests whose body is never sent.
 const FORMS: usize = 600;
 
 /// Connect from a local address.
-fn connect_from(address: Ipv6Addr, server: SocketAddr) -> TcpStream {
-    let socket = Socket::new(Domain::IPV6, Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddr::from((address, 0)).into()).unwrap();
+fn connect_from(address: impl Into<IpAddr>, server: SocketAddr) -> TcpStream {
+    let socket = Socket::new(Domain::for_address(server), Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::new(address.into(), 0).into()).unwrap();
     socket.connect(&server.into()).unwrap();
     socket.into()
 }
@@ -175,10 +176,49 @@ fn clients_with_many_sessions_lose_some_to_new_clients() {
         !client.is_silent(Duration::from_millis(1)) && client.reply().is(421, "4.7.0")
     };
     let all = many.len();
-    crate::support::eventually("the clients with the most sessions lose some", SOON, || {
+    eventually("the clients with the most sessions lose some", SOON, || {
         many.retain_mut(|client| !is_replaced(client));
         all - many.len() >= 30
     });
+}
+
+/// Whether this client is greeted while strangers from many networks hold all sessions.
+fn is_served_in_a_flood(node: &Node, client: [u8; 4]) -> bool {
+    let mut strangers = Vec::new();
+    let is_full = (10..250).any(|network| {
+        let mut stranger = Smtp::over(connect_from([127, network, 0, 1], node.smtp()));
+        let code = stranger.reply().code;
+        strangers.push(stranger);
+        code == 421
+    });
+    assert!(is_full);
+    Smtp::over(connect_from(client, node.smtp())).reply().code == 220
+}
+
+#[test]
+fn a_sender_stays_known_after_a_restart_and_on_a_new_host() {
+    const SENDER: [u8; 4] = [127, 9, 9, 9];
+    let setup = |name| {
+        let limits = vec![("sessions_max", "20".to_owned())];
+        Setup { limits, count_loopback: true, ..on_loopback(name) }
+    };
+    let (sink, mut fleet) = (Sink::start(), Fleet::with(&[setup("mx1")]));
+    let first = &mut fleet.nodes[0];
+    first.serve("acme.test", &sink.route());
+    // The sender has no SPF record.
+    first.admin(&["settings", "set", "filter.authentication", "needed"]);
+    let mut client = Smtp::over(connect_from(SENDER, first.smtp()));
+    assert_eq!((client.reply().code, client.command("EHLO client.test").code), (220, 250));
+    assert_eq!(client.deliver("s@client.test", &["a@acme.test"], CONTROL.as_bytes()).code, 250);
+    drop(client);
+    first.await_empty_queue(SOON);
+    assert!(first.terminate().success());
+    first.restart();
+    fleet.join(&setup("mx2"));
+    for node in &fleet.nodes {
+        eventually("a session for the known sender", SOON, || is_served_in_a_flood(node, SENDER));
+        assert!(!is_served_in_a_flood(node, [127, 8, 8, 8]));
+    }
 }
 
 #[test]

@@ -1,0 +1,116 @@
+//! Load shedding: known senders are served first when the host cannot serve everybody.
+//!
+//! The others are answered 421 before TLS, which costs a thirtieth of a session. This file measures
+//! the lag and keeps the state; `shedder.rs` decides.
+
+mod shedder;
+
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use ipnet::IpNet;
+use mxfleet_base::smtp::command::{self, Command};
+use mxfleet_base::system::clock::{self, wall_time};
+use mxfleet_base::system::known_networks::KnownNetworks;
+use parking_lot::Mutex;
+
+use self::shedder::Shedder;
+
+/// The pause between two measurements of the lag.
+const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
+/// The host counts as overloaded for this time after it has turned a client away.
+const SHOWN_FOR: Duration = Duration::from_secs(30);
+
+/// Admits clients. Clones share their state.
+#[derive(Debug, Clone)]
+pub struct Admission(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    known: KnownNetworks,
+    exempt: Vec<IpNet>,
+    shedder: Mutex<Shedder>,
+    refused_at: Mutex<Option<Instant>>,
+}
+
+/// What a session may do without being admitted again.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ticket {
+    client: IpAddr,
+    pub(super) is_known: bool,
+    /// It was admitted during an overload, and has not begun a message since.
+    is_valid: bool,
+}
+
+impl Admission {
+    /// Clients in `exempt` networks are always admitted.
+    pub fn new(known: KnownNetworks, exempt: Vec<IpNet>) -> Self {
+        let (shedder, refused_at) = (Mutex::new(Shedder::new(clock::now())), Mutex::default());
+        Self(Arc::new(Inner { known, exempt, shedder, refused_at }))
+    }
+
+    /// Measure the lag forever. This must run on the runtime of the sessions.
+    pub async fn run(self) {
+        loop {
+            let due = clock::now() + SAMPLE_PAUSE;
+            tokio::time::sleep_until(due.into()).await;
+            wait_behind_all_tasks().await;
+            let (mut shedder, now) = (self.0.shedder.lock(), clock::now());
+            shedder.observe(now - due, now);
+        }
+    }
+
+    /// Whether clients were turned away lately, for lack of processor time or of sessions.
+    pub fn is_overloaded(&self) -> bool {
+        self.0.refused_at.lock().is_some_and(|at| clock::now() - at < SHOWN_FOR)
+    }
+
+    /// A client is turned away because the host is overloaded.
+    pub(super) fn record_refusal(&self) {
+        if !self.is_overloaded() {
+            tracing::warn!("this host is overloaded: some clients get 421, known senders last");
+        }
+        *self.0.refused_at.lock() = Some(clock::now());
+    }
+
+    /// Admit a new connection, or not.
+    pub(super) fn admit(&self, client: IpAddr) -> Option<Ticket> {
+        let is_exempt = self.0.exempt.iter().any(|network| network.contains(&client));
+        let is_known = is_exempt || self.0.known.contains(client, wall_time());
+        let mut shedder = self.0.shedder.lock();
+        let is_admitted = is_exempt || shedder.admit(client, is_known, clock::now());
+        is_admitted.then(|| Ticket { client, is_known, is_valid: shedder.is_shedding() })
+    }
+
+    /// Whether a session may go on with this line. A handshake or a message needs a ticket, or a
+    /// flood could use connections that it has opened before, and keep them.
+    pub(super) fn allows(&self, ticket: &mut Ticket, line: &[u8]) -> bool {
+        let is_mail = match line.first().map(u8::to_ascii_uppercase) {
+            Some(b'M') => true,
+            Some(b'S') if matches!(command::parse(line, false), Ok(Command::StartTls)) => false,
+            Some(_) | None => return true,
+        };
+        if !ticket.is_valid {
+            let Some(new) = self.admit(ticket.client) else { return false };
+            *ticket = new;
+        }
+        ticket.is_valid &= !is_mail;
+        true
+    }
+}
+
+/// Unlike `yield_now`, which tokio may resume first, this joins the end of the run queue.
+async fn wait_behind_all_tasks() {
+    let mut has_waited = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

@@ -37,6 +37,10 @@ pub struct Recipient {
     /// another name, and could not find that out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_local: bool,
+    /// When it was accepted, it was neither listed nor verified, and had not received mail. So it
+    /// may be a guess.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unknown: bool,
 }
 
 impl Recipient {
@@ -52,6 +56,7 @@ impl Recipient {
             owner,
             has_own_mx: false,
             is_local: false,
+            is_unknown: false,
         }
     }
 

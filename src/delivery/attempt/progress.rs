@@ -86,6 +86,13 @@ impl Progress {
         self.deferred.contains(&recipient)
     }
 
+    /// Whether a new attempt would go on where this one is: every reply was final, and the server
+    /// has shown no limit that would be forgotten.
+    pub fn can_pause(&self) -> bool {
+        let Observed { recipients_max, form, .. } = self.server;
+        self.deferred.is_empty() && recipients_max.is_none() && form == Form::default()
+    }
+
     /// Decide what follows a transaction.
     pub fn advance(&mut self, judged: &AttemptResults) -> NextStep {
         self.server.recipients_max = recipients_max(judged).or(self.server.recipients_max);

@@ -132,6 +132,12 @@ impl<I: Id> Schedule<I> {
         Next::Idle
     }
 
+    /// Whether other jobs wait for the server of a connection.
+    pub(crate) fn has_rivals(&self, permit: &Permit) -> bool {
+        let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
+        server.is_some_and(|server| !server.waiting.is_empty())
+    }
+
     fn idle(&mut self, permit: &Permit) {
         let Some(server) = server_at(&self.open, permit) else { return };
         self.idle.insert(permit.serial);

@@ -11,9 +11,10 @@ use super::heap::{Heap, Order};
 use super::job::{Lane, Slab};
 use super::terms::{Addressing, Limit};
 use super::time::ScheduleTime;
+use super::turns::Turns;
 
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
-const TURNS: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
+const LANES: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
 
 /// Number of deferred jobs from which on the server is the cause, and not one of the messages.
 const DEFERRED_MIN: usize = 3;
@@ -42,12 +43,16 @@ pub(super) struct DestinationQueue {
     waiting: Heap,
     blocked: Heap,
     age: Heap,
-    turn: usize,
+    /// The position in [`LANES`] of the lane that is served next.
+    next_lane: usize,
+    pub(super) turns: Turns,
     /// When the last pause after an unconfirmed delivery ends.
     pub(super) unconfirmed_until: ScheduleTime,
     pub(super) held: u32,
     pub(super) running: u32,
     pub(super) recipients: u64,
+    /// Those of them whose jobs are for unknown recipients.
+    pub(super) unknown: u64,
     /// The number of messages by the host that accepted them; nearly always one host.
     pub(super) origins: Vec<(HostId, u32)>,
     /// Total size of the messages.
@@ -81,11 +86,13 @@ impl DestinationQueue {
             waiting: Heap::new(Order::Lane(Lane::Waiting)),
             blocked: Heap::new(Order::Lane(Lane::Blocked)),
             age: Heap::new(Order::Age),
-            turn: 0,
+            next_lane: 0,
+            turns: Turns::default(),
             unconfirmed_until: ScheduleTime::EPOCH,
             held: 0,
             running: 0,
             recipients: 0,
+            unknown: 0,
             origins: Vec::new(),
             bytes: 0,
             connections: 0,
@@ -139,10 +146,10 @@ impl DestinationQueue {
         now: ScheduleTime,
         is_probe: bool,
     ) -> Option<u32> {
-        for step in 0..TURNS.len() {
-            let turn = (self.turn + step) % TURNS.len();
-            if let Some(slot) = self.head(slab, TURNS[turn], now, is_probe) {
-                self.turn = (turn + 1) % TURNS.len();
+        for step in 0..LANES.len() {
+            let lane = (self.next_lane + step) % LANES.len();
+            if let Some(slot) = self.head(slab, LANES[lane], now, is_probe) {
+                self.next_lane = (lane + 1) % LANES.len();
                 return Some(slot);
             }
         }

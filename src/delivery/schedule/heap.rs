@@ -9,7 +9,7 @@ use super::time::ScheduleTime;
 /// The order of a heap, which also selects the position that a job stores for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// One lane: `Waiting` and `Blocked` by due time, the others by ID.
+    /// One lane: `Waiting` and `Blocked` by due time, the others by turn, and then by ID.
     Lane(Lane),
     /// All jobs of a destination that may expire, by ID, which is by age.
     Age,
@@ -114,11 +114,12 @@ impl Heap {
         self.key(slab, self.slots[a]).cmp(&self.key(slab, self.slots[b]))
     }
 
-    fn key<'a, K>(&self, slab: &'a Slab<K>, slot: u32) -> (ScheduleTime, &'a K) {
+    fn key<'a, K>(&self, slab: &'a Slab<K>, slot: u32) -> (ScheduleTime, u32, &'a K) {
         let job = &slab[slot];
         match self.order {
-            Order::Lane(Lane::Waiting | Lane::Blocked) => (job.due_at, &job.id),
-            Order::Lane(_) | Order::Age => (ScheduleTime::EPOCH, &job.id),
+            Order::Lane(Lane::Waiting | Lane::Blocked) => (job.due_at, 0, &job.id),
+            Order::Lane(_) => (ScheduleTime::EPOCH, job.turn.number(), &job.id),
+            Order::Age => (ScheduleTime::EPOCH, 0, &job.id),
         }
     }
 

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use super::time::ScheduleTime;
+use super::turns::Turn;
 
 /// Indexes of recipients in the message's envelope; never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,6 +102,7 @@ pub(super) struct Job<K> {
     pub(super) age_position: u32,
     /// Size of the message. Larger ones than 4 GiB are not accepted.
     pub(super) bytes: u32,
+    pub(super) turn: Turn,
 }
 
 /// The job has several recipients, which are in [`Slab::many`]. No index is this high.
@@ -139,7 +141,8 @@ impl<K> Slab<K> {
     ) -> u32 {
         let place = Place::new(Lane::Running, 0);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let row = Job { id, due_at, destination, recipient: MANY, place, age_position: 0, bytes };
+        let (recipient, turn) = (MANY, Turn::default());
+        let row = Job { id, due_at, destination, recipient, place, age_position: 0, bytes, turn };
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.rows[slot as usize] = row;

@@ -62,12 +62,13 @@ impl<I: Id> Jobs<I> {
         lane: Lane,
         due_at: ScheduleTime,
     ) -> bool {
-        let Arrival { id, recipients, bytes, .. } = arrival;
+        let Arrival { id, recipients, bytes, flow, .. } = arrival;
         if self.index.find(&self.slab, id, number).is_some() {
             return false;
         }
         let Some(destination) = self.destinations.get_mut(number) else { return false };
-        destination.recipients += recipients.as_slice().len() as u64;
+        let count = recipients.as_slice().len();
+        let turn = destination.turns.assign(flow, count, bytes, destination.due() == 0);
         match destination.origins.iter_mut().find(|(host, _)| *host == id.origin()) {
             Some((_, messages)) => *messages += 1,
             None => destination.origins.push((id.origin(), 1)),
@@ -75,8 +76,26 @@ impl<I: Id> Jobs<I> {
         let slot = self.slab.insert(id, number, recipients, bytes, due_at);
         destination.bytes += u64::from(self.slab[slot].bytes);
         self.index.insert(&self.slab, slot);
+        self.slab[slot].turn = turn;
         destination.enter(&mut self.slab, slot, lane);
+        self.count_recipients(slot, u64::saturating_add);
         true
+    }
+
+    /// Add the recipients of a job to the counts of its destination, or subtract them.
+    fn count_recipients(&mut self, slot: u32, change: fn(u64, u64) -> u64) {
+        let (job, count) = (&self.slab[slot], self.slab.recipient_count(slot));
+        let Some(queue) = self.destinations.get_mut(job.destination) else { return };
+        queue.recipients = change(queue.recipients, count);
+        if job.turn.is_unknown() {
+            queue.unknown = change(queue.unknown, count);
+        }
+    }
+
+    /// The queued recipients of a destination's jobs in [`Flow::Unknown`](super::Flow::Unknown).
+    pub fn unknown_recipients(&self, destination: &Destination) -> u64 {
+        let queue = self.numbers.get(destination).and_then(|at| self.destinations.get(*at));
+        queue.map_or(0, |queue| queue.unknown)
     }
 
     /// Move a job to another lane.
@@ -136,17 +155,15 @@ impl<I: Id> Jobs<I> {
     }
 
     pub(super) fn set_recipients(&mut self, slot: u32, recipients: Recipients) {
-        if let Some(destination) = self.destinations.get_mut(self.slab[slot].destination) {
-            destination.recipients -= self.slab.recipient_count(slot);
-            destination.recipients += recipients.as_slice().len() as u64;
-        }
+        self.count_recipients(slot, u64::saturating_sub);
         self.slab.set_recipients(slot, recipients);
+        self.count_recipients(slot, u64::saturating_add);
     }
 
     pub(super) fn remove(&mut self, slot: u32) {
+        self.count_recipients(slot, u64::saturating_sub);
         if let Some(destination) = self.destinations.get_mut(self.slab[slot].destination) {
             destination.leave(&mut self.slab, slot);
-            destination.recipients -= self.slab.recipient_count(slot);
             destination.bytes -= u64::from(self.slab[slot].bytes);
             destination.origins.retain_mut(|(host, messages)| {
                 *messages -= u32::from(*host == self.slab[slot].id.origin());

@@ -13,7 +13,8 @@
 //! A [`Ticket`] exists for each running job and for no other.
 //!
 //! **Invariant:** a server never waits for another, unless all connections of the node are in use.
-//! Then each gets a fair share. The destinations of one server take turns.
+//! Then each gets a fair share. The destinations of one server take turns, and so do the
+//! mailboxes of one destination (`turns.rs`).
 
 mod backup;
 mod concurrency;
@@ -39,6 +40,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod time;
+mod turns;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
@@ -69,6 +71,7 @@ pub use sweep::Swept;
 pub use terms::{
     Addressing, Arrival, Bounds, DeferredBy, Due, Id, Limit, Next, Permit, Rest, Start, Ticket,
 };
+pub use turns::Flow;
 
 /// The queued jobs, and the connections that deliver them.
 #[derive(Debug)]
@@ -276,6 +279,7 @@ impl<I: Id> Schedule<I> {
         let destination = self.jobs.destinations.get_mut(number)?;
         let slot = destination.choose(&self.jobs.slab, now, is_probe)?;
         destination.started_at = now;
+        destination.turns.begin(self.jobs.slab[slot].turn);
         Some(self.jobs.start(slot))
     }
 }

@@ -8,7 +8,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
 
-use super::Recipients;
+use super::{Flow, Recipients};
 
 /// Limits of the schedule.
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +76,8 @@ pub struct Arrival<'a, I> {
     pub recipients: Recipients,
     /// Size of the message.
     pub bytes: u64,
+    /// The jobs that it shares its turns with.
+    pub flow: Flow,
     /// When the job is due.
     pub due: Due,
     /// Limits the connections.

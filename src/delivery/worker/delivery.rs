@@ -145,7 +145,7 @@ impl Engine {
             judged.untried.extend(later);
             let goes_on = match progress.advance(&judged) {
                 NextStep::Finish => false,
-                NextStep::SameServer => true,
+                NextStep::SameServer => !self.gives_way(permit, servers, &progress, &tried),
                 NextStep::NextServer => servers.leave(&mut tried).await,
             };
             if let Some((_, earlier)) = last.take() {
@@ -173,6 +173,19 @@ impl Engine {
         }
         job.message = Some(message);
         self.end_without_attempt(permit, job, tried).await
+    }
+
+    /// Whether a message lets other mail go first before it gets another connection. With a
+    /// thousand unknown recipients it needs over a hundred.
+    fn gives_way(
+        &self,
+        permit: &Permit,
+        servers: &mut Servers,
+        progress: &Progress,
+        tried: &Tried,
+    ) -> bool {
+        let is_used_up = !tried.has_moved && servers.reusable(tried, u32::MAX).is_none();
+        is_used_up && progress.can_pause() && self.lock().schedule.has_rivals(permit)
     }
 
     /// No server has been offered the message.

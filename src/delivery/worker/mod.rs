@@ -56,7 +56,7 @@ use crate::attempt::ReturnPaths;
 use crate::client::Client;
 use crate::health::ServerHealth;
 use crate::route::{Router, has_same_smarthost, is_unchanged};
-use crate::schedule::{Arrival, Bounds, Due, Limit, Permit, Recipients, Schedule};
+use crate::schedule::{Arrival, Bounds, Due, Flow, Limit, Permit, Recipients, Schedule};
 use delays::DelaySearch;
 use expiry::Expiry;
 
@@ -301,16 +301,19 @@ impl Engine {
         let (id, bytes) = (queued.id, queued.bytes);
         let due = if queued.hold.is_held() { Due::Held } else { Due::Fresh };
         let destinations = envelope.by_destination(|_| true);
+        let delimiters = view.settings().get(settings::recipient::DELIMITER);
+        let flows = destinations.iter().map(|(_, to)| Flow::of(&envelope, to, delimiters));
+        let flows: Vec<Flow> = flows.collect();
         let suspended = self.update(|state, now| {
             let (mut jobs, mut suspended) = (0, Vec::new());
-            for (destination, recipients) in &destinations {
+            for ((destination, recipients), flow) in destinations.iter().zip(flows) {
                 let error = state.schedule.error_of(destination);
                 if let Some(error) = error.filter(|_| !queued.hold.is_held()) {
                     suspended.push((recipients, error));
                 }
                 let Some(recipients) = Recipients::new(recipients) else { continue };
                 let limit = limit(&view, destination);
-                let arrival = Arrival { id, destination, recipients, bytes, due, limit };
+                let arrival = Arrival { id, destination, recipients, bytes, flow, due, limit };
                 jobs += u32::from(state.schedule.add(arrival, now));
             }
             state.keep_fresh(queued, jobs, &destinations, now);

@@ -12,7 +12,7 @@ use mxfleet_spool::{
 };
 
 use super::{Engine, QueueManager, limit};
-use crate::schedule::{Arrival, Due, Recipients, Removal};
+use crate::schedule::{Arrival, Due, Flow, Recipients, Removal};
 
 /// Generated mail waits this long at startup if the message that it responds to is still queued.
 /// That message is completed first, so that another crash does not generate the mail again.
@@ -133,7 +133,8 @@ impl Engine {
                     false => Due::At(now + wait.min(retry_max.saturating_mul(2)).max(pause)),
                 };
                 let (id, bytes, limit) = (entry.id, entry.bytes, limit(&view, destination));
-                let arrival = Arrival { id, destination, recipients, bytes, due, limit };
+                let flow = Flow::Recovered;
+                let arrival = Arrival { id, destination, recipients, bytes, flow, due, limit };
                 state.schedule.add(arrival, now);
             }
         });

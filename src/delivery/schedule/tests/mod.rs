@@ -20,6 +20,7 @@ mod stalled;
 mod suspended;
 mod suspension;
 mod sweep;
+mod turns;
 
 pub(super) static REFUSED: LazyLock<Failure> = LazyLock::new(|| failure("refused"));
 
@@ -53,11 +54,15 @@ impl World {
     }
 
     fn add(&mut self, domain: &str, due: Due) -> u32 {
+        self.add_to(domain, due, Flow::Recovered, &[0])
+    }
+
+    fn add_to(&mut self, domain: &str, due: Due, flow: Flow, recipients: &[u32]) -> u32 {
         let id = self.next_id;
         self.next_id += 1;
-        let recipients = Recipients::One(0);
+        let recipients = Recipients::new(recipients).unwrap();
         let (destination, bytes, limit) = (&domain.into(), 10, Limit::Default(20));
-        let arrival = Arrival { id, destination, recipients, bytes, due, limit };
+        let arrival = Arrival { id, destination, recipients, bytes, flow, due, limit };
         assert!(self.schedule.add(arrival, self.now));
         id
     }
@@ -181,7 +186,8 @@ fn a_message_is_queued_once_for_each_of_its_destinations() {
     let mut add = |destination: &Destination| {
         let recipients = Recipients::One(1);
         let (bytes, due, limit) = (10, Due::Fresh, Limit::Default(1));
-        let arrival = Arrival { id, destination, recipients, bytes, due, limit };
+        let arrival =
+            Arrival { id, destination, recipients, bytes, flow: Flow::Recovered, due, limit };
         world.schedule.add(arrival, world.now)
     };
     assert!(add(&"b.test".into()));
@@ -195,7 +201,15 @@ fn a_job_keeps_only_its_remaining_recipients() {
     let mut world = World::new(100);
     let recipients = Recipients::new(&[0, 1, 2]).unwrap();
     let (destination, limit) = (&"a.test".into(), Limit::Default(1));
-    let arrival = Arrival { id: 9, destination, recipients, bytes: 10, due: Due::Fresh, limit };
+    let arrival = Arrival {
+        id: 9,
+        destination,
+        recipients,
+        bytes: 10,
+        flow: Flow::Recovered,
+        due: Due::Fresh,
+        limit,
+    };
     world.schedule.add(arrival, world.now);
     let (permit, ticket) = world.open_one();
     assert_eq!(ticket.recipients.as_slice(), [0, 1, 2]);
@@ -227,6 +241,7 @@ fn a_job_uses_at_most_seventy_bytes() {
     let mut schedule = Schedule::new(&BOUNDS, now, 1);
     for n in 0..JOBS {
         let arrival = Arrival {
+            flow: Flow::Recovered,
             id: mxfleet_spool::EntryId::new(n.into(), 1).unwrap(),
             destination: &"a.test".into(),
             recipients: Recipients::One(0),

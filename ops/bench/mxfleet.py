@@ -9,6 +9,9 @@ from pathlib import Path
 from processes import TARGET, TICK, output, stat, tree, wait_for
 from servers import SINK, Server
 
+# For benches of the blacklist, whose traffic looks like a dictionary attack.
+UNLIMITED_GUESSES = "guesses_queued_max = 1000000000\nguesses_per_hour_max = 1000000000\n"
+
 
 def is_ready(http):
     try:
@@ -46,7 +49,7 @@ deliveries = "{self.folder}/deliveries.log"
 [limits]
 session_errors_max = 1000000000
 session_commands_max = 1000000000
-""")
+{UNLIMITED_GUESSES}""")
 
     def command(self):
         return [self.program, "run", "--config", self.folder / "mxfleet.toml"]
@@ -109,10 +112,14 @@ class DevFleet:
 
     def advertise(self, number, port):
         """Restart a node that other nodes reach at this port."""
-        node = self.nodes[number]
+        self.configure(number, "cluster", f'advertise = "127.0.0.1:{port}"\n')
+
+    def configure(self, number, section, lines):
+        """Restart a node with more lines in a section of its configuration."""
+        node, heading = self.nodes[number], f"[{section}]\n"
         config = Path(node["config"])
-        config.write_text(config.read_text().replace(
-            "[cluster]\n", f'[cluster]\nadvertise = "127.0.0.1:{port}"\n'))
+        before, _, after = config.read_text().partition(heading)
+        config.write_text(before + heading + lines + after)
         os.kill(node["pid"], signal.SIGTERM)
         wait_for("the node to stop", lambda: not Path(f"/proc/{node['pid']}").exists())
         with open(self.folder.with_suffix(".log"), "ab") as log:

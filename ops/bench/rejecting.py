@@ -5,7 +5,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from mxfleet import DevFleet
+from mxfleet import UNLIMITED_GUESSES, DevFleet
 from processes import wait_for
 from servers import SINK
 from table import SERVERS, alternate, row, rows
@@ -67,6 +67,8 @@ def count(rate):
         fleet = DevFleet(Path(folder) / "dev")
         try:
             fleet.start()
+            for number in range(3):
+                fleet.configure(number, "limits", UNLIMITED_GUESSES)
             fleet.admin(0, "domain", "add", "count.test", "--customer", "demo", "--route",
                         f"127.0.0.1:{port}", "--blacklist-threshold", "1")
             time.sleep(1)  # until all nodes know the domain

@@ -33,7 +33,7 @@ use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::callout::{self, Callout};
 use mxfleet_inbound::connection::{self, Accepted, Admission, Inbound, Serving, TlsIdentity};
 use mxfleet_inbound::filter::Filters;
-use mxfleet_inbound::policy::{Policy, RejectionMonitor, SpoolShares};
+use mxfleet_inbound::policy::{Guesses, Policy, RejectionMonitor, SpoolShares};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_reports::trace::Trace;
 use mxfleet_service::customers::mail::Mailer;
@@ -159,8 +159,8 @@ impl Node {
         let probes = probes(config, &cluster, router.clone(), &dns)?;
         let callout =
             callout(client.clone(), &cluster, router.clone(), &queue, &blacklist, &limits);
-        let policy = policy(&cluster, hostname, &limits, callout).with_webhook(webhook.is_some());
-        let policy = Arc::new(policy);
+        let policy = policy(&cluster, hostname, &limits, callout, queue.clone());
+        let policy = Arc::new(policy.with_webhook(webhook.is_some()));
         let admission = Admission::new(known, config.smtp.exempt_networks.clone());
         let serving = Serving::default();
         let mailer = Mailer {
@@ -403,10 +403,17 @@ fn allowed_addresses(config: &Config) -> AllowedAddresses {
     AllowedAddresses { networks, is_test: config.delivery.allow_loopback_routes }
 }
 
-fn policy(cluster: &Cluster, hostname: &str, limits: &Limits, callout: Callout) -> Policy {
+fn policy(
+    cluster: &Cluster,
+    hostname: &str,
+    limits: &Limits,
+    callout: Callout,
+    queue: QueueManager,
+) -> Policy {
+    let guesses = Guesses::new(limits, Box::new(move |to| queue.queued_guesses(to)));
     let monitor = RejectionMonitor::new(limits.rejections_window, Instant::now());
     let policy = Policy::new(cluster.clone(), vec![hostname.to_owned()]);
-    policy.with_monitor(monitor).with_callout(callout)
+    policy.with_monitor(monitor).with_callout(callout).with_guesses(guesses)
 }
 
 fn spool_shares(

@@ -77,6 +77,7 @@ mod smtp {
     mod callout;
     mod dialogs;
     mod etrn;
+    mod guesses;
     mod hostile {
         mod chunking;
         mod dialog;

@@ -29,13 +29,15 @@ impl Postfix {
 
     /// Accept mail for all users, and send bounces for unknown ones to this server later.
     pub fn that_takes_all(domain: &str, users: &[&str], reports_to: SocketAddr) -> Self {
-        let (ip, port) = (reports_to.ip(), reports_to.port());
-        let more = format!(
-            "smtpd_reject_unlisted_recipient = no\nsmtpd_delay_open_until_valid_rcpt = no\n\
-             relayhost = [{ip}]:{port}\nsmtp_host_lookup = native\n\
-             minimal_backoff_time = 1s\nmaximal_backoff_time = 2s\nqueue_run_delay = 1s\n"
-        );
-        Self::with(domain, users, &more)
+        let more = "smtpd_reject_unlisted_recipient = no\nsmtpd_delay_open_until_valid_rcpt = no\n";
+        Self::with(domain, users, &(relay_host(reports_to) + more))
+    }
+
+    /// A sender, which takes mail for any domain and sends it to this server.
+    pub fn that_relays_to(server: SocketAddr) -> Self {
+        let more =
+            "mynetworks = 127.0.0.0/8\nsmtpd_relay_restrictions = permit_mynetworks, reject\n";
+        Self::with("sender.test", &[], &(relay_host(server) + more))
     }
 
     /// A relay for `domain` that asks these milters.
@@ -255,5 +257,14 @@ fn master_cf(address: SocketAddr) -> String {
          virtual unix - n n - - virtual\n\
          anvil unix - - n - 1 anvil\n\
          postlog unix-dgram n - n - 1 postlogd\n"
+    )
+}
+
+/// The settings that send all other mail to this server, with retries after a second or two.
+fn relay_host(server: SocketAddr) -> String {
+    let (ip, port) = (server.ip(), server.port());
+    format!(
+        "relayhost = [{ip}]:{port}\nsmtp_host_lookup = native\n\
+         minimal_backoff_time = 1s\nmaximal_backoff_time = 2s\nqueue_run_delay = 1s\n"
     )
 }

@@ -281,6 +281,16 @@ limits! {
     /// Pause in callouts to a server that did not answer, so that clients do not wait for it.
     callout_pause: Duration = 30 * SECOND, Duration::ZERO..;
 
+    // Guessed recipients.
+    /// Queued unknown recipients of a domain whose server rejects most of them; more are answered
+    /// 450. Known senders may use twice as many. If the server defers them, or is slow to answer, the
+    /// limit is ten times as high.
+    guesses_queued_max: u64 = 1000, 1..;
+    /// Unknown recipients of such a domain that are accepted in an hour, a quarter of them at once;
+    /// more are answered 450. Known senders are counted separately. Each costs a request to the
+    /// customer's server, and 1.5 KB in the trace and the log.
+    guesses_per_hour_max: u32 = 20_000, 4..;
+
     // Trace, logs and VERP reports.
     /// Events waiting to be written to the trace; more are dropped and counted.
     trace_events_max: usize = 50_000, 1..;

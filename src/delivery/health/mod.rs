@@ -6,6 +6,7 @@
 //! | `senders.rs` | domain | Senders that were turned away | Rule 11, a suspension, an incident |
 //! | `recipients.rs` | domain | Refused recipients, slow messages | An incident |
 //! | `uncounted.rs` | domain | Rejections that do not count | A line in `domain show` |
+//! | `unknown.rs` | domain | Results for unknown recipients | Guesses are deferred at RCPT |
 //! | `addresses.rs` | address | Failed connections | Another address is tried first |
 //! | `workarounds.rs` | name and address | What helped | The next dialog begins with it |
 //!
@@ -18,6 +19,7 @@ mod saved;
 mod senders;
 mod streak;
 mod uncounted;
+mod unknown;
 mod workarounds;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -34,6 +36,8 @@ use self::recipients::RecipientHistory;
 use self::saved::Saved;
 use self::senders::SenderHistory;
 use self::uncounted::Uncounted;
+pub(crate) use self::unknown::Reception;
+use self::unknown::UnknownResults;
 use self::workarounds::Known;
 use crate::verdict::{Reason, Verdict};
 
@@ -64,6 +68,7 @@ struct DomainHistory {
     senders: SenderHistory,
     recipients: RecipientHistory,
     uncounted: Uncounted,
+    unknown: UnknownResults,
 }
 
 impl ServerHealth {
@@ -106,6 +111,16 @@ impl ServerHealth {
                 row.uncounted.record(reply, now);
             }
         });
+    }
+
+    /// Record how an attempt ended for a recipient that was unknown when it was accepted.
+    pub(crate) fn observe_unknown(&self, domain: &str, verdict: &Verdict, now: UnixTime) {
+        self.change(domain, now, |row| row.unknown.record(verdict, now));
+    }
+
+    /// What the server of a domain has lately done with most of the unknown recipients.
+    pub(crate) fn reception(&self, domain: &str, now: UnixTime) -> Option<Reception> {
+        self.domains.lock().get(domain)?.unknown.reception(now)
     }
 
     /// The most frequent rejections of a domain's recipients that do not count for the blacklist.

@@ -11,12 +11,15 @@ use mxfleet_spool::{EntryId, Message, Outcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::health::Reception;
 use crate::route::RouteFailure;
 use crate::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
 use crate::worker::{OperateError, QueueManager};
 
 /// Messages that are listed under one lock.
 const PAGE: usize = 1000;
+/// Unknown recipients that count as one guess while their server has given no clear answer.
+const DOUBTFUL_PER_GUESS: u64 = 10;
 
 /// The queue at a glance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -218,6 +221,23 @@ impl QueueManager {
     /// Whether this destination failed at the last attempt.
     pub fn is_failing(&self, destination: &Destination) -> bool {
         self.schedule(|schedule| schedule.error_of(destination).is_some())
+    }
+
+    /// The queued unknown recipients of a destination that count as guesses, if they must be limited.
+    ///
+    /// All count if its server rejects most of them. If it defers them or takes long to answer, as a
+    /// tarpit does, they may be real, so a tenth counts. None does while the server is down.
+    pub fn queued_guesses(&self, to: &Destination) -> Option<u64> {
+        let reception = self.health().reception(to.domain(), clock::wall_time());
+        let (queued, is_tried) = self.schedule(|schedule| schedule.unknown_recipients(to));
+        let doubtful = Some(queued / DOUBTFUL_PER_GUESS);
+        let doubtful = doubtful.filter(|count| *count >= self.limits().guesses_queued_max);
+        match reception {
+            Some(Reception::Rejected) => Some(queued),
+            Some(Reception::Deferred) => doubtful,
+            None if is_tried => doubtful,
+            Some(Reception::Accepted) | None => None,
+        }
     }
 
     /// The queue at a glance.

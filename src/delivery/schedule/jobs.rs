@@ -92,12 +92,6 @@ impl<I: Id> Jobs<I> {
         }
     }
 
-    /// The queued recipients of a destination's jobs in [`Flow::Unknown`](super::Flow::Unknown).
-    pub fn unknown_recipients(&self, destination: &Destination) -> u64 {
-        let queue = self.numbers.get(destination).and_then(|at| self.destinations.get(*at));
-        queue.map_or(0, |queue| queue.unknown)
-    }
-
     /// Move a job to another lane.
     pub(super) fn place(&mut self, slot: u32, lane: Lane) {
         self.place_due(slot, lane, self.slab[slot].due_at);

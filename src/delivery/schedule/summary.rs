@@ -127,6 +127,16 @@ impl<I: Id> Schedule<I> {
         }
     }
 
+    /// The queued recipients of a destination's jobs in [`Flow::Unknown`](super::Flow::Unknown), and
+    /// whether its mail is being offered to a server that works.
+    pub(crate) fn unknown_recipients(&self, destination: &Destination) -> (u64, bool) {
+        let number = self.jobs.numbers.get(destination).copied();
+        let queue = number.and_then(|at| Some((at, self.jobs.destinations.get(at)?)));
+        queue.map_or((0, false), |(at, queue)| {
+            (queue.unknown, queue.running > 0 && self.obstacle(at).is_none())
+        })
+    }
+
     /// The last error of a destination that fails.
     pub(crate) fn error_of(&self, destination: &Destination) -> Option<String> {
         let number = *self.jobs.numbers.get(destination)?;

@@ -114,6 +114,9 @@ impl Engine {
             took: Duration::from_micros(delays.connect_us.saturating_add(delays.transmit_us)),
         };
         self.health().observe(domain, &seen, now);
+        if recipient.is_unknown {
+            self.health().observe_unknown(domain, &result.verdict, now);
+        }
     }
 }
 

@@ -221,7 +221,7 @@ impl Callout {
     }
 
     /// The result of an earlier callout, of this node or another, unless the domain has changed.
-    fn cached(&self, key: &str, row: &str) -> Option<bool> {
+    pub(crate) fn cached(&self, key: &str, row: &str) -> Option<bool> {
         let parts = &self.inner.parts;
         let (pending, view) = (parts.observations.get(key), parts.cluster.view());
         if let Some(RecipientObservation::Answered { is_known, version, .. }) = pending

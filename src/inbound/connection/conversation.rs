@@ -27,7 +27,7 @@ use super::message::Message;
 use super::wire::Wire;
 use super::{Inbound, proxy, turn};
 use crate::filter::{Link, Screening};
-use crate::policy::{Decision, OUTAGE};
+use crate::policy::{Decision, GUESSES, OUTAGE};
 use crate::session::{Framed, LineContext, LineReader, Outbox, Session, SessionAction};
 
 /// Size of the read buffer for commands.
@@ -267,15 +267,20 @@ where
                     self.send().await?;
                     decision = self.inbound.policy.verify(&to, wall_time()).await;
                 }
+                if decision == Decision::Accept
+                    && let Some(reply) = policy.limit_guesses(&mut to, self.ticket.is_known)
+                {
+                    decision = Decision::Reject { reply, check: GUESSES };
+                }
                 let address = to.given();
                 let rejection = match decision {
                     Decision::OnlyBounces => {
                         let step = self.session.accept_without_message(&mut self.out);
                         return self.check_end(&step);
                     }
-                    Decision::Reject { reply, check: OUTAGE } => {
+                    Decision::Reject { reply, check: check @ (OUTAGE | GUESSES) } => {
                         self.out.rejections.recipient();
-                        self.inbound.log_recipient(&self.session, Some(&to), OUTAGE, &reply);
+                        self.inbound.log_recipient(&self.session, Some(&to), check, &reply);
                         let step = self.session.defer(&reply, &mut self.out);
                         return self.check_end(&step);
                     }

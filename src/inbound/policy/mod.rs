@@ -8,6 +8,7 @@
 mod checks;
 pub mod contacts;
 mod extensions;
+mod guesses;
 pub mod list;
 mod rejection_monitor;
 mod spool_shares;
@@ -19,6 +20,7 @@ use std::time::Instant;
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Address, Enhanced, Recipient, Reply, ReversePath, Role};
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, Domain, State, UnixTime, settings};
 use mxfleet_delivery::route::resolve;
@@ -26,6 +28,7 @@ use prometheus::IntCounter;
 
 use crate::callout::Callout;
 use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
+pub use guesses::{GUESSES, Guesses, QueuedGuesses};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
 pub use spool_shares::{IncomingMessage, SpoolShares};
 use verify::Doubt;
@@ -86,6 +89,7 @@ pub struct Policy {
     hostnames: Vec<String>,
     has_webhook: bool,
     callout: Option<Callout>,
+    guesses: Option<Guesses>,
     counted: Counted,
     monitor: RejectionMonitor,
 }
@@ -128,13 +132,27 @@ impl Policy {
         };
         let window = Limits::default().rejections_window;
         let monitor = RejectionMonitor::new(window, Instant::now());
-        Self { cluster, hostnames, has_webhook: false, callout: None, counted, monitor }
+        Self {
+            cluster,
+            hostnames,
+            has_webhook: false,
+            callout: None,
+            guesses: None,
+            counted,
+            monitor,
+        }
     }
 
     /// Verify recipients with callouts, in domains that have them enabled.
     #[must_use]
     pub fn with_callout(self, callout: Callout) -> Self {
         Self { callout: Some(callout), ..self }
+    }
+
+    /// Limit guessed recipients.
+    #[must_use]
+    pub fn with_guesses(self, guesses: Guesses) -> Self {
+        Self { guesses: Some(guesses), ..self }
     }
 
     /// Whether a webhook receives alerts for mail to `trouble`.
@@ -189,6 +207,24 @@ impl Policy {
                 Decision::Accept
             }
         }
+    }
+
+    /// Mark an accepted recipient if it is unknown. Returns the reply if its domain has had too
+    /// many of those. `is_known`: the client is a known sender.
+    pub(crate) fn limit_guesses(&self, to: &mut Recipient, is_known: bool) -> Option<Reply> {
+        let state = self.cluster.view();
+        let input = self.input(&state, to, wall_time());
+        let is_unknown = input.is_unknown(self.callout.as_ref());
+        to.is_unknown = is_unknown;
+        let reply =
+            self.guesses.as_ref().filter(|_| is_unknown)?.defer(to, is_known, Instant::now())?;
+        METRICS.policy_decisions_total.with_label_values(&[GUESSES, "reject"]).inc();
+        Some(reply)
+    }
+
+    /// The domains that are under a dictionary attack, in order.
+    pub fn attacked_domains(&self) -> Vec<String> {
+        self.guesses.as_ref().map(|guesses| guesses.attacked(Instant::now())).unwrap_or_default()
     }
 
     /// Monitors the rejection rate of each domain.

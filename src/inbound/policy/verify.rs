@@ -60,6 +60,22 @@ impl CheckInput<'_> {
         self.state.recipients().is_catch_all(self.to.row(), self.clock.latest())
     }
 
+    /// Whether nothing shows that a customer's recipient exists. The servers of domains with VERP
+    /// return paths accept everybody, so nothing ever could.
+    pub(super) fn is_unknown(&self, callout: Option<&Callout>) -> bool {
+        let is_verified = || {
+            self.uses_callouts()
+                && self.catch_all() != Some(true)
+                && callout.and_then(|it| it.cached(self.key(), self.to.row())) == Some(true)
+        };
+        self.row.is_some()
+            && !self.recipient.is_postmaster()
+            && !self.state.domains().uses_verp(self.to.row())
+            && self.is_listed() != Some(true)
+            && !self.is_known()
+            && !is_verified()
+    }
+
     /// Whether the recipient received mail, with or without its extension. Its record is kept if
     /// this host's clock is ahead.
     fn is_known(&self) -> bool {

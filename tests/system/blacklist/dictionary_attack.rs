@@ -135,3 +135,30 @@ fn valid_mail_arrives_unknown_recipients_are_listed_and_no_bounce_is_sent() {
     assert_eq!(suppressed, (guesses * THRESHOLD) as f64);
     assert!(!postfix.log().contains("too many errors"), "Postfix was not annoyed");
 }
+
+#[test]
+fn postfix_gets_its_first_message_for_a_new_mailbox_through_an_attack() {
+    let customer = Postfix::start("acme.test", &["new"]);
+    let limits = vec![("guesses_per_hour_max", "400".to_owned())];
+    let node = Node::with(&Setup { limits, ..Setup::default() });
+    node.serve("acme.test", &customer.address().to_string());
+    let sender = Postfix::that_relays_to(node.smtp());
+    let mut guesses = (0..).map(|number| format!("guess{number}@acme.test"));
+    let mut is_deferred = || {
+        let to: Vec<String> = guesses.by_ref().take(50).collect();
+        let mut client = node.client();
+        let replies = client.envelope(SENDER, &to.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(replies.iter().all(|reply| [250, 450].contains(&reply.code)), "{replies:?}");
+        if client.command("DATA").code == 354 {
+            client.send(TEXT);
+            assert_eq!(client.command(".").code, 250);
+        }
+        replies.iter().any(|reply| reply.code == 450)
+    };
+    eventually("deferred guesses", SOON, &mut is_deferred);
+    let reply = Smtp::greeted(sender.address()).deliver("a@first.test", &["new@acme.test"], TEXT);
+    assert_eq!(reply.code, 250, "{reply:?}");
+    eventually("an attempt of Postfix", SOON, || is_deferred() && sender.log().contains("status="));
+    eventually("the message", 2 * SOON, || customer.mailbox().count() == 1);
+    assert!(!sender.log().contains("status=bounced"), "{}", sender.log());
+}

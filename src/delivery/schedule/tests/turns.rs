@@ -13,7 +13,7 @@ fn a_bomb_and_guesses_delay_only_themselves_also_in_a_backlog() {
         let bomb = [(); 100].map(|()| world.add_to("a.test", due, Flow::Mailbox(1), &[0]));
         let guesses = [(); 3].map(|()| world.add_to("a.test", due, Flow::Unknown(0), &many));
         let good = world.add_to("a.test", due, Flow::Mailbox(2), &[0]);
-        assert_eq!(world.schedule.jobs.unknown_recipients(&to), 150);
+        assert_eq!(world.schedule.unknown_recipients(&to), (150, false));
         let (permit, ticket) = world.open_one();
         let order = world.drain(permit, ticket);
         assert_eq!(order[..4], [bomb[0], guesses[0], good, bomb[1]]);
@@ -27,7 +27,7 @@ fn recipients_with_a_result_do_not_count_as_queued() {
     world.add_to("a.test", Due::Fresh, Flow::Unknown(0), &[0, 1, 2]);
     let (_permit, ticket) = world.open_one();
     world.schedule.finish(ticket, Some(rest(Recipients::One(2), world.now)), world.now);
-    assert_eq!(world.schedule.jobs.unknown_recipients(&"a.test".into()), 1);
+    assert_eq!(world.schedule.unknown_recipients(&"a.test".into()).0, 1);
 }
 
 #[test]

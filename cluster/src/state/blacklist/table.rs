@@ -16,6 +16,10 @@ use crate::state::{Outcome, domain_of};
 
 /// Addresses in the table. Above that, an old one makes room for each new one.
 const RECORDS_MAX: u64 = 12_000_000;
+/// Rejected addresses of one domain, about 76 MB. Above that, one of them makes room for a new one.
+const DOMAIN_TRACKED_MAX: u32 = 1_000_000;
+/// Leaves in which that one is searched. At the limit, each has about one address of the domain.
+const SEARCHED_LEAVES: usize = 16;
 /// A leaf has about 10 addresses; many more only if an attacker can choose their leaf.
 const LEAF_BYTES_MAX: usize = 8 << 10;
 /// Leaves to check in each tick, once a minute: all of them in about four hours.
@@ -50,6 +54,7 @@ impl Counts {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Capacity {
     pub(super) records: u64,
+    pub(super) of_domain: u32,
     pub(super) leaves: usize,
 }
 
@@ -71,7 +76,11 @@ impl Default for Blacklist {
             leaves: Leaves::default(),
             rules: Rules::default(),
             notes: Notes::default(),
-            capacity: Capacity { records: RECORDS_MAX, leaves: LEAVES },
+            capacity: Capacity {
+                records: RECORDS_MAX,
+                of_domain: DOMAIN_TRACKED_MAX,
+                leaves: LEAVES,
+            },
             total: Counts::default(),
             domains: Sharded::default(),
         }
@@ -114,6 +123,24 @@ impl Blacklist {
         }
     }
 
+    /// When a domain has too many rejected addresses, one of them makes room for a new one: one
+    /// with the fewest rejections, the oldest. So guesses do not free what is blacklisted.
+    fn make_room_in_domain(&mut self, address: &str) {
+        let (domain, first) = (domain_of(address), self.leaf_of(address));
+        if self.domain_counts(domain).tracked < self.capacity.of_domain {
+            return;
+        }
+        let leaves = (first..first + SEARCHED_LEAVES).map(|at| at % self.capacity.leaves);
+        let dropped = leaves
+            .flat_map(|at| leaf::records(self.leaves.get(at)))
+            .filter(|it| it.history.accepted_at.is_none() && domain_of(it.address) == domain)
+            .min_by_key(|it| (it.history.rejected.as_slice().len(), it.history.newest()))
+            .map(|record| (record.address.to_owned(), record.history));
+        if let Some((address, history)) = dropped {
+            self.put(&address, &history, &History::default());
+        }
+    }
+
     pub(super) fn domain_counts(&self, domain: &str) -> Counts {
         let key = self.domain_key(domain);
         self.domains.get(&key).map(|row| row.value).unwrap_or_default()
@@ -128,6 +155,7 @@ impl Blacklist {
     /// counts always match. `before` must be the recorded history.
     pub(super) fn put(&mut self, address: &str, before: &History, after: &History) {
         if before.is_empty() && !after.is_empty() {
+            self.make_room_in_domain(address);
             self.make_room(address);
         }
         let number = self.leaf_of(address);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const CAPACITY: Capacity = Capacity { records: 160, leaves: 16 };
+const CAPACITY: Capacity = Capacity { records: 160, of_domain: u32::MAX, leaves: 16 };
 
 fn names(domain: &str, count: u64) -> Vec<String> {
     (0..count).map(|n| format!("guess{n}@{domain}")).collect()
@@ -52,4 +52,16 @@ fn addresses_with_several_rejections_are_kept_longest() {
 fn every_node_drops_the_same_addresses() {
     let (one, two) = (attacked().0.table, attacked().0.table);
     assert!(one.leaves().eq(two.leaves()));
+}
+
+#[test]
+fn one_domain_has_a_limit_and_keeps_its_listed_addresses() {
+    let mut bench = Bench::default();
+    bench.table.capacity = Capacity { of_domain: 50, ..CAPACITY };
+    (0..10).for_each(|at| _ = bench.reject("listed@acme.test", UnixTime::from_ms(at)));
+    for (at, address) in (1000..).zip(names("acme.test", 500)) {
+        bench.reject(&address, UnixTime::from_ms(at));
+    }
+    assert_eq!(bench.table.counts().tracked, 50);
+    assert!(bench.has_rejections("listed@acme.test") && bench.has_rejections("guess499@acme.test"));
 }

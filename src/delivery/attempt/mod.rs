@@ -19,6 +19,7 @@ use crate::verdict::{FailureContext, Scope, Verdict, judge};
 pub use form::Form;
 pub use message::LoadedMessage;
 pub use progress::{NextStep, Progress};
+pub(crate) use send::plan;
 pub use send::{ReturnPaths, send};
 
 /// An attempt to deliver a message to the recipients at one destination.

@@ -5,7 +5,7 @@ use mxfleet_base::smtp::{Envelope, Failure, Response, Stage};
 use mxfleet_spool::EntryId;
 
 use super::{Form, LoadedMessage};
-use crate::client::{Connection, Outgoing};
+use crate::client::{Connection, Outgoing, Request};
 
 /// Replaces the return path of messages to domains whose servers send bounces later (VERP).
 pub trait ReturnPaths: Send + Sync + 'static {
@@ -62,6 +62,9 @@ pub async fn send(
             text,
             broke_over_tls: message.broke_over_tls(&asked),
         };
+        if !untried.is_empty() {
+            connection.cancel_plan(); // the next transaction is for this message
+        }
         let mut answered = connection.deliver(outgoing).await;
         let is_adapted = adapt(form, id, message, &mut answered).await;
         let (left, tried): (Vec<_>, Vec<_>) =
@@ -99,4 +102,30 @@ async fn adapt(
     tracing::info!(%id, "sending the message again, {how}, after the reply: {failure}");
     refused.iter_mut().for_each(|one| **one = Response::NotTried);
     true
+}
+
+/// Let the envelope of a message follow the next text. Messages whose envelope [`send`] would
+/// change wait for their own round trip.
+pub(crate) fn plan(
+    connection: &mut Connection,
+    return_paths: &dyn ReturnPaths,
+    message: &LoadedMessage,
+    recipients: &[u32],
+) {
+    let (hop, envelope) = (connection.hop(), &*message.envelope);
+    let is_split = hop.smtp.recipients_max.is_some_and(|most| recipients.len() > most as usize);
+    let had_trouble = |recipient: &u32| {
+        message.last_failure(*recipient).is_some_and(|failure| failure.stage >= Stage::Data)
+    };
+    if is_split
+        || hop.alias_of.is_some()
+        || envelope.smtputf8
+        || return_paths.applies(message)
+        || recipients.iter().any(had_trouble)
+    {
+        return;
+    }
+    let mut recipients = recipients.to_vec();
+    recipients.sort_by_key(|recipient| message.rank(*recipient));
+    connection.plan(Request { envelope, recipients: &recipients, bytes: message.bytes });
 }

@@ -1,5 +1,6 @@
 //! A connection that delivers one message after the other.
 
+mod ahead;
 mod exchange;
 mod introduce;
 mod retry;
@@ -13,6 +14,7 @@ use mxfleet_base::smtp::{Address, Envelope, Failure, Response};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::TlsPolicy;
 
+use self::ahead::Ahead;
 use super::capabilities::Capabilities;
 use super::commands::Request;
 use super::connect::{IGNORE, Opened};
@@ -34,6 +36,7 @@ pub struct Connection {
     /// The workarounds are new, and not proven to help.
     is_trial: bool,
     before: Before,
+    ahead: Ahead,
     transactions: u32,
     /// Number of rejections on this connection.
     refusals: usize,
@@ -88,6 +91,7 @@ impl Connection {
             workarounds,
             is_trial,
             before: Before::Fresh,
+            ahead: Ahead::default(),
             transactions: 0,
             refusals: 0,
             closed: false,
@@ -156,13 +160,12 @@ impl Connection {
                 vec![Response::Failed(failure); request.recipients.len()]
             }
             Ok(transaction) => {
-                let refusals_max = self.limits.rejections_per_connection_max.max(1);
-                let refusals_left = refusals_max.saturating_sub(self.refusals).max(1);
-                let mut transaction = transaction.cautious(refusals_left, self.refusals > 0);
+                let mut transaction = self.cautious(transaction);
                 if before == Before::Fresh {
                     self.wire.skip_lines();
                 }
-                if was_closed || !self.wire.is_quiet() {
+                let is_ahead = self.ahead.sent.is_some();
+                if was_closed || !is_ahead && !self.wire.is_quiet() {
                     let (cause, why) = self.wire.disturbance();
                     transaction.fail(cause, &why);
                 }
@@ -171,13 +174,20 @@ impl Connection {
         }
     }
 
+    /// Limit a transaction to the rejections that this connection may still have.
+    fn cautious<'a>(&self, transaction: Transaction<'a>) -> Transaction<'a> {
+        let refusals_left = self.limits.rejections_per_connection_max.saturating_sub(self.refusals);
+        transaction.cautious(refusals_left.max(1), self.refusals > 0)
+    }
+
     /// Whether another message can be sent: the connection is open and in sync, and below its
     /// limits of transactions and rejections.
     pub fn is_usable(&mut self) -> bool {
         let max = self.workarounds.transactions_max.or(self.capabilities.transactions_max);
         let worn = max.is_some_and(|max| self.transactions >= max)
             || self.refusals >= self.limits.rejections_per_connection_max;
-        !self.closed && !worn && !self.wire.is_in_doubt() && self.wire.is_quiet()
+        let is_ahead = self.ahead.sent.is_some();
+        !self.closed && !worn && !self.wire.is_in_doubt() && (is_ahead || self.wire.is_quiet())
     }
 
     /// The server as logs show it: `name[ip]:port`.
@@ -205,7 +215,7 @@ impl Connection {
 
     async fn send_quit(&mut self) -> bool {
         let mut answered = false;
-        if !self.closed && self.wire.is_quiet() {
+        if !self.closed && self.ahead.sent.is_none() && self.wire.is_quiet() {
             let within = self.limits.last_reply_timeout;
             if self.wire.write(&b"QUIT\r\n"[..], within).await.is_ok() {
                 let reply = self.wire.read_reply(within).await;

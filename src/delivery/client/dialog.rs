@@ -194,6 +194,11 @@ impl<'a> Transaction<'a> {
         self.refusals
     }
 
+    /// Whether the server has accepted every recipient, with exactly one reply for each command.
+    pub(crate) fn has_accepted_all(&self) -> bool {
+        self.surplus == 0 && !self.accepted.contains(&false)
+    }
+
     /// The next step. Commands are appended to `out`.
     pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Action {
         if self.closed {
@@ -257,6 +262,10 @@ impl<'a> Transaction<'a> {
                 (self.closed, self.closing) = (true, Ending::Confused);
             }
             Command::Mail => self.mail_refused = Some(reply),
+            // This is the reply to DATA, so an earlier one is missing.
+            Command::Rcpt(_) if reply.code == 354 && self.before == Before::Kept => {
+                self.out_of_step(MISMATCH);
+            }
             Command::Rcpt(index) => self.recipient(index, reply),
             Command::Data => self.data(reply),
             Command::Text => {

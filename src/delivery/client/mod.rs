@@ -41,6 +41,7 @@ use mxfleet_cluster::{Cluster, SmtpOptions, TlsPolicy};
 use rustls::client::ResolvesClientCert;
 
 use crate::health::{ServerHealth, ServerName, Workarounds};
+pub(crate) use commands::Request;
 pub use connection::Connection;
 pub use examine::{DialogStep, Finding, Grade, Question};
 pub use login::read_password;

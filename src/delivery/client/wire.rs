@@ -66,6 +66,7 @@ pub(crate) struct Wire {
     has_tickets: bool,
     is_in_doubt: bool,
     has_ended: bool,
+    has_had_surplus: bool,
     /// Whether the server sends surplus replies late, so that the client waits for them.
     pub(crate) has_late_replies: bool,
 }
@@ -81,6 +82,7 @@ impl Wire {
             is_unacknowledged: false,
             is_in_doubt: false,
             has_ended: false,
+            has_had_surplus: false,
             has_late_replies: false,
         }
     }
@@ -221,7 +223,13 @@ impl Wire {
         while self.inbox.first() == Some(&b'2') && self.received().is_some() {
             has_surplus = true;
         }
+        self.has_had_surplus |= has_surplus;
         has_surplus
+    }
+
+    /// Whether [`Wire::skip_surplus`] has ever dropped a reply.
+    pub(crate) fn has_had_surplus(&self) -> bool {
+        self.has_had_surplus
     }
 
     /// Drop complete lines that belong to no command, such as a welcome after the reply to EHLO.

@@ -95,7 +95,12 @@ fn mentions(reply: &Reply, phrases: &[&str]) -> bool {
 
 /// Whether a server that received several commands at once lost some, or objects to it.
 fn is_about_order(stage: Stage, reply: &Reply) -> bool {
-    (reply.code == 503 && stage >= Stage::Rcpt) || mentions(reply, &["pipelin", "synchroni"])
+    (reply.code == 503 && stage >= Stage::Rcpt) || objects_to_pipelining(reply)
+}
+
+/// Whether a reply complains of commands that were sent too early.
+pub(crate) fn objects_to_pipelining(reply: &Reply) -> bool {
+    mentions(reply, &["pipelin", "synchroni"])
 }
 
 /// Whether a rejection may be about the parameters of MAIL or RCPT. One that is about an address

@@ -27,6 +27,8 @@ pub struct Workarounds {
     pub resets: bool,
     /// A pause after the banner and the reply to EHLO, since more replies follow late.
     pub waits: bool,
+    /// No command follows a text before its reply has arrived.
+    pub awaits_result: bool,
     /// Old versions and ciphers of TLS.
     pub old_tls: bool,
     /// The most messages on one connection.
@@ -62,7 +64,8 @@ impl fmt::Display for Workarounds {
         let waits = self.waits.then(|| "waiting for late replies".to_owned());
         let old_tls = self.old_tls.then(|| "outdated TLS".to_owned());
         let limit = self.transactions_max.map(|max| format!("messages per connection: {max}"));
-        let all = [without, resets, waits, old_tls, limit];
+        let awaits = self.awaits_result.then(|| "one message at a time".to_owned());
+        let all = [without, resets, waits, awaits, old_tls, limit];
         let all: Vec<String> = all.into_iter().flatten().collect();
         f.write_str(&all.join(", "))
     }

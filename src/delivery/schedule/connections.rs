@@ -10,10 +10,13 @@ use super::concurrency::{ConcurrencyWindow, Setback};
 use super::server::Server;
 use super::suspension::entropy;
 use super::time::ScheduleTime;
-use super::{Id, Next, Permit, Schedule, Start};
+use super::{Id, Next, Permit, Schedule, Start, Ticket};
 
 /// Messages that a connection may deliver while other destinations wait for a connection.
 const SHARED_MESSAGES_MAX: u32 = 20;
+/// Due jobs from which on a connection takes its next one early. With fewer, another connection
+/// could begin it sooner.
+const BACKLOG_MIN: usize = 10;
 
 /// A connection that is opening, busy or idle.
 #[derive(Debug, Clone, Copy)]
@@ -130,6 +133,20 @@ impl<I: Id> Schedule<I> {
         }
         self.idle(permit);
         Next::Idle
+    }
+
+    /// The job that a connection delivers after its current one, if its destination has a backlog.
+    pub(crate) fn take_ahead(
+        &mut self,
+        permit: &Permit,
+        carried: u32,
+        now: Instant,
+    ) -> Option<Ticket<I>> {
+        self.jobs.destinations.get(permit.number).filter(|queue| queue.due() >= BACKLOG_MIN)?;
+        match self.take(permit, carried + 1, now) {
+            Next::Deliver(ticket) => Some(ticket),
+            Next::Idle | Next::Close => None,
+        }
     }
 
     /// Whether other jobs wait for the server of a connection.

@@ -140,6 +140,11 @@ impl<I: Id> Jobs<I> {
         self.repeated.contains(&slot)
     }
 
+    /// Whether an operator has held a running job.
+    pub(crate) fn is_held(&self, ticket: &Ticket<I>) -> bool {
+        self.slab[ticket.slot].place.lane() == Lane::RunningToHold
+    }
+
     /// A running job waits again: in `lane`, unless an operator has held it.
     pub(super) fn stop(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime) {
         self.running.remove(&slot);

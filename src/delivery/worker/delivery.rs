@@ -63,7 +63,10 @@ impl Engine {
                 }
             }
         }
-        self.update(|state, now| state.schedule.closed(permit, now));
+        self.update(|state, now| {
+            state.release_ahead(&permit, now);
+            state.schedule.closed(permit, now);
+        });
     }
 
     /// Whether a job is for an address of this host, or of the one that has accepted it.
@@ -97,11 +100,34 @@ impl Engine {
                 self.update(|state, now| state.give_back(job, now));
                 break;
             }
+            self.look_ahead(permit, &mut servers).await;
             let (id, crashes) = (job.ticket.id, &self.parts.crashes);
             let after = crashes.watch(id, pin!(self.offer(permit, &mut servers, job))).await;
             next = self.follow(permit, after).await;
         }
         servers.close().await;
+    }
+
+    /// In a backlog, take the next job now, so that its envelope can follow the current text.
+    async fn look_ahead(self: &Arc<Self>, permit: &Permit, servers: &mut Servers) {
+        let messages_max = self.parts.limits.messages_per_connection_max;
+        let Some(open) = servers.pipelining().filter(|open| open.sent + 1 < messages_max) else {
+            return;
+        };
+        let taken = self.update(|state, now| {
+            let ticket = state.schedule.take_ahead(permit, open.sent, now)?;
+            Some(state.job(ticket, now))
+        });
+        let Some(mut job) = taken else { return };
+        // Its own attempt reports a message that cannot be loaded.
+        let id = job.ticket.id;
+        let loaded = self.parts.crashes.watch(id, pin!(self.load(&mut job))).await;
+        job.message = loaded.ok();
+        if let Some(message) = &job.message {
+            let (paths, recipients) = (&*self.parts.return_paths, job.ticket.recipients.as_slice());
+            attempt::plan(&mut open.connection, paths, message, recipients);
+        }
+        self.lock().keep_ahead(permit, job);
     }
 
     /// Offer a message to one server after the other, until no recipient is left that the next one
@@ -134,6 +160,7 @@ impl Engine {
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
                 // A server that hangs up after it has refused one form has not failed.
                 server.sent += u32::from(*form != before);
+                self.update(|state, now| state.release_ahead(permit, now));
                 servers.reopen(&mut tried).await;
                 continue;
             }
@@ -154,7 +181,10 @@ impl Engine {
             let goes_on = goes_on && self.settle(&attempt, &mut judged).await;
             if goes_on {
                 // The next connection may be to another server, or fail.
-                self.update(|state, now| record_server(state, permit, &judged.effect, now));
+                self.update(|state, now| {
+                    record_server(state, permit, &judged.effect, now);
+                    state.release_ahead(permit, now);
+                });
             }
             last = Some((attempt, AttemptResults { is_interrupted: goes_on, ..judged }));
             if !goes_on {

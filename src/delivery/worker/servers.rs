@@ -233,6 +233,11 @@ impl Servers {
         (open.sent < messages_max && open.connection.is_usable()).then_some(open.sent)
     }
 
+    /// The open connection, if the envelope of another message may follow its next text.
+    pub(super) fn pipelining(&mut self) -> Option<&mut Open> {
+        self.open.as_mut().filter(|open| open.connection.can_send_ahead())
+    }
+
     pub(super) async fn close(&mut self) {
         if let Some(open) = self.open.take() {
             open.connection.quit().await;

@@ -55,6 +55,8 @@ pub(super) struct QueueState {
     fresh_since: VecDeque<(Instant, EntryId)>,
     /// Idle connections by number. Each waits for a message, and closes when its sender is dropped.
     idle: HashMap<u64, oneshot::Sender<Job>>,
+    /// The jobs that busy connections deliver next, by number.
+    ahead: HashMap<u64, Job>,
     /// When the main loop will wake up.
     armed: Option<Instant>,
 }
@@ -70,6 +72,7 @@ impl QueueState {
             fresh: HashMap::new(),
             fresh_since: VecDeque::new(),
             idle: HashMap::new(),
+            ahead: HashMap::new(),
             armed: None,
         }
     }
@@ -168,7 +171,15 @@ impl QueueState {
     /// What a connection does after a message. `sent`: the number of messages it has sent, if it
     /// can send more.
     pub(super) fn next(&mut self, permit: &Permit, sent: Option<u32>, now: Instant) -> Next {
-        let Some(sent) = sent.filter(|_| self.is_running) else { return Next::Close };
+        let ahead = self.ahead.get(&permit.serial());
+        let is_held = ahead.is_some_and(|job| self.schedule.jobs.is_held(&job.ticket));
+        let Some(sent) = sent.filter(|_| self.is_running && !is_held) else {
+            self.release_ahead(permit, now);
+            return Next::Close;
+        };
+        if let Some(job) = self.ahead.remove(&permit.serial()) {
+            return Next::Deliver(Job { started: now, ..job });
+        }
         match self.schedule.take(permit, sent, now) {
             schedule::Next::Deliver(ticket) => Next::Deliver(self.job(ticket, now)),
             schedule::Next::Idle => {
@@ -177,6 +188,18 @@ impl QueueState {
                 Next::Wait(job)
             }
             schedule::Next::Close => Next::Close,
+        }
+    }
+
+    /// A connection delivers this job after its current one.
+    pub(super) fn keep_ahead(&mut self, permit: &Permit, job: Job) {
+        self.ahead.insert(permit.serial(), job);
+    }
+
+    /// Let another connection have that job.
+    pub(super) fn release_ahead(&mut self, permit: &Permit, now: Instant) {
+        if let Some(job) = self.ahead.remove(&permit.serial()) {
+            self.give_back(job, now);
         }
     }
 

@@ -59,6 +59,40 @@ fn messages_reach_postfix_and_opensmtpd_unchanged_and_once() {
 }
 
 #[test]
+fn postfix_and_exim_take_a_backlog_with_envelopes_that_follow_texts() {
+    const BACKLOG: u64 = 60;
+    let strict = "smtpd_forbid_unauth_pipelining = yes\n\
+                  smtpd_data_restrictions = reject_unauth_pipelining\n";
+    let (postfix, exim) =
+        (Postfix::with("acme.test", &["user"], strict), Exim::start("bravo.test"));
+    let mut node = Node::with(&Setup { is_paused: true, ..Setup::default() });
+    node.admin(&["settings", "set", "delivery.connections_max", "1"]);
+    node.serve("acme.test", &postfix.address().to_string());
+    node.serve("bravo.test", &exim.address().to_string());
+    let mut client = node.client();
+    for number in 0..BACKLOG {
+        let unknown = (number % 7 == 5).then(|| format!("nobody{number}@acme.test"));
+        for to in ["user@acme.test", "user@bravo.test"].into_iter().chain(unknown.as_deref()) {
+            let reply =
+                client.deliver(&message::sender(number), &[to], &message::text(number, 600));
+            assert_eq!(reply.code, 250, "{reply:?}");
+        }
+    }
+    let config = std::fs::read_to_string(node.config()).unwrap();
+    std::fs::write(node.config(), config.replace("paused = true\n", "")).unwrap();
+    drop(client);
+    assert!(node.terminate().success());
+    node.restart();
+    node.await_empty_queue(2 * SOON);
+    postfix.await_empty_queue();
+    for mailbox in [postfix.mailbox(), exim.mailbox()] {
+        eventually("each message once", SOON, || mailbox.count() as u64 == BACKLOG);
+    }
+    let log = std::fs::read_to_string(node.log()).unwrap() + &postfix.log();
+    assert!(!log.contains("needs workarounds") && !log.contains("improper"), "{log}");
+}
+
+#[test]
 fn nothing_is_smuggled_into_postfix_or_exim() {
     let postfix = Postfix::with("acme.test", &["user"], "smtpd_forbid_bare_newline = no\n");
     let (exim, node) = (Exim::start("bravo.test"), Node::start());

@@ -6,6 +6,7 @@ use bytes::{Buf as _, Bytes};
 use mxfleet_base::smtp::{Cause, Enhanced, Garbage, Reply, Response, Stage};
 
 use super::Connection;
+use super::ahead::MAIL_TIMEOUT;
 use crate::client::dialog::{Action, Before, Ending, MISMATCH, Transaction};
 use crate::client::wire::WireError;
 use crate::client::{Text, TextError};
@@ -21,19 +22,28 @@ impl Connection {
         mut transaction: Transaction<'_>,
         text: &mut Option<Text>,
     ) -> Vec<Response> {
-        let mut broken = false;
+        let (mut broken, mut has_text) = (false, false);
+        let mut ahead = self.ahead.sent.take();
+        let mut began_ahead = false;
         loop {
             self.out.clear();
             let sent = match transaction.next(&mut self.out) {
                 Action::Done => break,
                 Action::Read(stage) => {
-                    self.receive(stage, &mut transaction).await;
+                    self.receive(stage, began_ahead, &mut transaction).await;
                     continue;
                 }
                 Action::ReadSurplus { is_deferred } => {
                     let usual = self.limits.last_reply_timeout;
                     let within = if is_deferred { usual.min(AFTER_DEFERRAL) } else { usual };
                     transaction.surplus(self.wire.read_reply(within).await.ok());
+                    continue;
+                }
+                Action::Send if ahead.is_some() => {
+                    began_ahead = ahead.take().is_some_and(|sent| sent == self.out);
+                    if !began_ahead {
+                        transaction.fail(Cause::Closed, "the commands were for another message");
+                    }
                     continue;
                 }
                 Action::Send => {
@@ -46,18 +56,10 @@ impl Connection {
                     }
                     self.wire.write(&self.out[..], self.limits.reply_timeout).await
                 }
-                Action::SendText => match self.send_text(text.take()).await {
-                    Ok(()) => Ok(()),
-                    Err(TextFailure::Wire(error)) => Err(error),
-                    Err(TextFailure::Source(error)) => {
-                        tracing::error!(%error, "cannot read the text of a message");
-                        transaction.abandon(
-                            Enhanced(4, 3, 0),
-                            "our copy of the message could not be read",
-                        );
-                        continue;
-                    }
-                },
+                Action::SendText => {
+                    has_text = true;
+                    self.send_message(text.take(), &mut transaction).await
+                }
             };
             if let Err(error) = sent {
                 broken = true;
@@ -71,21 +73,45 @@ impl Connection {
         }
         self.transactions += 1;
         self.refusals += transaction.refusals();
-        let (responses, ending) = transaction.finish();
+        let (mut responses, ending) = transaction.finish();
         self.before = match ending {
             Ending::NeedsReset => Before::Unfinished,
             Ending::Clean if self.workarounds.resets => Before::Unfinished,
             _ => Before::Kept,
         };
         self.ending = ending;
-        self.closed = broken || !matches!(ending, Ending::Clean | Ending::NeedsReset);
+        self.closed =
+            broken || ahead.is_some() || !matches!(ending, Ending::Clean | Ending::NeedsReset);
+        self.review_ahead(&mut responses, began_ahead, has_text);
         responses
     }
 
-    /// Read the reply to the oldest command.
-    async fn receive(&mut self, stage: Stage, transaction: &mut Transaction<'_>) {
+    /// Write a text, and the commands that are planned to follow it.
+    async fn send_message(
+        &mut self,
+        text: Option<Text>,
+        transaction: &mut Transaction<'_>,
+    ) -> Result<(), WireError> {
+        match self.send_text(text).await {
+            Ok(()) => self.send_ahead(transaction).await,
+            Err(TextFailure::Wire(error)) => return Err(error),
+            Err(TextFailure::Source(error)) => {
+                tracing::error!(%error, "cannot read the text of a message");
+                transaction.abandon(Enhanced(4, 3, 0), "our copy of the message could not be read");
+            }
+        }
+        Ok(())
+    }
+
+    /// Read the reply to the oldest command. `began_ahead`: MAIL has followed the last text.
+    async fn receive(
+        &mut self,
+        stage: Stage,
+        began_ahead: bool,
+        transaction: &mut Transaction<'_>,
+    ) {
         let is_grouped = transaction.is_grouped();
-        match self.read(stage, is_grouped).await {
+        match self.read(stage, is_grouped, began_ahead).await {
             Ok(reply) => transaction.answer(reply),
             Err(WireError::Garbage(Garbage::NotAReply(text))) if stage == Stage::FinalDot => {
                 transaction.fail(Cause::Garbled, &text);
@@ -104,9 +130,18 @@ impl Connection {
         }
     }
 
-    async fn read(&mut self, stage: Stage, is_grouped: bool) -> Result<Reply, WireError> {
+    async fn read(
+        &mut self,
+        stage: Stage,
+        is_grouped: bool,
+        began_ahead: bool,
+    ) -> Result<Reply, WireError> {
         match stage {
             Stage::Data => self.wire.read_reply(self.limits.data_reply_timeout).await,
+            Stage::Mail if began_ahead => {
+                self.wire.read_one_of_several(self.limits.reply_timeout.min(MAIL_TIMEOUT)).await
+            }
+            Stage::FinalDot if self.ahead.sent.is_some() => self.read_before_commands().await,
             Stage::FinalDot => self.read_final_reply().await,
             _ if is_grouped => self.wire.read_one_of_several(self.limits.reply_timeout).await,
             _ => self.wire.read_reply(self.limits.reply_timeout).await,

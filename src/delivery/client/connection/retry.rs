@@ -150,7 +150,8 @@ impl Connection {
     /// Note for the next attempt that TLS may be why the connection broke after the text had begun.
     fn suspect_tls(&self, responses: &mut [Response]) {
         for failure in failures(responses) {
-            if matches!(failure.cause, Cause::Closed | Cause::Timeout) && self.may_drop_tls() {
+            let has_broken = matches!(failure.cause, Cause::Closed | Cause::Timeout);
+            if has_broken && self.may_drop_tls() && self.ahead.sent.is_none() {
                 failure.cause = Cause::BrokenOverTls;
             }
         }

@@ -3,6 +3,7 @@
 mod basics;
 mod customer;
 mod next_server;
+mod pipelining;
 mod queue;
 mod reports;
 mod returns;

@@ -1,0 +1,135 @@
+//! Sends the envelope of the next message right behind a text, before the reply to its final dot
+//! (RFC 2920 section 3.1). A backlog then needs one round trip for each message instead of two.
+//!
+//! **Invariant:** commands that were sent ahead count only if the next transaction begins with the
+//! very same ones. Otherwise the connection is closed without another byte: after a 354, nothing
+//! else cancels a message.
+//!
+//! **Invariant:** only one plain positive line confirms a text that commands have followed, since
+//! the reply to MAIL looks alike. A refusal does not count: the commands may have caused it.
+
+use std::time::Duration;
+
+use mxfleet_base::smtp::{Failure, Garbage, Reply, Response, Stage};
+use mxfleet_base::system::clock;
+
+use super::Connection;
+use crate::client::commands::Request;
+use crate::client::dialog::{Before, Ending, Transaction};
+use crate::client::wire::WireError;
+use crate::client::workarounds::objects_to_pipelining;
+
+/// Texts that a server must have confirmed on a connection, with one line each, before it is used.
+const CONFIRMED_MIN: u32 = 2;
+/// Time for the reply to MAIL. Some servers discard what follows a text.
+pub(super) const MAIL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The commands that a connection sends ahead.
+#[derive(Debug, Default)]
+pub(super) struct Ahead {
+    /// Those that will follow the next text.
+    planned: Option<Vec<u8>>,
+    /// Those that have followed the last text. Their replies are unread.
+    pub(super) sent: Option<Vec<u8>>,
+    /// Texts in a row that were confirmed with one line.
+    confirmed: u32,
+    /// The server has accepted a message whose commands were sent ahead.
+    works: bool,
+}
+
+impl Connection {
+    /// Whether commands may follow the next text.
+    pub(crate) fn can_send_ahead(&self) -> bool {
+        let workarounds = self.workarounds;
+        let max = workarounds.transactions_max.or(self.capabilities.transactions_max);
+        self.ahead.confirmed >= CONFIRMED_MIN
+            && self.capabilities.pipelining
+            && !(workarounds.awaits_result || workarounds.waits || workarounds.resets)
+            && !self.is_introduced()
+            && max.is_none_or(|max| self.transactions + 1 < max)
+    }
+
+    /// Let the commands for this request follow the text of the next transaction.
+    pub(crate) fn plan(&mut self, next: Request<'_>) {
+        let batch_max = self.limits.pipelined_commands_max;
+        let begun = Transaction::new(next, &self.capabilities, batch_max, Before::Kept);
+        self.ahead.planned = begun.ok().filter(|_| self.can_send_ahead()).map(|transaction| {
+            let mut commands = Vec::new();
+            self.cautious(transaction).next(&mut commands);
+            commands
+        });
+    }
+
+    /// Let no commands follow the next text.
+    pub(crate) fn cancel_plan(&mut self) {
+        self.ahead.planned = None;
+    }
+
+    /// Send the planned commands, after a text. If that fails, so will the next read.
+    pub(super) async fn send_ahead(&mut self, transaction: &Transaction<'_>) {
+        // After a refusal, the next transaction begins differently, or is for the same message.
+        let is_plain = transaction.has_accepted_all() && !self.wire.has_had_surplus();
+        if let Some(commands) = self.ahead.planned.take().filter(|_| is_plain) {
+            _ = self.wire.write(&commands[..], self.limits.reply_timeout).await;
+            self.ahead.sent = Some(commands);
+        }
+    }
+
+    /// Read the reply to a text that commands have followed.
+    pub(super) async fn read_before_commands(&mut self) -> Result<Reply, WireError> {
+        let reply = self.wire.read_one_of_several(self.limits.final_reply_timeout).await?;
+        let confirms = reply.is_positive() && reply.code != 221 && reply.lines.len() <= 1;
+        match confirms || reply.code >= 400 {
+            true => Ok(reply),
+            false => Err(Garbage::NotAReply(reply.to_string()).into()),
+        }
+    }
+
+    /// After a transaction, withdraw the refusals that commands sent ahead may have caused, and
+    /// stop sending ahead to a server that cannot cope. `began_ahead`: its own commands were sent
+    /// ahead, and `has_text`: its text was sent, or begun.
+    pub(super) fn review_ahead(
+        &mut self,
+        responses: &mut [Response],
+        began_ahead: bool,
+        has_text: bool,
+    ) {
+        let is_confirmed = |one: &Response| match one {
+            Response::Accepted { stage: Stage::FinalDot, reply } => reply.lines.len() <= 1,
+            Response::Accepted { .. } | Response::Failed(_) | Response::NotTried => false,
+        };
+        let is_delivered = responses.iter().any(is_confirmed);
+        self.ahead.planned = None;
+        if has_text {
+            self.ahead.confirmed = if is_delivered { self.ahead.confirmed + 1 } else { 0 };
+        }
+        let failures = || responses.iter().filter_map(Response::failure);
+        let is_suspect =
+            |failure: &Failure| failure.reply.as_ref().is_none_or(objects_to_pipelining);
+        let has_failed = if self.ahead.sent.is_some() && !is_delivered {
+            failures().any(is_suspect)
+        } else if began_ahead && !has_text && !self.ahead.works {
+            let is_unexpected = |one: &Failure| one.stage != Stage::Rcpt || is_suspect(one);
+            if !self.closed && !failures().any(is_unexpected) {
+                return; // its recipients were refused
+            }
+            true
+        } else {
+            self.ahead.works |= began_ahead && is_delivered;
+            return;
+        };
+        let is_unconfirmed = |failure: &Failure| has_text && failure.reply.is_none();
+        for response in
+            responses.iter_mut().filter(|one| !one.failure().is_some_and(is_unconfirmed))
+        {
+            *response = Response::NotTried;
+        }
+        (self.closed, self.ending) = (true, Ending::Closed);
+        if has_failed && !self.ahead.works {
+            self.workarounds.awaits_result = true;
+            self.client.health.learn(&self.hop.key(), self.workarounds, clock::now());
+            let relay = self.relay();
+            tracing::info!(relay, "this server needs workarounds: {}", self.workarounds);
+        }
+    }
+}

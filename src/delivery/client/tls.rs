@@ -5,11 +5,13 @@
 mod fault;
 mod old;
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
+use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -29,6 +31,12 @@ use super::socket::Socket;
 use super::{ClientError, Hop, Roots};
 
 const NO_ROOTS: &str = "no root certificates to verify the server with";
+/// Servers whose sessions are resumed, for each policy. Each takes some KiB.
+const RESUMED_SERVERS_MAX: usize = 2000;
+/// The same for one list of pinned names.
+const PINNED_SERVERS_MAX: usize = 16;
+/// The sessions that rustls keeps of one server.
+const SESSIONS_PER_SERVER: usize = 8;
 
 /// One TLS configuration for each policy. They do not share sessions, so that an unverified session
 /// cannot be resumed where verification is required.
@@ -38,12 +46,15 @@ pub(crate) struct Tls {
     opportunistic: Arc<ClientConfig>,
     /// `None` without root certificates: then nothing can be verified.
     verified: Option<(Arc<ClientConfig>, Arc<WebPkiServerVerifier>)>,
+    /// By pinned names. A session is resumed only with the verifier that it began with.
+    pinned: Mutex<HashMap<Vec<String>, Arc<ClientConfig>>>,
 }
 
 impl Tls {
     pub(crate) fn new(roots: &Roots) -> Result<Self, ClientError> {
         let provider = crypto::provider();
-        let opportunistic = config(&provider, Asks::Nothing.verifier(&provider))?;
+        let opportunistic =
+            config(&provider, Asks::Nothing.verifier(&provider), RESUMED_SERVERS_MAX)?;
         let roots = load(roots)?;
         let verified = if roots.is_empty() {
             None
@@ -52,10 +63,10 @@ impl Tls {
                 WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
                     .build()
                     .map_err(|error| ClientError::Tls(error.to_string()))?;
-            Some((config(&provider, verifier.clone())?, verifier))
+            Some((config(&provider, verifier.clone(), RESUMED_SERVERS_MAX)?, verifier))
         };
         let old = OldTls::new().map_err(|error| ClientError::Tls(error.to_string()))?;
-        Ok(Self { old, provider, opportunistic, verified })
+        Ok(Self { old, provider, opportunistic, verified, pinned: Mutex::default() })
     }
 
     /// The TLS handshake. `is_old`: with a server that has only old versions or ciphers.
@@ -96,10 +107,20 @@ impl Tls {
             (_, None) => Err(NO_ROOTS.to_owned()),
             (TlsPolicy::Require, Some((config, _))) => Ok(Arc::clone(config)),
             (TlsPolicy::Pinned(names), Some((_, verifier))) => {
-                let names = names.iter().filter_map(|n| ServerName::try_from(n.clone()).ok());
-                let pinned = Asks::OneOf(names.collect(), Arc::clone(verifier));
-                config(&self.provider, pinned.verifier(&self.provider))
-                    .map_err(|error| error.to_string())
+                let mut known = self.pinned.lock();
+                if let Some(config) = known.get(names) {
+                    return Ok(Arc::clone(config));
+                }
+                let valid = names.iter().filter_map(|n| ServerName::try_from(n.clone()).ok());
+                let pinned = Asks::OneOf(valid.collect(), Arc::clone(verifier));
+                let new =
+                    config(&self.provider, pinned.verifier(&self.provider), PINNED_SERVERS_MAX);
+                let new = new.map_err(|error| error.to_string())?;
+                if known.len() >= RESUMED_SERVERS_MAX {
+                    known.clear();
+                }
+                known.insert(names.clone(), Arc::clone(&new));
+                Ok(new)
             }
         }
     }
@@ -141,13 +162,15 @@ impl std::fmt::Debug for Tls {
 fn config(
     provider: &Arc<CryptoProvider>,
     verifier: Arc<dyn ServerCertVerifier>,
+    servers_max: usize,
 ) -> Result<Arc<ClientConfig>, ClientError> {
-    let config = ClientConfig::builder_with_provider(Arc::clone(provider))
+    let mut config = ClientConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
         .map_err(|error| ClientError::Tls(error.to_string()))?
         .dangerous() // every verifier used here is in this file
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
+    config.resumption = Resumption::in_memory_sessions(servers_max * SESSIONS_PER_SERVER);
     Ok(Arc::new(config))
 }
 

@@ -15,9 +15,13 @@ use openssl::rsa::Rsa;
 use openssl::ssl::{SslContextBuilder, SslMethod, SslVersion};
 use openssl::x509::{X509, X509NameBuilder};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rustls::HandshakeKind;
 use tempfile::NamedTempFile;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
+use super::{Socket, Tls};
 use crate::client::testing::{
     Acceptor, Server, acceptor, client_with, envelope, outgoing, self_signed, short,
 };
@@ -319,4 +323,24 @@ fn a_file_with_root_certificates_must_be_valid() {
     assert!(matches!(missing, Err(ClientError::Roots { .. })));
     let empty = NamedTempFile::new().unwrap();
     assert!(matches!(make(&Roots::File(empty.path().into())), Err(ClientError::Roots { .. })));
+}
+
+#[tokio::test]
+async fn a_second_connection_resumes_the_session_under_every_policy() {
+    let (ca, name) = (Authority::new(), "mx.example.test");
+    let (tls, acceptor) = (Tls::new(&ca.roots()).unwrap(), ca.acceptor(name));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    for policy in [Opportunistic, Require, Pinned(vec![name.to_owned()])] {
+        let hop = Server::start(&[]).await.hop(policy);
+        for expected in [HandshakeKind::Full, HandshakeKind::Resumed] {
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let accepting = acceptor.accept(listener.accept().await.unwrap().0);
+            let (client, server) = tokio::join!(tls.connect(&hop, false, None, stream), accepting);
+            let (Ok(Socket::Tls(mut client)), Ok(mut server)) = (client, server) else { panic!() };
+            assert_eq!(server.get_ref().1.handshake_kind(), Some(expected), "{:?}", hop.tls);
+            // The tickets precede the first reply.
+            server.write_u8(1).await.unwrap();
+            client.read_u8().await.unwrap();
+        }
+    }
 }

@@ -445,7 +445,8 @@ fn delivery_log(config: &Config) -> anyhow::Result<DeliveryLog> {
         None => Target::Stream(Box::new(std::io::stdout())),
         Some(path) => Target::File(path.clone()),
     };
-    Ok(DeliveryLog::start(format, &config.node.name, target, config.limits.log_lines_max)?)
+    let log = DeliveryLog::start(format, &config.node.name, target, config.limits.log_lines_max)?;
+    Ok(log.with_limits(&config.limits, &config.node.data_dir.join("spool"))?)
 }
 
 fn crashes(config: &Config) -> Crashes {

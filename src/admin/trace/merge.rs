@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use mxfleet_fleet::peers::NodeAnswer;
-use mxfleet_reports::trace::{Events, Outcome, TraceRow, portable_address};
+use mxfleet_reports::trace::{CountedOnly, Events, Outcome, TraceRow, portable_address};
 
 use super::super::protocol::OnHost;
 use super::absent::Missing;
@@ -24,7 +24,8 @@ pub(super) fn merge(
                 let rows = found.rows.into_iter().map(|row| OnHost { host: host.clone(), row });
                 fleet.rows.extend(rows);
                 fleet.similar.extend(found.similar);
-                fleet.may_be_counted_only |= found.may_be_counted_only;
+                fleet.counted_only = CountedOnly::join(fleet.counted_only, found.counted_only);
+                fleet.may_be_counted_only = fleet.counted_only.is_some();
                 let problems = found.problems.iter().map(|problem| format!("{host}: {problem}"));
                 fleet.problems.extend(problems);
                 // A removed host may have the name of a member.

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use clap::Args;
 use mxfleet_cluster::{OwnerId, UnixTime};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll};
-use mxfleet_reports::trace::{Filter, Outcome, TraceRow};
+use mxfleet_reports::trace::{CountedOnly, Filter, Outcome, TraceRow};
 use mxfleet_spool::EntryId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -101,9 +101,11 @@ pub struct FleetTrace {
     pub rows: Vec<OnHost<TraceRow>>,
     /// Whether there are other rows than such rejections, or rejections were asked for.
     pub is_found: bool,
-    /// Whether the address may be among rejections that were only counted: a client that causes
-    /// many is recorded without most of its recipients.
+    /// Whether the address may be among rejections that were only counted: a client or a domain
+    /// with many is recorded without most of its recipients.
     pub may_be_counted_only: bool,
+    /// When those were.
+    pub counted_only: Option<CountedOnly>,
     /// The history of the message that was named, from each host that had it.
     pub histories: Vec<OnHost<KnownMessage>>,
     /// Known addresses that are similar to the ones searched for, if nothing was found.

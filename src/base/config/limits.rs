@@ -292,6 +292,9 @@ limits! {
     guesses_per_hour_max: u32 = 20_000, 4..;
 
     // Trace, logs and VERP reports.
+    /// Rejections of one domain by one check that are logged and traced in ten minutes; more are
+    /// only counted. Each takes about 250 bytes in the log, and as much in the trace.
+    rejections_logged_max: u64 = 2000, 1..;
     /// Events waiting to be written to the trace; more are dropped and counted.
     trace_events_max: usize = 50_000, 1..;
     /// Size of the trace, which also uses at most a tenth of the disk. The oldest days are deleted

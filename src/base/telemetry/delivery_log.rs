@@ -9,25 +9,31 @@
 //!
 //! The four delays are: until the message was due, until the attempt, for the connection, and for
 //! the transaction. A thread writes the lines. If it is slower than the mail, lines are dropped and
-//! counted, those about rejections first. A delivery or a shutdown never waits for it.
+//! counted, those about rejections first. A delivery or a shutdown never waits for it. Junk is
+//! only counted beyond a budget (`budget.rs`).
 
+mod budget;
 mod json;
 mod postfix;
 
 use std::fmt::{self, Write as _};
 use std::io;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mxfleet_cluster::OwnerId;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::budget::{Budget, Fate, Omitted};
 use self::postfix::PostfixFormat;
 use super::line_writer::LineWriter;
 pub use super::line_writer::Target;
 use super::metrics::METRICS;
+use crate::config::Limits;
 use crate::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, is_unprintable};
 use crate::system::clock::wall_us;
 
@@ -197,8 +203,8 @@ pub struct Rejection<'a> {
     pub kind: RejectionKind,
     /// Sender and recipient, if a recipient was rejected.
     pub addresses: Option<(&'a str, &'a str)>,
-    /// The owner of the recipient's domain.
-    pub owner: Option<OwnerId>,
+    /// The name of the row that the recipient belongs to, and its owner.
+    pub domain: Option<(&'a str, OwnerId)>,
     /// Our reply.
     pub reply: &'a str,
 }
@@ -213,6 +219,8 @@ pub trait Observer: Send + Sync {
     fn attempted(&self, attempt: &Attempt<'_>);
     /// A recipient, message or connection was rejected.
     fn rejected(&self, rejection: &Rejection<'_>);
+    /// The same, but its domain has had too many to keep the details.
+    fn counted(&self, rejection: &Rejection<'_>);
 }
 
 /// Writes the log. Clones share their target.
@@ -221,6 +229,7 @@ pub struct DeliveryLog {
     /// `None` writes JSON.
     postfix: Option<Arc<PostfixFormat>>,
     writer: Arc<LineWriter>,
+    budget: Arc<Mutex<Budget>>,
     observers: Vec<Arc<dyn Observer>>,
 }
 
@@ -233,7 +242,15 @@ impl DeliveryLog {
             Format::Text => Some(Arc::new(PostfixFormat::new(host))),
             Format::Json => None,
         };
-        Ok(Self { postfix, writer: Arc::new(writer), observers: Vec::new() })
+        let budget = Arc::new(Mutex::new(Budget::new(u64::MAX, Instant::now())));
+        Ok(Self { postfix, writer: Arc::new(writer), budget, observers: Vec::new() })
+    }
+
+    /// Limit the lines about rejections, and leave room on the disk that has the folder `spool`.
+    pub fn with_limits(self, limits: &Limits, spool: &Path) -> io::Result<Self> {
+        *self.budget.lock() = Budget::new(limits.rejections_logged_max, Instant::now());
+        self.writer.reserve(spool, limits.disk_reserve_bytes)?;
+        Ok(self)
     }
 
     /// Also report the events to an observer.
@@ -294,6 +311,19 @@ impl DeliveryLog {
 
     /// Log a rejection.
     pub fn rejected(&self, rejection: &Rejection<'_>) {
+        let (check, domain) = (rejection.kind.name, rejection.domain.map_or("", |row| row.0));
+        let (mut budget, now) = (self.budget.lock(), Instant::now());
+        if budget.has_ended(now) {
+            budget.renew(now).iter().for_each(|omitted| self.omitted(omitted));
+        }
+        let fate = budget.count(check, domain);
+        drop(budget);
+        if fate == Fate::FirstCounted {
+            self.omitted(&Omitted { check, domain: domain.to_owned(), count: None });
+        }
+        if fate != Fate::Recorded {
+            return self.observers.iter().for_each(|observer| observer.counted(rejection));
+        }
         for observer in &self.observers {
             observer.rejected(rejection);
         }
@@ -304,6 +334,14 @@ impl DeliveryLog {
         });
     }
 
+    fn omitted(&self, omitted: &Omitted) {
+        let time = Time(wall_us());
+        self.writer.send_rejection(|| match &self.postfix {
+            Some(postfix) => postfix.omitted(omitted, time),
+            None => json::omitted(omitted, time),
+        });
+    }
+
     /// Write to another target from now on.
     pub fn replace(&self, target: Target) {
         self.writer.replace(target);
@@ -311,6 +349,7 @@ impl DeliveryLog {
 
     /// Wait until all lines are written. After the timeout the rest is dropped and counted. Blocks.
     pub fn flush(&self, within: Duration) {
+        self.budget.lock().renew(Instant::now()).iter().for_each(|omitted| self.omitted(omitted));
         let lost = self.writer.flush(within);
         if lost > 0 {
             METRICS.log_lines_dropped_total.inc_by(lost);

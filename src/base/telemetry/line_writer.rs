@@ -7,9 +7,9 @@ use std::os::unix::fs::{
     FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
 };
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -68,6 +68,8 @@ struct Shared {
     /// Waiting lines about rejections.
     rejections: AtomicU64,
     next: Mutex<Option<Target>>,
+    /// The device of the spool, and the free bytes below which it accepts no mail.
+    reserve: OnceLock<(u64, u64)>,
 }
 
 impl std::fmt::Debug for Shared {
@@ -125,6 +127,13 @@ impl LineWriter {
         }
     }
 
+    /// Leave the disk of the folder `spool` more than `bytes` of free space.
+    pub(super) fn reserve(&self, spool: &Path, bytes: u64) -> io::Result<()> {
+        let device = spool.metadata()?.dev();
+        self.shared.reserve.get_or_init(|| (device, bytes));
+        Ok(())
+    }
+
     /// Go on at another target, behind what is being written.
     pub(super) fn replace(&self, target: Target) {
         *self.shared.next.lock() = Some(target);
@@ -152,26 +161,45 @@ impl Shared {
 fn write_lines(items: &Receiver<Item>, shared: &Shared, output: &mut Output<'_>) {
     while let Ok(first) = items.recv() {
         thread::sleep(GATHER);
-        let mut lines = 0;
+        let (mut lines, room) = (0, output.room());
         for item in std::iter::once(first).chain(items.try_iter()).take(BATCH_LINES_MAX) {
-            match item {
-                Item::Line(line) => {
-                    output.add(&line);
-                    lines += 1;
-                }
+            let (line, needs) = match item {
+                Item::Line(line) => (line, Room::ForMail),
                 Item::Rejection(line) => {
                     shared.rejections.fetch_sub(1, Ordering::Relaxed);
-                    output.add(&line);
-                    lines += 1;
+                    (line, Room::ForAll)
                 }
-                Item::Wake => output.follow(),
-            }
+                Item::Wake => {
+                    output.follow();
+                    continue;
+                }
+            };
+            lines += 1;
+            if room >= needs { output.add(&line) } else { METRICS.log_lines_dropped_total.inc() }
         }
         output.write();
         *shared.done.lock() += lines;
         shared.done_changed.notify_all();
         // The wake-up may have found a full channel.
         output.follow();
+    }
+}
+
+/// Which lines fit on a disk that has the spool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Room {
+    None,
+    ForMail,
+    ForAll,
+}
+
+impl Room {
+    fn with(free: u64, reserve: u64) -> Self {
+        match free.saturating_sub(reserve) {
+            spare if spare >= reserve => Self::ForAll,
+            spare if spare >= reserve / 16 => Self::ForMail,
+            _ => Self::None,
+        }
     }
 }
 
@@ -190,6 +218,7 @@ struct Output<'a> {
     lines: Vec<u8>,
     /// The last write ended within a line.
     is_torn: bool,
+    room: Room,
 }
 
 enum Sink {
@@ -209,7 +238,28 @@ impl<'a> Output<'a> {
             write_failed: false,
             lines: Vec::new(),
             is_torn: false,
+            room: Room::ForAll,
         }
+    }
+
+    /// Which lines may be written now. A disk that cannot be asked fails at the write.
+    fn room(&mut self) -> Room {
+        let measured = || {
+            let (Sink::File(file), (device, reserve)) =
+                (self.sink.as_ref()?, self.shared.reserve.get()?)
+            else {
+                return None;
+            };
+            file.metadata().ok().filter(|found| found.is_file() && found.dev() == *device)?;
+            let disk = rustix::fs::fstatvfs(file).ok()?;
+            Some(Room::with(disk.f_bavail.saturating_mul(disk.f_frsize), *reserve))
+        };
+        let room = measured().unwrap_or(Room::ForAll);
+        if room < std::mem::replace(&mut self.room, room) {
+            let which = if room == Room::None { "all lines" } else { "rejections" };
+            tracing::error!("the disk of the spool is nearly full, so {} drops {which}", self.name);
+        }
+        room
     }
 
     fn add(&mut self, line: &str) {

@@ -116,9 +116,8 @@ fn nothing(call: &TraceCall, found: &FleetTrace) -> String {
         text += ". The rejections are of several senders in that domain, who are not recorded";
     }
     // They may be about any address, so they matter only if nothing else was found.
-    if found.may_be_counted_only {
-        text += ". Some rejections have no recorded recipient, because their clients caused many; \
-                 `mxfleet trace --status rejected` lists them";
+    if let Some(counted) = found.counted_only {
+        text += &format!(". {counted}; `mxfleet trace --status rejected` lists them");
     }
     if !found.similar.is_empty() {
         text += &format!(". Similar addresses: {}", found.similar.join(", "));

@@ -167,7 +167,7 @@ impl<I: Intake> Inbound<I> {
             tls: session.is_secured(),
             kind: RejectionKind { name: check, command: "RCPT", is_error: false },
             addresses: Some((from, to.map_or("postmaster", |to| to.given().as_str()))),
-            owner: to.and_then(|to| to.owner),
+            domain: to.and_then(|to| Some((to.row(), to.owner?))),
             reply: &reply.to_string(),
         });
     }
@@ -217,7 +217,7 @@ impl<I: Intake> Inbound<I> {
                     is_error: false,
                 },
                 addresses: Some((from, recipient.given().as_str())),
-                owner: recipient.owner,
+                domain: recipient.owner.map(|owner| (recipient.row(), owner)),
                 reply: &refusal.reply.to_string(),
             });
         }
@@ -234,7 +234,7 @@ impl<I: Intake> Inbound<I> {
                 tls: session.is_secured(),
                 kind: rejections::kind(reply),
                 addresses: None,
-                owner: None,
+                domain: None,
                 reply: &reply.to_string(),
             });
         }
@@ -283,7 +283,7 @@ impl<I: Intake> Inbound<I> {
                 tls,
                 kind,
                 addresses,
-                owner: None,
+                domain: None,
                 reply: &reply,
             });
         }

@@ -64,7 +64,7 @@ where
                 tls: false,
                 kind: RejectionKind::TLS_HANDSHAKE,
                 addresses: None,
-                owner: None,
+                domain: None,
                 reply: &format!("454 4.7.0 TLS handshake failed: {why}"),
             });
         }

@@ -1,9 +1,9 @@
 //! Cost of the trace: `cargo bench --bench trace [-- --messages N --days N --dir DIR]`.
 //!
-//! Records delivered messages of one day, and copies that day. Prints the CPU time and the disk
-//! space per message, on this host and on the one that keeps its trace log, and how long the first
-//! page of each kind of search takes. The records remain in DIR, so that the searches can be
-//! repeated through a node.
+//! Records one day of delivered messages and 95% junk, and copies that day. Prints the CPU time and
+//! the disk space per message with its junk, on this host and on the one that keeps its trace log,
+//! and how long the first page of each kind of search takes. The records remain in DIR, so that the
+//! searches can be repeated through a node.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on should stop")]
 #![expect(clippy::cast_precision_loss, reason = "for people")]
@@ -13,8 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::{Address, Enhanced, Envelope, Origin};
-use mxfleet_base::telemetry::delivery_log::{Acceptance, Attempt, Delays, Observer as _, Status};
+use mxfleet_base::smtp::{Address, Enhanced, Envelope, Origin, RejectionKind};
+use mxfleet_base::telemetry::delivery_log::{
+    Acceptance, Attempt, Delays, Observer as _, Rejection, Status,
+};
 use mxfleet_cluster::OwnerId;
 use mxfleet_reports::trace::{Filter, Outcome, Trace, TraceLimits};
 use mxfleet_spool::EntryId;
@@ -27,8 +29,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// 2026-11-24T00:00:00Z.
 const START_US: u64 = 1_795_478_400_000_000;
 const DAY_US: u64 = 86_400_000_000;
+/// The default size, which limits the junk that is recorded.
 const LIMITS: TraceLimits =
-    TraceLimits { events_max: 50_000, bytes_max: u64::MAX, reserve_bytes: 0 };
+    TraceLimits { events_max: 50_000, bytes_max: 20 << 30, reserve_bytes: 0 };
+/// Rejected recipients for each message.
+const JUNK: u64 = 19;
 const SENDERS: u64 = 200_000;
 const RECIPIENTS: u64 = 50_000;
 
@@ -50,7 +55,8 @@ fn main() {
     trace.share(1).unwrap();
     for number in 0..messages {
         deliver(&trace, number, messages);
-        if number.is_multiple_of(20_000) {
+        (number * JUNK..(number + 1) * JUNK).for_each(|junk| reject(&trace, junk));
+        if number.is_multiple_of(2000) {
             assert!(trace.flush(Duration::from_secs(60)));
         }
     }
@@ -153,6 +159,23 @@ fn deliver(trace: &Trace, number: u64, messages: u64) {
         dsn: Enhanced(2, 0, 0),
         status: Status::Sent,
         reply: &format!("250 2.0.0 Ok: queued as {number:012X}"),
+    });
+}
+
+fn reject(trace: &Trace, number: u64) {
+    let domain = format!("customer-{}.example", number % 500);
+    let (from, to) =
+        (format!("x{number}@junk-{}.example", number % 9973), format!("guess{number}@{domain}"));
+    trace.rejected(&Rejection {
+        id: None,
+        client: std::net::Ipv4Addr::from(0xF000_0000 + u32::try_from(number % 999_983).unwrap())
+            .into(),
+        helo: None,
+        tls: true,
+        kind: RejectionKind { name: "recipient_list", command: "RCPT", is_error: false },
+        addresses: Some((&from, &to)),
+        domain: OwnerId::new(1 + number % 1000).map(|owner| (domain.as_str(), owner)),
+        reply: "550 5.1.1 no such user",
     });
 }
 

@@ -119,6 +119,10 @@ impl Observer for Tally {
         self.count(to.and_then(|to| row_of(&state, to)), measure);
     }
 
+    fn counted(&self, rejection: &Rejection<'_>) {
+        self.rejected(rejection);
+    }
+
     fn rejected(&self, rejection: &Rejection<'_>) {
         let Some((_, to)) = rejection.addresses else { return };
         let (state, domain) = (self.cluster.view(), domain_of(to));
@@ -126,7 +130,7 @@ impl Observer for Tally {
             true => domain_to_ascii(domain).ok().and_then(|domain| state.row_of(&domain)),
             false => state.row_of(domain),
         };
-        let row = row.map(|row| row.name.as_str()).zip(rejection.owner);
+        let row = row.map(|row| row.name.as_str()).zip(rejection.domain.map(|(_, owner)| owner));
         self.count(row, Measure::Rejected(Reason::of(rejection.kind.name, rejection.reply)));
     }
 }

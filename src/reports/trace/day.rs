@@ -16,7 +16,7 @@ use super::writing::{Names, Writing};
 
 /// Databases of other versions count as damaged, so this and the tables below never change: new
 /// records get tables of their own.
-const VERSION: i64 = 5;
+const VERSION: i64 = 6;
 
 /// The columns `domain`, `helo`, `tls`, `server`, `wildcard`, `reason` and `rejection.sender` refer
 /// to `word`, and `original` to `address`. Only the customer in `owner` may see a recipient.
@@ -27,6 +27,7 @@ const SCHEMA: &str = "
 CREATE TABLE address (id INTEGER PRIMARY KEY, value TEXT NOT NULL UNIQUE, domain INTEGER);
 CREATE INDEX address_domain ON address (domain) WHERE domain IS NOT NULL;
 CREATE TABLE word (id INTEGER PRIMARY KEY, value TEXT NOT NULL UNIQUE);
+CREATE INDEX word_domain ON word (substr(value, instr(value, '@') + 1));
 CREATE TABLE message (
     id INTEGER PRIMARY KEY,
     sender INTEGER NOT NULL,
@@ -106,6 +107,9 @@ CREATE UNIQUE INDEX rejection_key
     ON rejection (ifnull(recipient, 0), ifnull(client, x''), sender, reason, owner);
 CREATE INDEX rejection_recipient ON rejection (recipient);
 CREATE INDEX rejection_last ON rejection (last);
+CREATE INDEX rejection_sender ON rejection (sender, last);
+CREATE INDEX rejection_client ON rejection (client, last);
+CREATE INDEX rejection_owner ON rejection (owner, last);
 ";
 
 /// Only in a database that is made of a trace log: the lines of each stream that it has.

@@ -93,7 +93,7 @@ impl Live {
             let reply = Some(cut(rejection.reply).to_owned());
             let row = row(from, to, Outcome::Rejected, Some(rejection.client));
             let row = TraceRow { reply, ..row };
-            let owner = rejection.owner;
+            let owner = rejection.domain.map(|(_, owner)| owner);
             self.keep(std::iter::once(Event { row, owner, author: None, message_id: None }));
         }
     }
@@ -244,7 +244,7 @@ mod tests {
 
     fn reject(live: &Live, to: &str) {
         live.rejected(&Rejection {
-            owner: OwnerId::new(to.ends_with("@acme.test").into()),
+            domain: OwnerId::new(to.ends_with("@acme.test").into()).map(|id| ("acme.test", id)),
             id: None,
             client: [192, 0, 2, 9].into(),
             helo: None,

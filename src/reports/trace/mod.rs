@@ -2,7 +2,8 @@
 //!
 //! It observes the same events as the delivery log. A thread writes them into a SQLite database for
 //! each day (`day.rs`), several times a second, so mail never waits for it. If the disk is full or
-//! too slow, records are dropped and counted.
+//! too slow, records are dropped, and searches name the period (`dropped.rs`). Junk has a share
+//! of its own (`junk.rs`).
 //!
 //! A message belongs to the day on which it was accepted, and so do all its attempts. Its queue ID
 //! therefore names the database and the row, unless a clock was wrong (`days::key`).
@@ -13,9 +14,11 @@ mod address_list;
 mod batch;
 mod day;
 mod days;
+mod dropped;
 mod ends;
 mod failures;
 mod history;
+mod junk;
 mod lines;
 mod live;
 mod logs;
@@ -40,9 +43,8 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Address, Enhanced, Envelope};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::{
-    Acceptance, Attempt, EarlierResult, Observer, Rejection,
+    Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
-use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Person;
 use mxfleet_spool::EntryId;
 
@@ -53,8 +55,8 @@ pub use lines::address_hash;
 pub use live::Events;
 pub use logs::{Coverage, Holding, LINES_BYTES_MAX, Lengths, Piece, Stream, TraceLogs};
 pub use record::{
-    Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory, SearchResult,
-    TraceRow,
+    CountedOnly, Filter, MessageHistory, Notification, Outcome, PastAttempt, RecipientHistory,
+    SearchResult, TraceRow,
 };
 
 pub use value::{portable_address, stored_address};
@@ -63,6 +65,7 @@ pub(super) use day::{connect, is_damage};
 pub(super) use days::{check_space, create, remove};
 
 use batch::{Accepted, AttemptResult, Attempted, Change, Notified};
+use dropped::Dropped;
 use ends::Ends;
 use live::Live;
 use rejections::Rejections;
@@ -76,6 +79,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Trace {
     requests: mpsc::SyncSender<Request>,
     rejections: Arc<Rejections>,
+    dropped: Arc<Dropped>,
     live: Arc<Live>,
     logs: Arc<TraceLogs>,
     ends: Arc<Ends>,
@@ -124,20 +128,28 @@ impl Trace {
     pub fn start(dir: &Path, trace_logs: &Path, limits: TraceLimits) -> io::Result<Self> {
         std::fs::create_dir_all(dir)?;
         let (requests, received) = mpsc::sync_channel(limits.events_max.max(1));
-        let rejections = Arc::new(Rejections::default());
+        let rejections = Arc::new(Rejections::new(limits.bytes_max));
+        let dropped = Arc::new(Dropped::open(dir));
         let logs = Arc::new(TraceLogs::open(trace_logs, dir, limits));
-        let mut writer = Writer::new(dir, limits, Arc::clone(&rejections), Arc::clone(&logs));
+        let mut writer = Writer::new(
+            dir,
+            limits,
+            Arc::clone(&rejections),
+            Arc::clone(&dropped),
+            Arc::clone(&logs),
+        );
         std::thread::Builder::new()
             .name("trace".to_owned())
             .spawn(move || writer.run(&received))?;
         let (live, ends) = (Arc::default(), Arc::default());
-        Ok(Self { requests, rejections, live, logs, ends, dir: dir.to_owned() })
+        Ok(Self { requests, rejections, dropped, live, logs, ends, dir: dir.to_owned() })
     }
 
     /// Find messages and rejected recipients, newest first. Blocks.
     pub fn search(&self, filter: &Filter) -> SearchResult {
         self.flush(FLUSH_TIMEOUT);
         let mut found = search::search(&self.dir, filter);
+        found.problems.extend(self.dropped.describe(filter.since_us, filter.until_us));
         // Earlier days have only the messages that were queued for long.
         found.first_day = found.first_day.map(|day| day.max(days::name(self.logs.expired_us())));
         found
@@ -175,6 +187,11 @@ impl Trace {
         dsn: Enhanced,
         notification: Notification,
     ) {
+        let mut recipients = envelope.into_iter().flat_map(|envelope| &envelope.recipients);
+        let recipient = recipients.find(|recipient| recipient.address == *to);
+        if recipient.is_some_and(|to| self.rejections.is_beyond_share(to, wall_us())) {
+            return;
+        }
         let reply = record::cut(&notification.reply).to_owned();
         let notification = Notification { reply, ..notification };
         let to = stored_address(to.as_str()).into_owned();
@@ -217,7 +234,7 @@ impl Trace {
         if let Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) =
             self.requests.try_send(request)
         {
-            METRICS.trace_records_dropped_total.inc();
+            self.dropped.add(1, wall_us());
         }
     }
 }
@@ -230,6 +247,10 @@ impl Observer for Trace {
 
     fn transferred(&self, acceptance: &Acceptance<'_>, results: &[EarlierResult<'_>]) {
         let Ok(id) = acceptance.id.parse() else { return };
+        let is_left_out = |to| self.rejections.is_beyond_share(to, wall_us());
+        if acceptance.envelope.recipients.iter().all(is_left_out) {
+            return;
+        }
         let earlier = results.iter().map(|result| AttemptResult {
             recipient: result.recipient,
             at_us: result.at_us,
@@ -265,7 +286,16 @@ impl Observer for Trace {
             },
         };
         self.ends.attempted(&attempted);
-        self.send(Request::Attempted(Box::new(attempted)));
+        let has_failed = matches!(attempt.status, Status::Failed | Status::Bounced);
+        let to = attempt.envelope.recipients.get(attempt.recipient as usize).filter(|_| has_failed);
+        if to.is_none_or(|to| self.rejections.keeps_failure(to, wall_us())) {
+            self.send(Request::Attempted(Box::new(attempted)));
+        }
+    }
+
+    fn counted(&self, rejection: &Rejection<'_>) {
+        self.live.rejected(rejection);
+        self.rejections.count(rejection, wall_us());
     }
 
     fn rejected(&self, rejection: &Rejection<'_>) {

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use mxfleet_base::smtp::{DsnKind, FailureKind};
+use mxfleet_base::system::clock::exact_moment;
 use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Status};
-use mxfleet_cluster::OwnerId;
+use mxfleet_cluster::{OwnerId, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -123,10 +124,37 @@ pub struct SearchResult {
     pub similar: Vec<String>,
     /// The first day with records, such as `2010-05-31`.
     pub first_day: Option<String>,
-    /// Whether the address may be among rejections that were only counted.
-    pub may_be_counted_only: bool,
+    /// Junk that was only counted, and may include what was searched for.
+    pub counted_only: Option<CountedOnly>,
     /// Days that could not be searched, with the reason.
     pub problems: Vec<String>,
+}
+
+/// Junk that was counted without its senders and recipients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CountedOnly {
+    /// The time of the first rejection: microseconds since 1970, UTC.
+    pub since_us: u64,
+    /// The time of the last one.
+    pub until_us: u64,
+}
+
+impl CountedOnly {
+    /// The period that includes both.
+    pub fn join(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        one.into_iter().chain(other).reduce(|one, other| Self {
+            since_us: one.since_us.min(other.since_us),
+            until_us: one.until_us.max(other.until_us),
+        })
+    }
+}
+
+impl std::fmt::Display for CountedOnly {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [since, until] = [self.since_us, self.until_us + 999_999]
+            .map(|at_us| exact_moment(UnixTime::from_us(at_us)));
+        write!(f, "From {since} to {until}, some rejections were only counted, because of a flood")
+    }
 }
 
 impl SearchResult {
@@ -154,7 +182,8 @@ pub struct TraceRow {
     /// The sender's address; empty is the null reverse-path. In rejections, `*@partner.test`
     /// stands for several senders in this domain, and `*` for several in any.
     pub from: String,
-    /// The recipient's address; `None` for rejections that were only counted.
+    /// The recipient's address. Rejections that were only counted have `*@acme.test`, or `None` if
+    /// they concern no customer's domain.
     pub to: Option<String>,
     /// The address that the client gave, if it is in an alias domain.
     pub orig_to: Option<String>,

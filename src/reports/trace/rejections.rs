@@ -1,23 +1,30 @@
-//! Counts rejected recipients before they are written. Attacks cause thousands in a second, so only
-//! some of each client are recorded one by one.
+//! Collects rejected recipients before they are written. Attacks cause thousands in a second, so
+//! only some of each client and customer are recorded one by one, and the others are counted.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use mxfleet_base::smtp::rejections::RejectionKind;
+use mxfleet_base::smtp::{Recipient, RejectionKind};
 use mxfleet_base::telemetry::delivery_log::Rejection;
 use mxfleet_cluster::OwnerId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::junk::JunkShares;
 use super::record::cut;
 use super::value;
 
-/// Rejections of a client that are recorded with their recipients, in one interval.
+/// Rejections of a client for one customer that are recorded with their recipients, in one interval.
 const PER_CLIENT_MAX: usize = 8;
-/// Clients whose rejections are recorded, in one interval.
-const CLIENTS_MAX: usize = 500;
+/// Pairs of client and customer whose rejections are recorded, in one interval: some 30 MiB.
+const CLIENTS_MAX: usize = 50_000;
+/// The sender of rejections that were only counted, and the local part of their recipient.
+pub(super) const ANY: &str = "*";
+/// An accepted recipient with its result has the size of this many rejections.
+const GUESS_RECORDS: u64 = 3;
+/// The reason of accepted recipients that were only counted.
+const GUESSED: &str = "unknown recipients that were accepted, and that their server has rejected";
 /// Takes the place of the addresses of a session that has ended before the client sent any.
 const NOT_SENT: &str = "(unknown)";
 
@@ -26,9 +33,9 @@ const NOT_SENT: &str = "(unknown)";
 pub(super) struct RejectionRow {
     /// `None` stands for many clients.
     pub(super) client: Option<IpAddr>,
-    /// The sender; only its domain if there were several.
+    /// The sender; only its domain if there were several, and [`ANY`] if they were only counted.
     pub(super) sender: String,
-    /// `None` stands for many recipients.
+    /// Of rejections that were only counted: [`ANY`] at their row, or `None` if they have none.
     pub(super) recipient: Option<String>,
     /// The customer who may see it.
     pub(super) owner: Option<OwnerId>,
@@ -42,64 +49,128 @@ pub(super) struct RejectionRow {
 }
 
 /// Rejections that are not written yet.
-#[derive(Default)]
-pub(super) struct Rejections {
-    clients: Mutex<HashMap<Option<IpAddr>, Vec<RejectionRow>>>,
+pub(super) struct Rejections(Mutex<Pending>);
+
+struct Pending {
+    shares: JunkShares,
+    rows: HashMap<(Option<IpAddr>, Option<OwnerId>), Vec<RejectionRow>>,
+}
+
+impl Pending {
+    /// Count a rejection without sender and recipient.
+    fn count(
+        &mut self,
+        client: Option<IpAddr>,
+        domain: Option<(&str, OwnerId)>,
+        reason: &'static str,
+        at_us: u64,
+    ) {
+        let (name, owner) = domain.unzip();
+        let rows = self.rows.entry((client, owner)).or_default();
+        let is_same = |row: &&mut RejectionRow| {
+            row.sender == ANY
+                && row.reason == reason
+                && row.recipient.as_deref().map(self::domain) == name
+        };
+        match rows.iter_mut().find(is_same) {
+            Some(row) => (row.count, row.last_us) = (row.count + 1, at_us),
+            None => rows.push(RejectionRow {
+                client,
+                sender: ANY.to_owned(),
+                recipient: name.map(|name| format!("{ANY}@{name}")),
+                owner,
+                reason: reason.into(),
+                reply: String::new(),
+                count: 1,
+                first_us: at_us,
+                last_us: at_us,
+            }),
+        }
+    }
+}
+
+/// The sender and recipient of a rejected recipient or a failed handshake. Other rejections are in
+/// the delivery log only.
+fn addresses<'a>(rejection: &Rejection<'a>) -> Option<(&'a str, &'a str)> {
+    let is_handshake = rejection.kind == RejectionKind::TLS_HANDSHAKE;
+    rejection.addresses.or(is_handshake.then_some((NOT_SENT, NOT_SENT)))
 }
 
 impl Rejections {
-    /// Count a rejected recipient or a failed handshake. Other rejections are in the delivery log
-    /// only.
-    pub(super) fn record(&self, rejection: &Rejection<'_>, at_us: u64) {
-        let is_handshake = rejection.kind == RejectionKind::TLS_HANDSHAKE;
-        let addresses = rejection.addresses.or(is_handshake.then_some((NOT_SENT, NOT_SENT)));
-        let Some((from, to)) = addresses else { return };
+    /// For a trace of this size.
+    pub(super) fn new(bytes_max: u64) -> Self {
+        Self(Mutex::new(Pending { shares: JunkShares::new(bytes_max), rows: HashMap::new() }))
+    }
 
-        let mut clients = self.clients.lock();
-        let client = Some(rejection.client);
-        let client =
-            client.filter(|_| clients.len() < CLIENTS_MAX || clients.contains_key(&client));
-        let rows = clients.entry(client).or_default();
-        let reason = rejection.kind.name;
+    /// Record a rejection, or count it if there are too many.
+    pub(super) fn record(&self, rejection: &Rejection<'_>, at_us: u64) {
+        let Some((from, to)) = addresses(rejection) else { return };
+        let (reason, pending) = (rejection.kind.name, &mut *self.0.lock());
+        let (client, owner) = (Some(rejection.client), rejection.domain.map(|(_, owner)| owner));
+        let has_room = pending.rows.len() < CLIENTS_MAX && pending.shares.has_room(owner, at_us);
+        if !has_room {
+            return pending.count(None, rejection.domain, reason, at_us);
+        }
+        let rows = pending.rows.entry((client, owner)).or_default();
         let is_same = |row: &&mut RejectionRow| {
             row.reason == reason
-                && row.recipient.as_deref().is_none_or(|known| {
-                    known == to
-                        && row.owner == rejection.owner
-                        && domain(&row.sender) == domain(from)
-                })
+                && row.recipient.as_deref() == Some(to)
+                && domain(&row.sender) == domain(from)
         };
         if let Some(row) = rows.iter_mut().find(is_same) {
-            if row.recipient.is_some() && row.sender != from && row.sender.contains('@') {
+            if row.sender != from && row.sender.contains('@') {
                 domain(from).clone_into(&mut row.sender);
             }
-            row.count += 1;
-            row.last_us = at_us;
-            return;
+            return (row.count, row.last_us) = (row.count + 1, at_us);
         }
-        // The last place is for all others with the same reason.
-        let is_alone = client.is_some() && rows.len() < PER_CLIENT_MAX;
+        if rows.len() >= PER_CLIENT_MAX {
+            return pending.count(client, rejection.domain, reason, at_us);
+        }
+        pending.shares.take(owner, 1, at_us);
         rows.push(RejectionRow {
             client,
-            sender: if is_alone { from.to_owned() } else { String::new() },
-            recipient: is_alone.then(|| to.to_owned()),
-            owner: rejection.owner.filter(|_| is_alone),
+            sender: from.to_owned(),
+            recipient: Some(to.to_owned()),
+            owner,
             reason: reason.into(),
-            reply: if is_alone { cut(rejection.reply).to_owned() } else { String::new() },
+            reply: cut(rejection.reply).to_owned(),
             count: 1,
             first_us: at_us,
             last_us: at_us,
         });
     }
 
+    /// Count a rejection without its details.
+    pub(super) fn count(&self, rejection: &Rejection<'_>, at_us: u64) {
+        if addresses(rejection).is_some() {
+            self.0.lock().count(None, rejection.domain, rejection.kind.name, at_us);
+        }
+    }
+
+    /// Whether a recipient may be a guess for which there is no room. It is recorded with its first
+    /// result that is no failure.
+    pub(super) fn is_beyond_share(&self, to: &Recipient, at_us: u64) -> bool {
+        to.is_unknown && !self.0.lock().shares.has_room(to.owner, at_us)
+    }
+
+    /// Whether the failure of a recipient is recorded. Otherwise it has been counted.
+    pub(super) fn keeps_failure(&self, to: &Recipient, at_us: u64) -> bool {
+        let mut pending = self.0.lock();
+        let is_kept = !to.is_unknown || pending.shares.take(to.owner, GUESS_RECORDS, at_us);
+        if !is_kept {
+            pending.count(None, to.owner.map(|owner| (to.row(), owner)), GUESSED, at_us);
+        }
+        is_kept
+    }
+
     /// Whether there is nothing to write.
     pub(super) fn is_empty(&self) -> bool {
-        self.clients.lock().is_empty()
+        self.0.lock().rows.is_empty()
     }
 
     /// Take all rejections since the last call.
     pub(super) fn take(&self) -> Vec<RejectionRow> {
-        let clients = std::mem::take(&mut *self.clients.lock());
+        let rows = std::mem::take(&mut self.0.lock().rows);
         let stored = |row: RejectionRow| RejectionRow {
             sender: match row.sender.contains('@') {
                 true => value::stored_address(&row.sender).into_owned(),
@@ -108,7 +179,7 @@ impl Rejections {
             recipient: row.recipient.map(|to| value::stored_address(&to).into_owned()),
             ..row
         };
-        clients.into_values().flatten().map(stored).collect()
+        rows.into_values().flatten().map(stored).collect()
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use mxfleet_base::telemetry::metrics::METRICS;
+
 use super::*;
 use mxfleet_base::smtp::{DsnKind, Envelope, Origin, RejectionKind};
 use mxfleet_base::telemetry::delivery_log::{Delays, Status};
@@ -330,6 +332,9 @@ fn a_full_disk_and_a_full_day_drop_records_only() {
         let found = world.trace.search(&Filter { limit: 5000, ..Filter::default() });
         assert!((at_least..messages).contains(&(found.rows.len() as u64)), "{limits:?}");
         assert!(METRICS.trace_records_dropped_total.get() > before);
+        assert!(found.problems[0].contains("were dropped"), "{found:?}");
+        let saved = Dropped::open(world.dir.path());
+        assert_eq!((saved.describe(0, None).len(), saved.describe(0, Some(1)).len()), (1, 0));
     }
 }
 

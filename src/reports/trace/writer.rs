@@ -13,6 +13,7 @@ use mxfleet_cluster::Person;
 
 use super::batch::{Batch, DayRecords, Notified};
 use super::day::{Day, is_damage};
+use super::dropped::Dropped;
 use super::logs::TraceLogs;
 use super::prune::prune;
 use super::rejections::Rejections;
@@ -45,6 +46,7 @@ pub(super) struct Writer {
     dir: PathBuf,
     limits: TraceLimits,
     rejections: Arc<Rejections>,
+    dropped: Arc<Dropped>,
     rejections_written: Instant,
     /// Earlier rejections are written: microseconds since 1970, UTC.
     rejections_us: u64,
@@ -59,12 +61,14 @@ impl Writer {
         dir: &Path,
         limits: TraceLimits,
         rejections: Arc<Rejections>,
+        dropped: Arc<Dropped>,
         logs: Arc<TraceLogs>,
     ) -> Self {
         Self {
             dir: dir.to_owned(),
             limits,
             rejections,
+            dropped,
             rejections_written: Instant::now(),
             rejections_us: 0,
             logs,
@@ -91,6 +95,7 @@ impl Writer {
                 }
             }
             self.commit(batch, waiting.with_rejections);
+            self.dropped.save();
             for done in waiting.answers {
                 let _ = done.send(self.rejections_us); // the receiver may be gone
             }
@@ -165,7 +170,7 @@ impl Writer {
                 }
                 Ok(()) => {}
                 Err(error) => {
-                    METRICS.trace_records_dropped_total.inc_by(records as u64);
+                    self.dropped.add(records as u64, now_us);
                     if self.dropping.insert(start_us) {
                         let day = days::name(start_us);
                         tracing::error!(day, %error, "cannot write the trace; records are dropped");
@@ -238,6 +243,7 @@ impl Writer {
         self.open.retain(|start_us, _| *start_us == days::day_start(wall_us()));
         days::remove_damaged(&self.dir, first_day)?;
         let Some(first_us) = days::start(first_day) else { return Ok(()) };
+        self.dropped.expire(first_us);
         // Once a day is enough: what stays, stays until the next one.
         if first_us != self.logs.expired_us() {
             for (start_us, path) in days::all(&self.dir)?.iter().filter(|day| day.0 < first_us) {

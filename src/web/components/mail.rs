@@ -153,8 +153,8 @@ fn nothing(found: &FleetTrace) -> String {
     if !found.similar.is_empty() {
         text += &format!(" Similar addresses: {}.", found.similar.join(", "));
     }
-    if found.may_be_counted_only {
-        text += " Some rejections have no recorded recipient, because their clients caused many.";
+    if let Some(counted) = found.counted_only {
+        text += &format!(" {counted}.");
     }
     if !found.rows.is_empty() {
         text += " These rejections are of several senders in that domain, who are not recorded.";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Acceptance, Attempt, Delays, Rejection, Status, Time, cut};
+use super::{Acceptance, Attempt, Delays, Omitted, Rejection, Status, Time, cut};
 use crate::smtp::{FailureKind, RejectionKind};
 
 #[derive(Serialize)]
@@ -94,6 +94,16 @@ pub(super) fn removed(id: &str, time: Time) -> String {
 
 pub(super) fn operated(id: Option<&str>, what: &str, by: &str, time: Time) -> String {
     line(time, id, "operated", serde_json::json!({"what": what, "by": by}))
+}
+
+pub(super) fn omitted(omitted: &Omitted, time: Time) -> String {
+    let Omitted { check, domain, count } = omitted;
+    line(
+        time,
+        None,
+        "omitted",
+        serde_json::json!({"check": check, "domain": domain, "count": count}),
+    )
 }
 
 pub(super) fn rejected(rejection: &Rejection<'_>, time: Time) -> String {

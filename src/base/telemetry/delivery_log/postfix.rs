@@ -4,7 +4,7 @@
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
-use super::{Acceptance, Attempt, Clean, Rejection, Seconds, Time, cut};
+use super::{Acceptance, Attempt, Clean, Omitted, Rejection, Seconds, Time, cut};
 use crate::smtp::RejectionKind;
 
 /// Writes lines of this host. Writing to a String cannot fail.
@@ -92,6 +92,17 @@ impl PostfixFormat {
         self.begin(&mut line, time, "postsuper");
         let id = id.unwrap_or("NOQUEUE");
         let _ = writeln!(line, "{id}: {} by an operator: {}", Clean(what), Clean(by));
+        line
+    }
+
+    pub(super) fn omitted(&self, omitted: &Omitted, time: Time) -> String {
+        let (Omitted { check, domain, count }, mut line) = (omitted, String::new());
+        self.begin(&mut line, time, "smtpd");
+        let _ = match count {
+            None => write!(line, "warning: too many rejections, the next ones are only counted"),
+            Some(count) => write!(line, "warning: {count} rejections were not logged"),
+        };
+        let _ = writeln!(line, "; domain=<{domain}> check={check}");
         line
     }
 

@@ -57,7 +57,7 @@ fn acceptance() -> Acceptance<'static> {
 }
 
 const REJECTION: Rejection<'static> = Rejection {
-    owner: None,
+    domain: None,
     id: None,
     client: CLIENT,
     helo: Some("client.example"),

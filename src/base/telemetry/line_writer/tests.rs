@@ -172,3 +172,18 @@ fn a_fifo_without_a_reader_is_opened_at_once() {
     let mut target = open(&path).unwrap();
     target.write_all(b"line\n").unwrap();
 }
+
+#[test]
+fn rejections_and_then_all_lines_leave_the_disk_to_the_spool() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = rustix::fs::statvfs(dir.path()).unwrap();
+    let free = disk.f_bavail * disk.f_frsize;
+    for (reserve, expected) in [(0, "mail\njunk\n"), (free / 10 * 7, "mail\n"), (free * 2, "")] {
+        let path = dir.path().join(reserve.to_string());
+        let writer = start(Target::File(path.clone()), 100);
+        writer.reserve(dir.path(), reserve).unwrap();
+        writer.send("mail\n".to_owned());
+        writer.send_rejection(|| "junk\n".to_owned());
+        assert_eq!((writer.flush(SOON), text_of(&path).as_str()), (0, expected));
+    }
+}

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 
-use super::record::{Filter, Outcome, SearchResult, TraceRow};
+use super::record::{CountedOnly, Filter, Outcome, SearchResult, TraceRow};
 use super::{day, days};
 use addresses::Reading;
 use messages::Search;
@@ -108,9 +108,9 @@ fn search_days(
     for (start_us, result) in results {
         let name = days::name(start_us);
         match result {
-            Ok(Ok((rows, may_be_counted_only))) => {
+            Ok(Ok((rows, counted_only))) => {
                 found.rows.extend(rows);
-                found.may_be_counted_only |= may_be_counted_only;
+                found.counted_only = CountedOnly::join(found.counted_only, counted_only);
             }
             Ok(Err(error))
                 if error.sqlite_error_code() == Some(ErrorCode::OperationInterrupted) =>
@@ -123,42 +123,44 @@ fn search_days(
     }
 }
 
-/// The newest rows of one day, and whether there may be more among the rejections that were only
-/// counted.
+/// The newest rows of one day, and the counted rejections that may include more.
 fn search_day(
     start_us: u64,
     path: &Path,
     filter: &Filter,
     deadline: Instant,
-) -> rusqlite::Result<(Vec<TraceRow>, bool)> {
+) -> rusqlite::Result<(Vec<TraceRow>, Option<CountedOnly>)> {
     let mut db = open(path)?;
     db.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
     let [from, to] = [&filter.from, &filter.to]
         .map(|text| Reading::all_of(text.as_deref(), filter.owner.is_some()));
-    let mut may_be_counted_only = false;
+    let mut counted_only = None;
     for readings in to.iter().flat_map(|to| from.iter().map(move |from| (*from, *to))) {
-        let (rows, may_be) = rows_of(&Search::new(&db, start_us, filter, readings)?, filter)?;
-        may_be_counted_only |= may_be;
+        let (rows, counted) = rows_of(&Search::new(&db, start_us, filter, readings)?, filter)?;
+        counted_only = counted_only.or(counted);
         if !rows.is_empty() {
-            return Ok((rows, may_be_counted_only));
+            return Ok((rows, counted_only));
         }
     }
-    Ok((Vec::new(), may_be_counted_only))
+    Ok((Vec::new(), counted_only))
 }
 
 /// The same for one reading of the addresses.
-fn rows_of(search: &Search<'_>, filter: &Filter) -> rusqlite::Result<(Vec<TraceRow>, bool)> {
+fn rows_of(
+    search: &Search<'_>,
+    filter: &Filter,
+) -> rusqlite::Result<(Vec<TraceRow>, Option<CountedOnly>)> {
     let mut rows = match filter.status[..] {
         [Outcome::Rejected] => Vec::new(),
         _ => search.messages()?,
     };
-    let mut may_be_counted_only = false;
+    let mut counted_only = None;
     if filter.message_id.is_none()
         && (filter.status.is_empty() || filter.status.contains(&Outcome::Rejected))
     {
         rows.extend(search.rejections()?);
-        may_be_counted_only = search.may_be_counted_only()?;
+        counted_only = search.counted_only()?;
     }
     keep_newest(&mut rows, filter);
-    Ok((rows, may_be_counted_only))
+    Ok((rows, counted_only))
 }

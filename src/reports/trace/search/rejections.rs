@@ -3,24 +3,33 @@
 
 use std::fmt::Write as _;
 
+use mxfleet_cluster::OwnerId;
 use rusqlite::types::Value;
-use rusqlite::{Row, params_from_iter};
+use rusqlite::{Row, params, params_from_iter};
 
-use super::super::record::{Outcome, TraceRow};
+use super::super::record::{CountedOnly, Filter, Outcome, TraceRow};
+use super::super::rejections::ANY;
 use super::super::value;
-use super::list;
 use super::messages::Search;
+use super::{list, word};
 
 /// Parameters before those of the conditions: the range of times.
 const FIXED: usize = 2;
+const BY_SENDER: &str = "rejection_sender";
 
 impl Search<'_> {
     /// The newest rejections.
     pub(super) fn rejections(&self) -> rusqlite::Result<Vec<TraceRow>> {
-        let mut sql = "SELECT r.last, s.value, a.value, r.reply, r.client, r.count, w.value \
-             FROM rejection r JOIN word s ON s.id = r.sender JOIN word w ON w.id = r.reason \
-             LEFT JOIN address a ON a.id = r.recipient WHERE r.last >= ?1 AND r.first < ?2"
-            .to_owned();
+        if self.recipients.as_ref().is_some_and(|recipients| recipients.ids.is_empty()) {
+            return Ok(Vec::new());
+        }
+        let mut sql = format!(
+            "SELECT r.last, s.value, a.value, r.reply, r.client, r.count, w.value \
+             FROM rejection r INDEXED BY {} CROSS JOIN word s ON s.id = r.sender \
+             CROSS JOIN word w ON w.id = r.reason LEFT JOIN address a ON a.id = r.recipient \
+             WHERE r.last >= ?1 AND r.first < ?2",
+            self.index()
+        );
         let mut values = Vec::new();
         // Writing to a String cannot fail.
         if let Some(from) = &self.filter.from {
@@ -29,17 +38,21 @@ impl Search<'_> {
             let forms = [value::stored_address(from), value::stored_domain(domain)];
             values.extend(forms.map(|form| Value::Text(form.into_owned())));
             let (text, domain) = (values.len() + FIXED - 1, values.len() + FIXED);
-            let own = "substr(s.value, instr(s.value, '@') + 1)";
-            let _ = if value::is_whole(from) {
-                write!(sql, " AND s.value IN (?{text}, ?{domain})")
+            let is_meant = if value::is_whole(from) {
+                format!("s.value IN (?{text}, ?{domain})")
             } else if from.starts_with('@') {
-                write!(sql, " AND {own} IN (?{text}, ?{domain})")
+                format!("substr(s.value, instr(s.value, '@') + 1) IN (?{text}, ?{domain})")
             } else {
-                let part =
-                    format!("iif(instr(s.value, '@') AND instr(?{text}, '@'), ?{text}, ?{domain})");
-                write!(sql, " AND instr(s.value, {part})")
+                let has_both = format!("instr(s.value, '@') AND instr(?{text}, '@')");
+                format!("instr(s.value, iif({has_both}, ?{text}, ?{domain}))")
             };
-            sql += " AND r.recipient IS NOT NULL AND s.value NOT LIKE '(erased%'";
+            let _ = match self.index() {
+                BY_SENDER => {
+                    write!(sql, " AND r.sender IN (SELECT id FROM word s WHERE {is_meant})")
+                }
+                _ => write!(sql, " AND {is_meant}"),
+            };
+            let _ = write!(sql, " AND s.value <> '{ANY}' AND s.value NOT LIKE '(erased%'");
         }
         if let Some(recipients) = &self.recipients {
             if recipients.is_cut {
@@ -63,16 +76,37 @@ impl Search<'_> {
         rows.collect()
     }
 
-    /// Whether the wanted address may be among rejections that were only counted.
-    pub(super) fn may_be_counted_only(&self) -> rusqlite::Result<bool> {
-        if self.filter.from.is_none() && self.filter.to.is_none() {
-            return Ok(false);
+    /// The index that leaves out the most. A customer's search reads no rejections of others,
+    /// except those of the very recipients that it names.
+    fn index(&self) -> &'static str {
+        match self.filter {
+            _ if self.recipients.as_ref().is_some_and(|to| !to.is_cut) => "rejection_recipient",
+            Filter { owner: Some(_), .. } => "rejection_owner",
+            Filter { client: Some(_), .. } => "rejection_client",
+            Filter { from: Some(_), .. } => BY_SENDER,
+            Filter { .. } => "rejection_last",
         }
-        let sql = "SELECT 1 FROM rejection WHERE recipient IS NULL AND last >= ?1 AND first < ?2 \
-            AND (?3 IS NULL OR client IS NULL OR client = ?3)";
-        let client = self.filter.client.map(value::client_bytes);
-        let bound = self.period().into_iter().chain([client.map_or(Value::Null, Value::Blob)]);
-        self.db.prepare(sql)?.exists(params_from_iter(bound))
+    }
+
+    /// The period of the rejections that were only counted, and may include the wanted address.
+    pub(super) fn counted_only(&self) -> rusqlite::Result<Option<CountedOnly>> {
+        let Filter { from, to, owner, client, .. } = self.filter;
+        let Some(any) = word(self.db, ANY)?.filter(|_| from.is_some() || to.is_some()) else {
+            return Ok(None);
+        };
+        // The row of a domain may be a wildcard. A part of an address may be in any domain.
+        let sql = "SELECT min(first), max(last) FROM rejection r INDEXED BY rejection_sender \
+            LEFT JOIN address a ON a.id = r.recipient WHERE sender = ?3 \
+            AND last >= ?1 AND first < ?2 AND (?4 IS NULL OR client IS NULL OR client = ?4) \
+            AND (?5 IS NULL OR owner = ?5) AND (?6 IS NULL OR a.value IS NULL OR ?6 GLOB a.value)";
+        let to = to.as_deref().filter(|to| value::is_whole(to)).map(value::stored_address);
+        let ([since, until], client) = (self.period(), client.map(value::client_bytes));
+        let values = params![since, until, any, client, owner.map(OwnerId::number), to];
+        let at = |ms: Option<u64>| ms.map(|ms| self.start_us + ms * 1000);
+        self.db.query_row(sql, values, |row| {
+            let period = at(row.get(0)?).zip(at(row.get(1)?));
+            Ok(period.map(|(since_us, until_us)| CountedOnly { since_us, until_us }))
+        })
     }
 
     /// The wanted period as it is stored.
@@ -89,7 +123,7 @@ impl Search<'_> {
         let (sender, reply): (String, String) = (row.get(1)?, row.get(3)?);
         let to: Option<String> = row.get(2)?;
         let from = match (&to, sender.as_str()) {
-            (None, _) => "*".to_owned(),
+            (None, _) | (_, ANY) => ANY.to_owned(),
             (Some(_), sender) if sender.is_empty() || sender.contains(['@', '(']) => {
                 sender.to_owned()
             }

@@ -43,6 +43,7 @@ pub(super) fn find<'a>(
             let best = wanted.iter().map(|text| similarity(text)).fold(0.0, f64::max);
             let is_new = || {
                 wanted.iter().all(|text| text != address)
+                    && !address.starts_with("*@")
                     && found.iter().all(|(_, known)| known != address)
             };
             if best >= SIMILARITY && is_new() && is_theirs(address) {

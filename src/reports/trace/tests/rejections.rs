@@ -5,7 +5,7 @@ use super::*;
 /// A recipient that is rejected because of the blacklist.
 pub(super) fn rejection<'a>(client: u8, from: &'a str, to: &'a str) -> Rejection<'a> {
     Rejection {
-        owner: None,
+        domain: None,
         id: None,
         client: [192, 0, 2, client].into(),
         helo: None,
@@ -34,7 +34,7 @@ fn rejections_are_counted_by_recipient_and_attacks_as_a_whole() {
     assert!(all.len() < 12, "{all:?}");
     let counted: Vec<_> = all.iter().filter(|row| row.to.is_none()).collect();
     assert_eq!((counted.len(), counted[0].from.as_str()), (1, "*"), "they had several senders");
-    assert!(!found.may_be_counted_only, "they are in the list");
+    assert_eq!(found.counted_only, None, "they are in the list");
     let filter = Filter {
         to: text("jane@acme.test"),
         from: text("dora@partner.test"),
@@ -47,12 +47,12 @@ fn rejections_are_counted_by_recipient_and_attacks_as_a_whole() {
         (row.count, row.status, row.from.as_str()),
         (3, Outcome::Rejected, "*@partner.test")
     );
-    assert!(found.may_be_counted_only);
+    assert!(found.counted_only.is_some());
     let null = world.trace.search(&Filter { from: text(""), limit: 9, ..Filter::default() });
     assert_eq!(null.rows, [], "nothing is known about their senders");
     let client = "192.0.2.9".parse().ok();
     let other = world.trace.search(&Filter { client, ..filter });
-    assert_eq!((other.rows.len(), other.may_be_counted_only), (1, false));
+    assert_eq!((other.rows.len(), other.counted_only.is_some()), (1, false));
 }
 
 #[test]
@@ -117,4 +117,49 @@ fn a_rejected_sender_is_found_by_its_address_until_it_is_erased() {
         1
     );
     assert!(senders("hr@").is_empty());
+}
+
+#[test]
+fn junk_beyond_its_share_is_counted_and_displaces_nothing_of_others() {
+    let (dir, limits) =
+        (tempfile::tempdir().unwrap(), TraceLimits { bytes_max: 9 << 20, ..LIMITS });
+    let trace = Trace::start(dir.path(), &dir.path().join("trace-log"), limits).unwrap();
+    let world = World { trace, dir };
+    let reject = |client, to: &str, domain| {
+        let domain = Some((domain, owner(domain)));
+        world.trace.rejected(&Rejection { domain, ..rejection(client, "x@junk.test", to) });
+    };
+    (0..2000)
+        .for_each(|n: u16| reject(n.to_le_bytes()[0], &format!("g{n}@acme.test"), "acme.test"));
+    reject(1, "typo@bravo.test", "bravo.test");
+    for (second, to, status) in
+        [(1, "guess@acme.test", Status::Failed), (2, "new@acme.test", Status::Sent)]
+    {
+        let mut envelope = Arc::unwrap_or_clone(World::envelope("x@junk.test", &[to], "<1@x>"));
+        envelope.recipients[0].is_unknown = true;
+        envelope.recipients[0].owner = Some(owner("acme.test"));
+        let message = (EntryId::new(START_US + second, 1).unwrap(), Arc::new(envelope));
+        world.trace.accepted(&Acceptance {
+            id: &message.0.to_string(),
+            envelope: &message.1,
+            bytes: 1,
+        });
+        world.attempt(&message, 0, status, "reply");
+    }
+    let search =
+        |to: &str| world.trace.search(&Filter { to: text(to), limit: 5000, ..Filter::default() });
+    let all = search("acme.test").rows;
+    assert!(all.len() < 300 && all.iter().map(|row| row.count).sum::<u64>() == 2002);
+    for (to, rows, is_counted) in [
+        ("typo@bravo.test", 1, false),
+        ("new@acme.test", 1, true),
+        ("guess@acme.test", 0, true),
+        ("g1999@acme.test", 0, true),
+    ] {
+        assert_eq!(
+            (search(to).rows.len(), search(to).counted_only.is_some()),
+            (rows, is_counted),
+            "{to}"
+        );
+    }
 }

@@ -1,0 +1,98 @@
+//! Limits the rejections that get a line in the log and a record in the trace. Pure.
+//!
+//! Each domain has a budget for each check, so that junk displaces only junk of the same kind and
+//! domain. The others are counted.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+/// All budgets begin again after this time.
+const PERIOD: Duration = Duration::from_mins(10);
+
+/// The rejections of the current period.
+#[derive(Debug)]
+pub(super) struct Budget {
+    records_max: u64,
+    since: Instant,
+    /// By check, and by the name of a row, which is empty for all other rejections. So no client
+    /// can add keys.
+    counts: HashMap<&'static str, HashMap<String, u64>>,
+}
+
+/// What becomes of a rejection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    Recorded,
+    /// It is the first one that is only counted.
+    FirstCounted,
+    Counted,
+}
+
+/// Rejections that were only counted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Omitted {
+    pub(super) check: &'static str,
+    /// Empty if they concern no customer's domain.
+    pub(super) domain: String,
+    /// `None` if they have just begun.
+    pub(super) count: Option<u64>,
+}
+
+impl Budget {
+    pub(super) fn new(records_max: u64, now: Instant) -> Self {
+        Self { records_max, since: now, counts: HashMap::new() }
+    }
+
+    pub(super) fn count(&mut self, check: &'static str, domain: &str) -> Fate {
+        let domains = self.counts.entry(check).or_default();
+        let count = match domains.get_mut(domain) {
+            Some(count) => count,
+            None => domains.entry(domain.to_owned()).or_default(),
+        };
+        *count += 1;
+        match count.saturating_sub(self.records_max) {
+            0 => Fate::Recorded,
+            1 => Fate::FirstCounted,
+            _ => Fate::Counted,
+        }
+    }
+
+    pub(super) fn has_ended(&self, now: Instant) -> bool {
+        now - self.since >= PERIOD
+    }
+
+    /// Begin a new period. Returns what was omitted in the last one.
+    pub(super) fn renew(&mut self, now: Instant) -> Vec<Omitted> {
+        let Self { records_max, counts, .. } =
+            std::mem::replace(self, Self::new(self.records_max, now));
+        let all = counts.into_iter().flat_map(|(check, domains)| {
+            let beyond = domains.into_iter().filter(move |(_, count)| *count > records_max);
+            beyond.map(move |(domain, count)| Omitted {
+                check,
+                domain,
+                count: Some(count - records_max),
+            })
+        });
+        all.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fate::{Counted, FirstCounted, Recorded};
+    use super::*;
+
+    #[test]
+    fn a_domain_uses_up_only_its_own_budget_for_one_check() {
+        let now = Instant::now();
+        let mut budget = Budget::new(2, now);
+        let fates = [(); 4].map(|()| budget.count("blacklist", "acme.test"));
+        assert_eq!(fates, [Recorded, Recorded, FirstCounted, Counted]);
+        assert_eq!(budget.count("blacklist", "bolt.test"), Recorded);
+        assert_eq!(budget.count("rspamd", "acme.test"), Recorded);
+        assert!(!budget.has_ended(now) && budget.has_ended(now + PERIOD));
+        let omitted = Omitted { check: "blacklist", domain: "acme.test".into(), count: Some(2) };
+        assert_eq!(budget.renew(now + PERIOD), [omitted]);
+        assert_eq!(budget.count("blacklist", "acme.test"), Recorded);
+    }
+}

@@ -1,0 +1,83 @@
+//! The periods in which records were dropped, so that a search can name them.
+
+use std::path::{Path, PathBuf};
+
+use mxfleet_base::system::clock::exact_moment;
+use mxfleet_base::system::private;
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::UnixTime;
+use parking_lot::Mutex;
+
+const FILE: &str = "dropped.json";
+/// Records that are dropped within this time belong to one period.
+const JOINED_US: u64 = 600_000_000;
+/// An event waits up to this long until it is written or dropped.
+const DELAY_US: u64 = 11_000_000;
+/// Periods that are kept apart. Beyond that, the oldest two become one.
+const PERIODS_MAX: usize = 20;
+
+/// The periods, which a file keeps as far as the disk allows.
+pub(super) struct Dropped {
+    path: PathBuf,
+    periods: Mutex<Periods>,
+}
+
+#[derive(Default)]
+struct Periods {
+    /// From and until, in microseconds since 1970, oldest first.
+    all: Vec<(u64, u64)>,
+    is_changed: bool,
+}
+
+impl Dropped {
+    /// The periods of the trace in this folder.
+    pub(super) fn open(dir: &Path) -> Self {
+        let path = dir.join(FILE);
+        let saved = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let periods = Periods { all: saved.unwrap_or_default(), is_changed: false };
+        Self { path, periods: Mutex::new(periods) }
+    }
+
+    pub(super) fn add(&self, records: u64, at_us: u64) {
+        METRICS.trace_records_dropped_total.inc_by(records);
+        let Periods { all, is_changed } = &mut *self.periods.lock();
+        match all.last_mut().filter(|last| at_us.abs_diff(last.1) < JOINED_US) {
+            Some(last) => last.1 = last.1.max(at_us),
+            None => all.push((at_us.saturating_sub(DELAY_US), at_us)),
+        }
+        if all.len() > PERIODS_MAX {
+            all[0].0 = all.remove(0).0;
+        }
+        *is_changed = true;
+    }
+
+    /// Forget the periods that ended before this time.
+    pub(super) fn expire(&self, first_us: u64) {
+        let Periods { all, is_changed } = &mut *self.periods.lock();
+        *is_changed |= all.extract_if(.., |period| period.1 < first_us).count() > 0;
+    }
+
+    /// Write the file if it has changed. On a full disk, the next call tries again. Blocks.
+    pub(super) fn save(&self) {
+        let mut periods = self.periods.lock();
+        if std::mem::take(&mut periods.is_changed) {
+            let all = periods.all.clone();
+            drop(periods);
+            if private::write_json(&self.path, &all).is_err() {
+                self.periods.lock().is_changed = true;
+            }
+        }
+    }
+
+    /// A sentence for each period that overlaps this one.
+    pub(super) fn describe(&self, since_us: u64, until_us: Option<u64>) -> Vec<String> {
+        let periods = self.periods.lock().all.clone();
+        let overlaps =
+            |(from, to): &(u64, u64)| *to >= since_us && *from <= until_us.unwrap_or(*to);
+        let sentence = |(from, to): (u64, u64)| {
+            let [from, to] = [from, to + 999_999].map(|at| exact_moment(UnixTime::from_us(at)));
+            format!("records from {from} to {to} were dropped: the trace was full or too slow")
+        };
+        periods.into_iter().filter(overlaps).map(sentence).collect()
+    }
+}

@@ -1,0 +1,68 @@
+//! The share of the trace that junk may take in a day, so that it never displaces mail. Pure.
+//!
+//! Junk is a rejection, or an unknown recipient that its server has rejected. A customer may have
+//! as much of it as all leave free of the share. So one customer gets at most half of it, and there
+//! is room for the next one (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
+
+use std::collections::HashMap;
+
+use mxfleet_cluster::OwnerId;
+
+use super::days;
+
+/// Junk may take half of the trace in the 30 days that it is kept by default.
+const DAILY_PART: u64 = 60;
+/// The size of a rejection with its indexes.
+const RECORD_BYTES: u64 = 300;
+/// Records that each customer may have in a day, however many others have.
+const RECORDS_MIN: u64 = 200;
+
+/// The records of junk of the current day. A restart begins with none.
+#[derive(Debug)]
+pub(super) struct JunkShares {
+    records_max: u64,
+    day_us: u64,
+    total: u64,
+    /// `None` has the junk that concerns no customer.
+    owners: HashMap<Option<OwnerId>, u64>,
+}
+
+impl JunkShares {
+    /// For a trace of this size.
+    pub(super) fn new(bytes_max: u64) -> Self {
+        let records_max = bytes_max / DAILY_PART / RECORD_BYTES;
+        Self { records_max, day_us: 0, total: 0, owners: HashMap::new() }
+    }
+
+    pub(super) fn has_room(&mut self, owner: Option<OwnerId>, at_us: u64) -> bool {
+        if self.day_us != days::day_start(at_us) {
+            (self.day_us, self.total, self.owners) = (days::day_start(at_us), 0, HashMap::new());
+        }
+        let own = self.owners.get(&owner).copied().unwrap_or(0);
+        own < RECORDS_MIN.max(self.records_max.saturating_sub(self.total))
+    }
+
+    /// Count junk that has the size of this many rejections, unless there is no room.
+    pub(super) fn take(&mut self, owner: Option<OwnerId>, records: u64, at_us: u64) -> bool {
+        let has_room = self.has_room(owner, at_us);
+        if has_room {
+            *self.owners.entry(owner).or_default() += records;
+            self.total += records;
+        }
+        has_room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_flooded_customer_leaves_room_for_the_next_one() {
+        let mut shares = JunkShares::new(2000 * DAILY_PART * RECORD_BYTES);
+        let mut taken =
+            |owner, at_us| (0..5000).filter(|_| shares.take(OwnerId::new(owner), 1, at_us)).count();
+        assert_eq!([1, 2, 3, 4, 5, 1].map(|owner| taken(owner, 0)), [1000, 500, 250, 200, 200, 0]);
+        assert_eq!(taken(1, days::DAY_US), 1000);
+    }
+}

@@ -125,6 +125,9 @@ const SPELLINGS: &str = "WITH own AS (SELECT id FROM address WHERE is_person(val
 /// write without disk space can kill the process. Only one process can open such a database.
 const VFS: &str = "unix-excl";
 
+/// Memory for the caches of all open days: SQLite's pages, and the IDs of names.
+pub(super) const CACHE_BYTES: usize = 24 << 20;
+
 /// Under load most pages change again soon, so a long write-ahead log saves writes.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 /// The log counts toward the size of the trace, so it gets at most this part of it.
@@ -162,7 +165,6 @@ impl Day {
         db.pragma_update(None, "journal_mode", "wal")?;
         // Each commit is synced, and there is at most one in half a second.
         db.pragma_update(None, "synchronous", "full")?;
-        db.pragma_update(None, "cache_size", -16_000)?;
         // Otherwise an erased address could remain in unused parts of the file.
         db.pragma_update(None, "secure_delete", true)?;
         let log_bytes = LOG_BYTES_MAX.min(bytes_max / LOG_PART);
@@ -176,7 +178,14 @@ impl Day {
         } else if version != VERSION {
             return Err(rusqlite::Error::InvalidQuery);
         }
-        Ok(Self { db, start_us, names: Names::default() })
+        Self { db, start_us, names: Names::new(0) }.with_cache(CACHE_BYTES / 2)
+    }
+
+    /// Use this much memory for caches: two thirds for pages, and the rest for names.
+    pub(super) fn with_cache(self, bytes: usize) -> rusqlite::Result<Self> {
+        let kib = i64::try_from(bytes / 3 * 2 / 1024).unwrap_or(i64::MAX);
+        self.db.pragma_update(None, "cache_size", -kib)?;
+        Ok(Self { names: Names::new(bytes / 3), ..self })
     }
 
     /// Write everything, or nothing.
@@ -215,7 +224,7 @@ impl Day {
 
     /// Erase an address from all records. Returns the number of records that named it.
     pub(super) fn erase(&mut self, person: &Person) -> rusqlite::Result<u64> {
-        self.names = Names::default();
+        self.names.clear();
         let db = self.db.transaction()?;
         define(&db, "is_person", person, Person::has)?;
         define(&db, "names_person", person, Person::is_named_in)?;

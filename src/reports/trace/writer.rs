@@ -12,7 +12,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Person;
 
 use super::batch::{Batch, DayRecords, Notified};
-use super::day::{Day, is_damage};
+use super::day::{CACHE_BYTES, Day, is_damage};
 use super::dropped::Dropped;
 use super::logs::TraceLogs;
 use super::prune::prune;
@@ -205,6 +205,13 @@ impl Writer {
     }
 
     fn day(&mut self, start_us: u64) -> rusqlite::Result<&mut Day> {
+        // The newest day has most of the cache, so one that was the newest is closed.
+        let is_newest = self.open.last_key_value().is_none_or(|(last, _)| *last < start_us);
+        let others = CACHE_BYTES / 4;
+        let cache_bytes = if is_newest { CACHE_BYTES - others } else { others / (OPEN_MAX - 1) };
+        if is_newest {
+            self.open.pop_last();
+        }
         while self.open.len() >= OPEN_MAX && !self.open.contains_key(&start_us) {
             self.open.pop_first();
         }
@@ -214,7 +221,8 @@ impl Writer {
                 let path = days::path(&self.dir, start_us);
                 days::create(&path)
                     .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
-                Ok(new.insert(Day::open(&path, start_us, self.limits.bytes_max)?))
+                let day = Day::open(&path, start_us, self.limits.bytes_max)?;
+                Ok(new.insert(day.with_cache(cache_bytes)?))
             }
         }
     }

@@ -42,21 +42,34 @@ const FIND_WILDCARD: &str =
     "SELECT wildcard FROM recipient WHERE message = ? AND address = ? AND wildcard IS NOT NULL";
 
 /// The IDs of recently used addresses and words.
-#[derive(Default)]
 pub(super) struct Names {
     addresses: HashMap<String, i64>,
     words: HashMap<String, i64>,
+    bytes: usize,
+    /// Beyond this size they are forgotten, and looked up again.
+    bytes_max: usize,
 }
 
-/// Beyond this number they are forgotten, and looked up again.
-const NAMES_MAX: usize = 50_000;
+/// The memory of a name besides its text, in a table that has just grown.
+const NAME_BYTES: usize = 96;
 
-fn remember(known: &mut HashMap<String, i64>, value: &str, id: i64) -> i64 {
-    if known.len() >= NAMES_MAX {
-        known.clear();
+impl Names {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { addresses: HashMap::new(), words: HashMap::new(), bytes: 0, bytes_max }
     }
-    known.insert(value.to_owned(), id);
-    id
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.bytes_max);
+    }
+
+    /// Make room for another name.
+    fn grow(&mut self, name: &str) -> &mut Self {
+        if self.bytes >= self.bytes_max {
+            self.clear();
+        }
+        self.bytes += NAME_BYTES + name.len();
+        self
+    }
 }
 
 /// A transaction.
@@ -113,7 +126,8 @@ impl<'a> Writing<'a> {
                 id
             }
         };
-        Ok(remember(&mut self.names.addresses, &value, id))
+        self.names.grow(&value).addresses.insert(value.into_owned(), id);
+        Ok(id)
     }
 
     fn word(&mut self, value: Option<&str>) -> rusqlite::Result<Option<i64>> {
@@ -131,7 +145,8 @@ impl<'a> Writing<'a> {
                 self.db.prepare_cached(add)?.insert([value])?
             }
         };
-        Ok(Some(remember(&mut self.names.words, value, id)))
+        self.names.grow(value).words.insert(value.to_owned(), id);
+        Ok(Some(id))
     }
 
     fn ms(&self, at_us: u64) -> i64 {

@@ -8,7 +8,7 @@ use mxfleet_admin::domains::{
 };
 use mxfleet_admin::own::own;
 use mxfleet_admin::protocol::Changed;
-use mxfleet_admin::queue::QueueCall;
+use mxfleet_admin::queue::{Conditions, QueueCall};
 use mxfleet_cluster::{Cause, ProblemKind};
 use mxfleet_delivery::queue::EntryView;
 use mxfleet_service::mx::mta_sts::MtaStsRow;
@@ -82,8 +82,8 @@ fn read(recipients: &mut RecipientFile) -> anyhow::Result<()> {
 }
 
 fn confirm_removal(name: &str, yes: bool, client: &AdminClient) -> anyhow::Result<()> {
-    let domain = Some(name.to_owned());
-    let queued = Call::Queue(QueueCall::List { domain, after: None, limit: 1 });
+    let conditions = Conditions::domain(name.to_owned());
+    let queued = Call::Queue(QueueCall::List { conditions, after: None, limit: 1 });
     if yes || client.call::<Vec<EntryView>>(&queued)?.is_empty() {
         return Ok(());
     }

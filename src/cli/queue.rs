@@ -4,7 +4,7 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::queue::{
-    FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Scope, Selection,
+    Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Scope, Selection,
 };
 use mxfleet_cluster::duration::abbreviate_seconds;
 use mxfleet_delivery::queue::{DestinationView, EntryView};
@@ -101,10 +101,16 @@ fn confirm_many(
     if !selection.ids.is_empty() {
         return Ok(());
     }
-    let scope = Scope { domain: selection.domain.clone(), customer: None };
+    let (conditions, on) = (&selection.conditions, host.unwrap_or("all hosts"));
+    // Only a domain's messages can be counted without reading all of them.
+    if (Conditions { domain: None, ..conditions.clone() }) != Conditions::default() {
+        let list = format!("`mxfleet queue list{}`", conditions.options());
+        return confirm(false, &format!("this {verb} all mail that {list} selects on {on} {how}"));
+    }
+    let scope = Scope { domain: conditions.domain.clone(), customer: None };
     let call = QueuesCall { host: host.map(str::to_owned), call: QueueCall::Summary(scope) };
     let summary: QueuesSummary = read(client, call)?.result;
-    let (count, to) = match &selection.domain {
+    let (count, to) = match &conditions.domain {
         None => (summary.messages, String::new()),
         Some(domain) => {
             let rows = summary.destinations.iter().map(|destination| &destination.row);
@@ -114,7 +120,6 @@ fn confirm_many(
     if summary.messages == 0 {
         return Ok(());
     }
-    let on = host.map_or("all hosts", |host| host);
     confirm(false, &format!("this {verb} {}{to} on {on} {how}", counted(count, "message")))
 }
 

@@ -6,12 +6,14 @@
 //! 4. [`verdict`] judges the response for each recipient.
 //! 5. [`memory`] concludes from the verdicts what they mean for the server and for other mail.
 //!
-//! [`worker`] runs these steps, and [`queue`] describes what is waiting.
+//! [`worker`] runs these steps, and [`queue`] describes what is waiting. Operators select from that
+//! with a [`matcher`].
 
 pub mod attempt;
 pub mod check;
 pub mod client;
 pub mod health;
+pub mod matcher;
 pub mod queue;
 pub mod route;
 pub mod schedule;

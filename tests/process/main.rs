@@ -64,6 +64,7 @@ mod operations {
     mod monitoring;
     mod operator_mistakes;
     mod provisioning;
+    mod queue_selection;
     mod records;
     mod reference;
     mod releases;

@@ -15,15 +15,14 @@ pub(super) fn command(call: &QueueCall, host: Option<&str>) -> Option<String> {
         QueueCall::Delete { selection, .. } => ("delete", selection),
         QueueCall::Bounce { selection, .. } => ("bounce", selection),
     };
-    let Selection { ids, domain, all } = selection;
+    let Selection { ids, conditions, all } = selection;
     let mut text = format!("queue {verb}");
     ids.iter().take(IDS_MAX).for_each(|id| text += &format!(" {id}"));
     if ids.len() > IDS_MAX {
         text += &format!(" and {} more", ids.len() - IDS_MAX);
     }
-    for (option, value) in [(" --domain ", domain.as_deref()), (" --host ", host)] {
-        text.extend(value.into_iter().flat_map(|value| [option, value]));
-    }
+    text += &conditions.options();
+    text.extend(host.into_iter().flat_map(|host| [" --host ", host]));
     if *all {
         text += " --all";
     }
@@ -36,7 +35,8 @@ mod tests {
 
     #[test]
     fn a_change_is_recorded_as_a_command_line() {
-        let domain = Selection { domain: Some("acme.test".to_owned()), ..Selection::default() };
+        let conditions = super::super::Conditions::domain("acme.test".to_owned());
+        let domain = Selection { conditions, ..Selection::default() };
         let delete = QueueCall::Delete { selection: domain, yes: true };
         let text = command(&delete, Some("mx2"));
         assert_eq!(text.as_deref(), Some("queue delete --domain acme.test --host mx2"));

@@ -199,9 +199,9 @@ pub struct HostQueue {
 answers! {
     QueueCall(hosts: &Hosts<'_>);
     Summary(scope) => FromHosts<QueuesSummary> = summary(hosts, scope).await?;
-    List { domain, after, limit } => FromHosts<Vec<OnHost<EntryView>>> = {
-        let of = domain.as_ref().map(|domain| format!(" --domain {domain}")).unwrap_or_default();
-        let found = list(hosts, &QueueCall::List { domain, after, limit }, limit).await?;
+    List { conditions, after, limit } => FromHosts<Vec<OnHost<EntryView>>> = {
+        let of = conditions.options();
+        let found = list(hosts, &QueueCall::List { conditions, after, limit }, limit).await?;
         if !found.result.is_empty() {
             hosts.admin.record(hosts.actor, Event::Search { what: format!("queue list{of}") });
         }

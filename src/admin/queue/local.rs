@@ -1,6 +1,7 @@
 //! Answers calls about the queue of this node.
 
 use mxfleet_base::smtp::Destination;
+use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::{EntryView, QueueSummary};
 use mxfleet_delivery::worker::{OperateError, QueueManager};
 use mxfleet_fleet::copies::Copies;
@@ -20,6 +21,7 @@ const REPLIES_MAX: usize = 100;
 /// A change to one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
+    Retry,
     Hold,
     Release,
     Delete,
@@ -29,10 +31,10 @@ enum Operation {
 answers! {
     QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
     Summary(scope) => QueueSummary = summary(queue, &scope).await?;
-    List { domain, after, limit } => Vec<EntryView> = {
-        let domain = domain.as_deref().map(destination).transpose()?;
+    List { conditions, after, limit } => Vec<EntryView> = {
+        let matcher = conditions.parse()?;
         let after = after.as_deref().map(queue_id).transpose()?;
-        queue.list(domain.as_ref(), after, limit.min(LIST_MAX)).await?
+        queue.list(&matcher, after, limit.min(LIST_MAX)).await?
     };
     Show { id } => EntryView = queue.show(queue_id(&id)?).await?;
     Retry(selection) => QueueChanged = retry(queue, &selection, actor).await?;
@@ -80,14 +82,12 @@ async fn retry(
     actor: &str,
 ) -> Result<QueueChanged, ApiError> {
     let (due, held) = match selection.messages()? {
-        Messages::All => queue.retry_all(actor),
-        Messages::Destination(destination) => queue.retry_destination(&destination, actor),
-        Messages::Ids(ids) => {
-            let mut counts = QueueChanged::default();
-            for id in ids {
-                counts.count(queue.retry(id, actor).await?);
-            }
-            return Ok(counts);
+        Messages::Matching(matcher) if !matcher.needs_envelope() => match matcher.destination {
+            None => queue.retry_all(actor),
+            Some(destination) => queue.retry_destination(&destination, actor),
+        },
+        Messages::Matching(_) | Messages::Ids(_) => {
+            return change(queue, selection, Operation::Retry, actor, &mut Vec::new()).await;
         }
     };
     Ok(QueueChanged { changed: due as u64, unchanged: held as u64, ..QueueChanged::default() })
@@ -103,24 +103,26 @@ async fn change(
     done: &mut Vec<EntryId>,
 ) -> Result<QueueChanged, ApiError> {
     let mut counts = QueueChanged::default();
-    let ids = match selection.messages()? {
+    let (ids, matcher) = match selection.messages()? {
         Messages::Ids(ids) => {
             for id in ids {
-                counts.count(change_one(queue, id, operation, actor).await?);
+                counts.count(change_one(queue, id, &Matcher::default(), operation, actor).await?);
                 done.push(id);
             }
             return Ok(counts);
         }
-        Messages::All => queue.ids(None),
-        Messages::Destination(destination) => queue.ids(Some(&destination)),
+        Messages::Matching(matcher) => (queue.ids(matcher.destination.as_ref()), matcher),
     };
     for id in ids {
+        if matcher.needs_envelope() && queue.read_if(id, &matcher).await?.is_none() {
+            continue;
+        }
         // An operator who held a message wants to decide about it.
         if operation == Operation::Bounce && queue.is_held(id) {
             counts.count(false);
             continue;
         }
-        match change_one(queue, id, operation, actor).await {
+        match change_one(queue, id, &matcher, operation, actor).await {
             Ok(has_changed) => {
                 counts.count(has_changed);
                 done.push(id);
@@ -137,14 +139,16 @@ async fn change(
 async fn change_one(
     queue: &QueueManager,
     id: EntryId,
+    meant: &Matcher,
     operation: Operation,
     actor: &str,
 ) -> Result<bool, OperateError> {
     match operation {
+        Operation::Retry => queue.retry(id, actor).await,
         Operation::Hold => queue.hold(id, actor).await,
         Operation::Release => queue.release(id, actor).await,
-        Operation::Delete => queue.delete(id, actor).await.map(|()| true),
-        Operation::Bounce => queue.bounce(id, actor).await.map(|()| true),
+        Operation::Delete => queue.delete(id, meant, actor).await.map(|()| true),
+        Operation::Bounce => queue.bounce(id, meant, actor).await.map(|()| true),
     }
 }
 

@@ -7,8 +7,12 @@ mod audit;
 pub(super) mod fleet;
 pub(super) mod local;
 
-use clap::{Args, Subcommand};
+use std::net::IpAddr;
+
+use clap::{ArgGroup, Args, Subcommand};
+use ipnet::IpNet;
 use mxfleet_base::smtp::Destination;
+use mxfleet_delivery::matcher::{AddressPattern, Matcher};
 use mxfleet_spool::EntryId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -48,9 +52,10 @@ pub enum QueueCall {
     Summary(Scope),
     /// List queued messages, oldest first
     List {
-        /// Only messages to this domain
-        #[arg(long)]
-        domain: Option<String>,
+        /// The messages
+        #[command(flatten)]
+        #[serde(flatten)]
+        conditions: Conditions,
         /// Only messages after this queue ID, to get the next page
         #[arg(long, value_name = "ID")]
         after: Option<String>,
@@ -66,7 +71,7 @@ pub enum QueueCall {
     },
     /// Attempt delivery now
     Retry(Selection),
-    /// Stop delivery of messages until you release them
+    /// Stop delivery of messages, to all their recipients, until you release them
     Hold(Selection),
     /// Resume delivery of held messages
     Release(Selection),
@@ -84,7 +89,7 @@ pub enum QueueCall {
     /// Bounce messages now instead of retrying until queue.lifetime
     #[command(
         after_help = "As with every bounce, a sender is notified only if it passes SPF or DKIM. \
-        With --domain or --all, held messages stay in the queue."
+        Held messages stay in the queue, unless you name their IDs."
     )]
     Bounce {
         /// The messages
@@ -123,20 +128,74 @@ impl QueueCall {
     }
 }
 
-/// Messages: exactly one of the three.
+/// Conditions for messages, which must all hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[group(required = true, multiple = false)]
+pub struct Conditions {
+    /// Only messages to this domain; `delete` and `bounce` leave their other recipients queued
+    #[arg(long)]
+    pub domain: Option<String>,
+    /// Only messages from this address or domain in MAIL FROM; `<>` selects bounces
+    #[arg(long, value_name = "ADDRESS")]
+    pub from: Option<String>,
+    /// Only messages that wait for this recipient; `delete` and `bounce` leave their other
+    /// recipients queued
+    #[arg(long, value_name = "ADDRESS")]
+    pub to: Option<String>,
+    /// Only messages that were received from this IP address or network
+    #[arg(long, value_name = "NETWORK")]
+    pub client: Option<String>,
+}
+
+impl Conditions {
+    /// Only messages to this domain.
+    pub fn domain(domain: String) -> Self {
+        Self { domain: Some(domain), ..Self::default() }
+    }
+
+    /// As options of a command line, each with a space before it.
+    pub fn options(&self) -> String {
+        let Self { domain, from, to, client } = self;
+        let all = [("domain", domain), ("from", from), ("to", to), ("client", client)];
+        let option =
+            |(name, value): (&str, &Option<String>)| Some(format!(" --{name} {}", value.as_ref()?));
+        all.into_iter().filter_map(option).collect()
+    }
+
+    fn parse(&self) -> Result<Matcher, ApiError> {
+        let invalid =
+            |text: &str, what| ApiError::invalid(format!("{} is not {what}", text.escape_debug()));
+        let address = |text| {
+            AddressPattern::parse(text).ok_or_else(|| invalid(text, "a mail address or a domain"))
+        };
+        let network = |text: &str| {
+            let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+            parsed.map_err(|_| invalid(text, "an IP address or a network"))
+        };
+        Ok(Matcher {
+            destination: self.domain.as_deref().map(destination).transpose()?,
+            from: self.from.as_deref().map(address).transpose()?,
+            to: self.to.as_deref().map(address).transpose()?,
+            client: self.client.as_deref().map(network).transpose()?,
+        })
+    }
+}
+
+/// Messages: by their IDs, by conditions, or all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[command(group = ArgGroup::new("messages").required(true).multiple(true)
+    .args(["ids", "domain", "from", "to", "client", "all"]))]
 pub struct Selection {
     /// Queue IDs
-    #[arg(value_name = "ID")]
+    #[arg(value_name = "ID", conflicts_with_all = ["Conditions", "all"])]
     #[serde(rename = "id", default, deserialize_with = "one_or_several")]
     #[schemars(extend("type" = ["array", "string", "null"]))]
     pub ids: Vec<String>,
-    /// All messages to this domain
-    #[arg(long)]
-    pub domain: Option<String>,
+    /// The conditions.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub conditions: Conditions,
     /// All messages
-    #[arg(long)]
+    #[arg(long, conflicts_with = "Conditions")]
     #[serde(default, deserialize_with = "is_set")]
     pub all: bool,
 }
@@ -193,21 +252,21 @@ impl QueueChanged {
 
 /// A valid [`Selection`].
 enum Messages {
-    All,
-    Destination(Destination),
+    Matching(Matcher),
     Ids(Vec<EntryId>),
 }
 
 impl Selection {
     fn messages(&self) -> Result<Messages, ApiError> {
-        match (self.ids.as_slice(), &self.domain, self.all) {
-            ([], Some(domain), false) => Ok(Messages::Destination(destination(domain)?)),
-            ([], None, true) => Ok(Messages::All),
-            ([_, ..], None, false) => {
+        match (self.ids.as_slice(), self.conditions != Conditions::default(), self.all) {
+            ([], true, false) | ([], false, true) => {
+                self.conditions.parse().map(Messages::Matching)
+            }
+            ([_, ..], false, false) => {
                 let ids = self.ids.iter().map(|id| queue_id(id));
                 Ok(Messages::Ids(ids.collect::<Result<_, _>>()?))
             }
-            _ => Err(ApiError::invalid("select messages by queue ID, by domain, or all")),
+            _ => Err(ApiError::invalid("select messages by queue ID, by conditions, or all")),
         }
     }
 }

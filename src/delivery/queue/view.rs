@@ -12,12 +12,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::health::Reception;
+use crate::matcher::Matcher;
 use crate::route::RouteFailure;
 use crate::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
 use crate::worker::{OperateError, QueueManager};
 
 /// Messages that are listed under one lock.
-const PAGE: usize = 1000;
+const PAGE: usize = 10_000;
 /// Unknown recipients that count as one guess while their server has given no clear answer.
 const DOUBTFUL_PER_GUESS: u64 = 10;
 
@@ -270,7 +271,9 @@ impl QueueManager {
         let mut summary = self.summary_of(is_wanted);
         let answering = summary.destinations.iter_mut().filter(|found| found.error.is_none());
         for destination in answering.take(replies_max) {
-            let oldest = self.list(Some(&destination.destination()), None, 1).await?;
+            let its =
+                Matcher { destination: Some(destination.destination()), ..Matcher::default() };
+            let oldest = self.list(&its, None, 1).await?;
             let recipients = oldest.into_iter().flat_map(|entry| entry.recipients);
             let mut waiting = recipients.filter(RecipientView::is_waiting);
             destination.last_reply = waiting.find_map(|recipient| recipient.last_reply);
@@ -317,28 +320,25 @@ impl QueueManager {
         }
     }
 
-    /// The first `limit` messages after `after`, oldest first; for one destination or for all.
+    /// The first `limit` messages after `after` that match, oldest first.
     pub async fn list(
         &self,
-        destination: Option<&Destination>,
-        after: Option<EntryId>,
+        matcher: &Matcher,
+        mut after: Option<EntryId>,
         limit: usize,
     ) -> Result<Vec<EntryView>, OperateError> {
-        let (mut entries, mut after) = (Vec::new(), after);
+        let (mut entries, destination) = (Vec::new(), matcher.destination.as_ref());
         while entries.len() < limit {
+            let page = if matcher.needs_envelope() { PAGE } else { limit - entries.len() };
+            let jobs = self.schedule(|schedule| schedule.jobs.list(destination, after, page));
+            let is_end = jobs.len() < page;
             // A message has a job for each destination.
-            let wanted = limit - entries.len();
-            let jobs = self.schedule(|schedule| schedule.jobs.list(destination, after, wanted));
-            let is_end = jobs.len() < wanted;
             let mut ids: Vec<EntryId> = jobs.into_iter().map(|job| job.id).collect();
             ids.dedup();
             after = ids.last().copied().or(after);
             for id in ids {
-                match self.show(id).await {
-                    Ok(entry) => entries.push(entry),
-                    // It was delivered meanwhile.
-                    Err(OperateError::NotFound(_)) => {}
-                    Err(error) => return Err(error),
+                if entries.len() < limit {
+                    entries.extend(self.read_if(id, matcher).await?.map(|one| entry(self, &one)));
                 }
             }
             if is_end {
@@ -346,6 +346,15 @@ impl QueueManager {
             }
         }
         Ok(entries)
+    }
+
+    /// A message, unless it does not match or has left the queue.
+    pub async fn read_if(
+        &self,
+        id: EntryId,
+        matcher: &Matcher,
+    ) -> Result<Option<Message>, OperateError> {
+        Ok(self.read(id).await?.filter(|found| !found.hold.is_copy() && matcher.matches(found)))
     }
 
     /// The messages queued for `destination`, or all, oldest first.

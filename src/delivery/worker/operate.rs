@@ -11,6 +11,7 @@ use mxfleet_spool::{EntryId, Hold, Message, Outcome, ReadError, RecoveredEntry, 
 use super::state::QueueState;
 use super::{Engine, QueueManager};
 use crate::attempt::{Attempt, LoadedMessage, RecipientResult};
+use crate::matcher::Matcher;
 use crate::schedule::{JobState, Removal};
 use crate::verdict::{Reason, Verdict};
 
@@ -112,9 +113,9 @@ impl QueueManager {
         Ok(is_changed)
     }
 
-    /// Remove a message without notifying anybody.
-    pub async fn delete(&self, id: EntryId, by: &str) -> Result<(), OperateError> {
-        let (message, recipients) = self.engine.remove_jobs(id).await?;
+    /// Remove a message without notifying anybody, for the recipients that are `meant`.
+    pub async fn delete(&self, id: EntryId, meant: &Matcher, by: &str) -> Result<(), OperateError> {
+        let (message, recipients, others) = self.engine.remove_jobs(id, meant).await?;
         let text = format!("{REMOVED}: {by}");
         for recipient in &recipients {
             self.engine.log_status(
@@ -132,13 +133,13 @@ impl QueueManager {
             reply: REMOVED.to_owned(),
             at_us: wall_us(),
         };
-        self.engine.remove(&message, recipients.into_iter().map(update).collect());
+        self.engine.remove(&message, recipients.into_iter().map(update).collect(), &others);
         Ok(())
     }
 
-    /// Return a message to its sender now, as if it had expired.
-    pub async fn bounce(&self, id: EntryId, by: &str) -> Result<(), OperateError> {
-        let (message, recipients) = self.engine.remove_jobs(id).await?;
+    /// Return a message to its sender now, as if it had expired for the recipients that are `meant`.
+    pub async fn bounce(&self, id: EntryId, meant: &Matcher, by: &str) -> Result<(), OperateError> {
+        let (message, recipients, others) = self.engine.remove_jobs(id, meant).await?;
         let failure = Failure::local(Enhanced(5, 0, 0), RETURNED);
         let verdict = Verdict::Fail { reason: Reason::Operator, failure };
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
@@ -149,7 +150,7 @@ impl QueueManager {
         let generated = self.engine.report(&attempt, &mut results).await;
         let failed = results.iter().find(|result| result.outcome().is_none());
         if let Some(failed) = failed {
-            self.engine.schedule(&only(message.pending(), &recipients));
+            self.engine.schedule(&only(message.pending(), &[recipients, others].concat()));
             return Err(OperateError::NotReported(id, failed.verdict.text()));
         }
         self.log(id, "returned", by);
@@ -161,7 +162,7 @@ impl QueueManager {
             Some(StatusUpdate::Final { recipient, outcome, dsn, reply, at_us })
         });
         let updates = updates.collect();
-        self.engine.remove(&message, updates);
+        self.engine.remove(&message, updates, &others);
         generated.into_iter().for_each(|message| self.accept(message));
         Ok(())
     }
@@ -202,14 +203,16 @@ impl Engine {
         })
     }
 
-    /// Remove all jobs of a message. Returns the recipients that had no final outcome.
+    /// Remove all jobs of a message. Returns the recipients that had no final outcome: those that
+    /// are `meant`, and the others.
     ///
     /// **Invariant:** only who removes a job from the schedule records the outcome of its
     /// recipients.
     async fn remove_jobs(
         self: &Arc<Self>,
         id: EntryId,
-    ) -> Result<(Message, Vec<u32>), OperateError> {
+        meant: &Matcher,
+    ) -> Result<(Message, Vec<u32>, Vec<u32>), OperateError> {
         let message = self.find(id).await?;
         let destinations = message.envelope.by_destination(|_| true);
         let removed = self.update(|state, now| {
@@ -234,11 +237,24 @@ impl Engine {
                 OperateError::NotFound(id)
             });
         }
-        Ok((message, removed))
+        let envelope = &*message.envelope;
+        let is_meant = |at: &u32| {
+            envelope.recipients.get(*at as usize).is_some_and(|to| meant.includes(envelope, to))
+        };
+        let (meant, others): (Vec<u32>, Vec<u32>) = removed.into_iter().partition(is_meant);
+        if meant.is_empty() {
+            self.schedule(&only(message.pending(), &others));
+            return Err(OperateError::NotFound(id));
+        }
+        Ok((message, meant, others))
     }
 
-    fn remove(&self, message: &Message, updates: Vec<StatusUpdate>) {
+    /// Record the outcomes of some recipients, and schedule the `others` again.
+    fn remove(self: &Arc<Self>, message: &Message, updates: Vec<StatusUpdate>, others: &[u32]) {
         self.parts.spool.record(message.id, updates);
+        if !others.is_empty() {
+            return self.schedule(&only(message.pending(), others));
+        }
         self.parts.recovery.removed(message.id, &message.envelope);
         self.parts.log.removed(&message.id.to_string());
     }

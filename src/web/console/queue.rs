@@ -7,7 +7,7 @@ use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::queue::Scope;
-use mxfleet_admin::queue::{FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
+use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, Selection};
 use mxfleet_cluster::Domain;
 use serde::Deserialize;
 
@@ -128,7 +128,7 @@ fn name(row: &Row<'_>, shows_mail: bool) -> Markup {
 }
 
 pub(super) fn retry_call(domain: String) -> Call {
-    let selection = Selection { domain: Some(domain), ..Selection::default() };
+    let selection = Selection { conditions: Conditions::domain(domain), ..Selection::default() };
     Call::Queues(QueuesCall { host: None, call: QueueCall::Retry(selection) })
 }
 

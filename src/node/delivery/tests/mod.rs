@@ -31,6 +31,7 @@ use mxfleet_cluster::{
     SettingCommand, TlsPolicy, UnixTime, settings,
 };
 use mxfleet_delivery::client::Roots;
+use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::{DestinationState, RecipientStatus};
 use mxfleet_delivery::route::HostIdentity;
 use mxfleet_delivery::worker::testing::Absent;
@@ -49,6 +50,8 @@ use super::*;
 
 /// The operator in the log.
 const OPERATOR: &str = "jane as root at mx1";
+/// Selects every message.
+static ALL: Matcher = Matcher { destination: None, from: None, to: None, client: None };
 /// The file in the directory of a [`World`] that contains the URL of its webhook.
 const WEBHOOK_FILE: &str = "webhook";
 

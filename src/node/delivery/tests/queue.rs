@@ -106,8 +106,8 @@ async fn an_operator_deletes_and_bounces_what_waits() {
         let mut result = Err(OperateError::Running(id));
         while let Err(OperateError::Running(_)) = result {
             result = match id == deleted {
-                true => world.deliveries.delete(id, OPERATOR).await,
-                false => world.deliveries.bounce(id, OPERATOR).await,
+                true => world.deliveries.delete(id, &ALL, OPERATOR).await,
+                false => world.deliveries.bounce(id, &ALL, OPERATOR).await,
             };
         }
         result.unwrap();
@@ -118,7 +118,7 @@ async fn an_operator_deletes_and_bounces_what_waits() {
     assert_eq!(world.log_lines("status=bounced (canceled by an operator, no bounce: "), 1);
     wait_until("the schedule has none", || world.deliveries.summary().destinations.is_empty())
         .await;
-    let gone = world.deliveries.delete(deleted, OPERATOR).await.unwrap_err();
+    let gone = world.deliveries.delete(deleted, &ALL, OPERATOR).await.unwrap_err();
     assert!(matches!(gone, OperateError::NotFound(id) if id == deleted));
     let gone = gone.to_string();
     assert!(gone.contains(&format!("`mxfleet trace {deleted}`")), "{gone}");
@@ -151,8 +151,8 @@ async fn two_operators_and_a_delivery_give_each_recipient_one_ending() {
         let (mut deleted, mut bounced) = (None, None);
         while world.spool.load(id).unwrap().is_some() {
             let both = tokio::join!(
-                world.deliveries.delete(id, OPERATOR),
-                world.deliveries.bounce(id, OPERATOR)
+                world.deliveries.delete(id, &ALL, OPERATOR),
+                world.deliveries.bounce(id, &ALL, OPERATOR)
             );
             deleted = deleted.or(both.0.ok());
             bounced = bounced.or(both.1.ok());
@@ -186,7 +186,7 @@ async fn an_operator_has_waiting_mail_tried_now() {
     // The log has the result before the schedule.
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let entries = world.deliveries.list(Some(&"acme.test".into()), None, 10).await.unwrap();
+        let entries = world.deliveries.list(&all_to("acme.test"), None, 10).await.unwrap();
         if entries.len() == 2 && entries.iter().all(waiting) {
             break;
         }
@@ -242,7 +242,7 @@ async fn the_queue_is_listed_page_by_page() {
     }
     let mut listed = Vec::new();
     loop {
-        let page = world.deliveries.list(None, listed.last().copied(), 3).await.unwrap();
+        let page = world.deliveries.list(&ALL, listed.last().copied(), 3).await.unwrap();
         if page.is_empty() {
             break;
         }
@@ -250,7 +250,7 @@ async fn the_queue_is_listed_page_by_page() {
         listed.extend(page.iter().map(|entry| entry.id));
     }
     assert_eq!(listed, sent);
-    assert!(world.deliveries.list(Some(&"other.test".into()), None, 3).await.unwrap().is_empty());
+    assert!(world.deliveries.list(&all_to("other.test"), None, 3).await.unwrap().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -311,4 +311,8 @@ async fn a_message_that_another_host_may_have_taken_over_is_not_scheduled_at_sta
     assert!(world.deliveries.ids(None).is_empty(), "it waits");
     world.deliveries.complete(message(), true).await;
     assert_eq!(world.deliveries.ids(None), [id]);
+}
+
+fn all_to(domain: &str) -> Matcher {
+    Matcher { destination: Some(domain.into()), ..Matcher::default() }
 }

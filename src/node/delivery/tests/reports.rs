@@ -241,7 +241,7 @@ async fn a_bounce_after_expiry_has_the_last_reply() {
     let report = two.reports().pop().unwrap();
     assert!(report.contains("Status: 5.4.7\r\n"), "{report}");
     assert!(report.contains("x-mxfleet; delivery time expired: 450 4.2.1 busy"), "{report}");
-    two.world.deliveries.bounce(held, OPERATOR).await.unwrap();
+    two.world.deliveries.bounce(held, &ALL, OPERATOR).await.unwrap();
     wait_until("the other report", || two.writer.taken() == 2).await;
     assert!(two.reports().pop().unwrap().contains("canceled by an operator"));
     two.world.empty().await;
@@ -340,7 +340,7 @@ async fn a_failure_that_cannot_be_reported_is_none_yet() {
     assert!(line.contains("status=deferred (550 5.1.1 no such user (trying again"), "{line}");
     wait_until("the other one ends", || world.spool.stats().messages == 1).await;
     assert!(world.log().contains(&format!("{silent}: removed")));
-    let error = world.deliveries.bounce(id, OPERATOR).await.unwrap_err().to_string();
+    let error = world.deliveries.bounce(id, &ALL, OPERATOR).await.unwrap_err().to_string();
     assert!(error.starts_with(&format!("message {id} is unchanged: ")), "{error}");
     let world = world.restart(limits()).await;
     world.empty().await;

@@ -86,7 +86,7 @@ async fn what_was_written_because_of_a_message_is_known_until_both_have_left_the
     let known = || world.delivery.inbox.notifier.generated.originals();
     wait_until("the reports are gone", || taken(&server).len() == 3).await;
     wait_until("one is forgotten", || known() == [waits]).await;
-    world.deliveries.delete(waits, OPERATOR).await.unwrap();
+    world.deliveries.delete(waits, &ALL, OPERATOR).await.unwrap();
     assert!(known().is_empty());
 }
 

@@ -102,6 +102,11 @@ impl StatsHandler {
             StatsQuery::Sample => answer.queued = self.sample(),
             StatsQuery::Changes { after, by } => {
                 let keeps = state.hosts().get(by).is_some_and(Host::is_in_service);
+                let own = self.cluster.node_id().and_then(|id| state.hosts().get(id));
+                // A drain waits until another host has the last counts.
+                if !own.is_some_and(Host::is_in_service) {
+                    answer.unwritten = self.stats.flush().err().map(|error| error.to_string());
+                }
                 answer.changes = self.stats.changes(after, keeps.then_some(by))?;
             }
         }

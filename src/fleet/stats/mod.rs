@@ -19,16 +19,19 @@ use mxfleet_reports::stats::{Scope, Stats};
 
 use super::peers::QueryAll;
 
-/// A crash loses the counts of this time, as it does the records of the trace.
-const WRITE_EVERY: Duration = Duration::from_millis(500);
+/// A crash loses the counts of this time. Each write changes six pages for each domain with mail,
+/// and does so again on every other host.
+const WRITE_EVERY: Duration = Duration::from_secs(10);
 /// The pause between two rounds of copying.
 const COPY_EVERY: Duration = Duration::from_secs(1);
 /// The pause while a host has more changes, so that a new host leaves room for mail.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// Hosts in service from which a host copies. One of them may be cut off from the others.
 const SOURCES: usize = 2;
-/// How often the queues are measured.
+/// How often the queues are measured, and how much longer the pause is for each domain and customer
+/// with queued mail. So measuring takes a fixed part of a processor.
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+const SAMPLE_PAUSE_EACH: Duration = Duration::from_millis(3);
 /// Time for an answer to one of these queries.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -94,8 +97,9 @@ async fn copy_from(hosts: &QueryAll<StatsHandler>, host: &Host, by: HostId) -> i
 /// queues at one moment. That is the leader; without one, every host does it.
 async fn sample(hosts: &QueryAll<StatsHandler>) {
     let cluster = &hosts.local().cluster;
+    let mut scopes = 0;
     loop {
-        sleep(SAMPLE_EVERY).await;
+        sleep(SAMPLE_EVERY + SAMPLE_PAUSE_EACH * scopes).await;
         if cluster.is_current() && !cluster.is_leader() {
             continue;
         }
@@ -107,6 +111,7 @@ async fn sample(hosts: &QueryAll<StatsHandler>) {
                 *sums.entry(scope).or_default() += recipients;
             }
         }
+        scopes = u32::try_from(sums.len()).unwrap_or(u32::MAX);
         let stats = hosts.local().stats.clone();
         if let Err(error) = tokio::task::spawn_blocking(move || stats.sample(sums)).await {
             tracing::warn!(%error, "cannot record the length of the queues");

@@ -1,7 +1,7 @@
 //! The statistics: how much mail the fleet, each customer and each domain had, by hour and by day.
 //!
-//! Events are counted in memory (`tally.rs`), and added to a SQLite database twice a second
-//! (`store.rs`). That database also has copies of the rows of all other hosts. An answer reads a
+//! Events are counted in memory (`tally.rs`), and added to a SQLite database every ten
+//! seconds (`store.rs`). That database also has copies of the rows of all other hosts. An answer reads a
 //! few rows for each interval, whatever the number of domains and messages.
 
 mod row;
@@ -54,6 +54,8 @@ struct Unwritten(HashMap<Key, Values>);
 /// What other hosts have of the rows of this one.
 #[derive(Default)]
 struct Copies {
+    /// The database has all counts until this time.
+    flushed: Option<Instant>,
     /// The position that was the last one at some time, by the host that it was sent to.
     sent: HashMap<HostId, (u64, Instant)>,
     /// A host has stored all that this one had at this time.
@@ -98,6 +100,14 @@ impl Stats {
 
     /// Write all that was counted so far. After an error, the next call tries again.
     pub fn flush(&self) -> io::Result<()> {
+        let began = Instant::now();
+        let written = self.write();
+        // A drain does not wait for what cannot be written.
+        self.inner.copies.lock().flushed = Some(began);
+        written
+    }
+
+    fn write(&self) -> io::Result<()> {
         let mut unwritten = self.inner.unwritten.lock();
         self.inner.tally.take(|scope, at, values| unwritten.add(scope, at, values));
         if unwritten.0.is_empty() {
@@ -123,7 +133,9 @@ impl Stats {
     /// The next changes for the host `by`, which has stored those up to the position `after`.
     /// `by` is `None` if that host is no place to keep them.
     pub fn changes(&self, after: u64, by: Option<HostId>) -> io::Result<Changes> {
-        let (now, unwritten) = (Instant::now(), self.flush().err());
+        let Some(now) = self.inner.copies.lock().flushed else {
+            return self.with(|store| store.changes(after));
+        };
         let changes = self.with(|store| store.changes(after));
         let mut copies = self.inner.copies.lock();
         match (&changes, by) {
@@ -136,9 +148,6 @@ impl Stats {
             (Ok(_), _) => {}
             // A drain does not wait for what cannot be read.
             (Err(_), _) => copies.confirmed = Some(now),
-        }
-        if let Some(error) = unwritten {
-            tracing::debug!(%error, "the last counts are sent later");
         }
         changes
     }

@@ -20,8 +20,9 @@ impl<I: Id> Schedule<I> {
     pub fn suspended(&mut self, most: usize) -> Vec<Suspended<I>> {
         let mut found = Vec::new();
         for number in 0..self.jobs.destinations.end() {
-            let Some(error) = self.obstacle(number).map(|found| found.error()) else { continue };
             let first = |jobs: &Jobs<I>| jobs.destinations.get(number)?.first_fresh();
+            let obstacle = first(&self.jobs).and_then(|_| self.obstacle(number));
+            let Some(error) = obstacle.map(|found| found.error()) else { continue };
             while let Some(slot) = first(&self.jobs) {
                 if found.len() >= most {
                     return found;

@@ -14,6 +14,8 @@ use super::timing;
 /// How often the queue is read. It is soon empty when the server is back, so this is more often
 /// than counts are reported.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(200);
+/// How much longer the pause is for each outage, so that reading takes a fixed part of a processor.
+const PAUSE_EACH: Duration = Duration::from_millis(1);
 /// Counts in one command. The others follow at the next check.
 const COUNTS_MAX: usize = 500;
 /// For the audit log.
@@ -34,20 +36,22 @@ impl WaitedCounter {
         let (mut peaks, mut reported) = (Peaks::new(), Instant::now());
         loop {
             let state = self.cluster.view();
-            if let Some(host) = self.cluster.node_id() {
-                self.sample(&state, host, &mut peaks);
-            }
+            let outages =
+                self.cluster.node_id().map_or(0, |host| self.sample(&state, host, &mut peaks));
             if reported.elapsed() >= timing(&state).1 {
                 peaks.retain(|_, mail| state.outages().lacks(mail));
                 self.report(peaks.values().take(COUNTS_MAX).cloned().collect()).await;
                 reported = Instant::now();
             }
-            sleep(SAMPLE_PAUSE).await;
+            sleep(SAMPLE_PAUSE + PAUSE_EACH * u32::try_from(outages).unwrap_or(u32::MAX)).await;
         }
     }
 
-    fn sample(&self, state: &State, host: HostId, peaks: &mut Peaks) {
-        for (domain, report) in state.incidents().reported(host) {
+    /// Returns the number of domains with a problem.
+    fn sample(&self, state: &State, host: HostId, peaks: &mut Peaks) -> usize {
+        let reported = state.incidents().reported(host);
+        let domains = reported.len();
+        for (domain, report) in reported {
             let Some(began_at) = state.outages().ongoing_since(domain) else { continue };
             if report.own.and_then(|(_, finding)| finding.worked_at()) > Some(began_at) {
                 continue; // this host's mail only passes through
@@ -62,6 +66,7 @@ impl WaitedCounter {
                 peak.messages = peak.messages.max(messages);
             }
         }
+        domains
     }
 
     /// What is not recorded is reported again.

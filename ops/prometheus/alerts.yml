@@ -58,6 +58,10 @@ groups:
             "symptom", "too many sessions", "", "")
             or
           label_replace(
+            sum by (cluster, instance) (rate(mxfleet_smtp_connections_total{result="shed"}[5m])) > 0.1,
+            "symptom", "load shedding", "", "")
+            or
+          label_replace(
             max by (cluster, instance) (process_open_fds{job="mxfleet"} / process_max_fds{job="mxfleet"}) > 0.8,
             "symptom", "few free file descriptors", "", "")
             or

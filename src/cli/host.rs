@@ -215,7 +215,7 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
         write_out("\n(in parentheses): MX names that have moved away but may still be cached")?;
     }
     let notes = hosts.iter().flat_map(|host| [note(host), queue(host)]).flatten();
-    let notes = hosts.iter().flat_map(problems).chain(notes);
+    let notes = hosts.iter().flat_map(problems).chain(hosts.iter().flat_map(floods)).chain(notes);
     for note in notes.chain(hosts.iter().flat_map(|host| &host.takeovers).map(takeover)) {
         write_out(&clean(&format!("\n{note}")))?;
     }
@@ -228,6 +228,18 @@ fn problems(host: &HostRow) -> impl Iterator<Item = String> {
     problems.map(|Problem { severity, cause, remedy, .. }| {
         format!("{} is {}: {cause}. {remedy}", host.name, severity.as_str())
     })
+}
+
+/// How a host defends itself against floods at the moment.
+fn floods(host: &HostRow) -> impl Iterator<Item = String> {
+    let name = &host.name;
+    let notes = move |health: &HostHealth| {
+        let shedding = format!("{name} sheds load: some clients get 421, known senders last");
+        let domains = health.attacked_domains.join(", ");
+        let attack = format!("{name} defers guessed recipients of {domains}");
+        [health.is_shedding_load.then_some(shedding), (!domains.is_empty()).then_some(attack)]
+    };
+    host.health.iter().flat_map(notes).flatten()
 }
 
 /// The mail in a host's queue.

@@ -212,6 +212,8 @@ impl Node {
             spool: spool.clone(),
             filters: filters.clone(),
             copies: copies.clone(),
+            admission: admission.clone(),
+            policy: Arc::clone(&policy),
             dns: dns.clone(),
             listening: Listening {
                 listeners: own.listeners.clone(),

@@ -122,6 +122,21 @@ tests:
                 so mail is late.
               runbook_url: "https://docs.example/mxfleet/runbooks/HostOverloaded.md"
               summary: "mx1:9090 is overloaded: too many sessions"
+  - name: HostOverloaded fires (processors)
+    interval: 1m
+    input_series:
+      - {series: 'mxfleet_smtp_connections_total{cluster="main", instance="mx1:9090", job="mxfleet", result="shed"}', values: '0+60x30'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HostOverloaded
+        exp_alerts:
+          - exp_labels: {cluster: "main", instance: "mx1:9090", severity: "warning", symptom: "load shedding"}
+            exp_annotations:
+              description: >-
+                The host turns senders away or keeps them waiting, or soon will. They retry later,
+                so mail is late.
+              runbook_url: "https://docs.example/mxfleet/runbooks/HostOverloaded.md"
+              summary: "mx1:9090 is overloaded: load shedding"
   - name: HostOverloaded fires (file descriptors)
     interval: 1m
     input_series:

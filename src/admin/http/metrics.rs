@@ -16,7 +16,7 @@ use mxfleet_cluster::{CLUSTER_VERSION, Cluster, Difference, Gauges, Host, HostSt
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_inbound::connection::TlsIdentity;
 use mxfleet_inbound::policy::Policy;
-use mxfleet_service::health::{Problem, Severity};
+use mxfleet_service::health::{HostHealth, Problem, Severity};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -108,7 +108,12 @@ impl Sources {
     }
 
     fn look_at_health(&self) {
-        let problems = self.health.monitor.own().problems;
+        let HostHealth { problems, is_shedding_load, attacked_domains } = self.health.monitor.own();
+        METRICS.smtp_shedding_load.set(is_shedding_load.into());
+        METRICS.domain_under_attack.reset();
+        for domain in attacked_domains {
+            METRICS.domain_under_attack.with_label_values(&[domain]).set(1);
+        }
         let is_paused = problems.iter().any(|problem| problem.severity == Severity::Paused);
         METRICS.delivery_paused.set(is_paused.into());
         METRICS.host_problem.reset();

@@ -1,8 +1,8 @@
 //! Every metric, declared once.
 //!
 //! **Invariant:** labels have few possible values: no addresses, IPs or IDs. `peer` is a host of
-//! the fleet. The only metric that names customers and domains, so that operators know whom to
-//! call, is limited to a few series (`http/metrics.rs`).
+//! the fleet. The metrics that name customers and domains, so that operators know whom to call,
+//! are limited to a few series (`http/metrics.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -106,6 +106,9 @@ declare! {
     domains_rejected_abnormally: gauge(),
         "Domains that had mail accepted until recently and have nearly all of it rejected now; the \
          log names them";
+    domain_under_attack: gauges(&["domain"]),
+        "1 for each domain whose unknown recipients this node has deferred in the last two minutes, \
+         because its server rejects most of them. At most 50 are listed";
     ready: gauge(), "1 if this node accepts mail, as /readyz reports";
     host_problem: gauges(&["check", "health"]),
         "1 for each problem of this host, by check (port, disk, filter, resolver, copies, \

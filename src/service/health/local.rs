@@ -13,7 +13,9 @@ use mxfleet_base::resolver::Dns;
 use mxfleet_cluster::settings::{self, CopyRule, FilterFailure, FilterMode, UnknownDomain};
 use mxfleet_cluster::{Cluster, State};
 use mxfleet_fleet::copies::Copies;
+use mxfleet_inbound::connection::Admission;
 use mxfleet_inbound::filter::{Filter, FilterFault, Filters, Tally};
+use mxfleet_inbound::policy::Policy;
 use mxfleet_spool::{DiskFault, STALL_AFTER, Spool, SpoolError};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -29,6 +31,8 @@ const TEST_EVERY: Duration = Duration::from_secs(3);
 const ROUTINE_EVERY: Duration = Duration::from_secs(30);
 /// How often the files of the configuration, and the resolver, are checked.
 const FILES_EVERY: Duration = Duration::from_secs(10);
+/// Domains under attack that are named. Each has a series in the metrics.
+const ATTACKED_MAX: usize = 50;
 
 /// What the health of a host depends on.
 pub struct Parts {
@@ -36,6 +40,8 @@ pub struct Parts {
     pub spool: Spool,
     pub filters: Filters,
     pub copies: Copies,
+    pub admission: Admission,
+    pub policy: Arc<Policy>,
     /// The resolver.
     pub dns: Dns,
     pub listening: Listening,
@@ -88,7 +94,10 @@ impl Local {
             problems.push(Degraded.of(Check::Cluster, cause, remedy));
         }
         problems.sort();
-        HostHealth { problems }
+        let mut attacked_domains = self.parts.policy.attacked_domains();
+        attacked_domains.truncate(ATTACKED_MAX);
+        let is_shedding_load = self.parts.admission.is_overloaded();
+        HostHealth { problems, is_shedding_load, attacked_domains }
     }
 
     pub(super) fn set(&self, check: Check, problems: impl IntoIterator<Item = Problem>) {

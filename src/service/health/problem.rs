@@ -98,6 +98,12 @@ impl Severity {
 pub struct HostHealth {
     /// The worst first; none if the host is healthy.
     pub problems: Vec<Problem>,
+    /// It has lately turned clients away, for lack of processor time or of sessions. Senders can
+    /// cause that, so it is no problem of its health.
+    pub is_shedding_load: bool,
+    /// The domains whose unknown recipients it has lately deferred, because of a dictionary attack.
+    /// At most 50 are listed.
+    pub attacked_domains: Vec<String>,
 }
 
 impl HostHealth {

@@ -1,5 +1,7 @@
 //! What needs attention now, the worst first. Pure.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
@@ -56,6 +58,8 @@ impl FleetSignals<'_> {
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut all: Vec<Problem> = self.quorum().into_iter().collect();
         all.extend(self.hosts.iter().filter_map(host));
+        all.extend(self.overload());
+        all.extend(self.attacks());
         all.extend(self.domains());
         all.extend(self.names.iter().flat_map(name));
         all.extend(self.mail());
@@ -73,6 +77,39 @@ impl FleetSignals<'_> {
                       are impossible, and this page may be outdated.";
         let title = "This host cannot reach a quorum".to_owned();
         (!self.is_current).then(|| Problem::new(Level::Issue, title, "/hosts", detail))
+    }
+
+    fn overload(&self) -> Option<Problem> {
+        let is_shedding =
+            |row: &&HostRow| row.health.as_ref().is_some_and(|it| it.is_shedding_load);
+        let names: Vec<&str> =
+            self.hosts.iter().filter(is_shedding).map(|row| &*row.name).collect();
+        let title = match names.as_slice() {
+            [] => return None,
+            [name] => format!("Host {name} sheds load"),
+            names => format!("Hosts {} shed load", names.join(", ")),
+        };
+        let detail = "More clients arrive than can be served. Known senders come first; the others \
+                      may get 421 and try again later.";
+        Some(Problem::new(Level::Reduced, title, "/hosts", detail))
+    }
+
+    fn attacks(&self) -> Vec<Problem> {
+        let healths = self.hosts.iter().filter_map(|row| row.health.as_ref());
+        let domains: BTreeSet<&str> =
+            healths.flat_map(|it| &it.attacked_domains).map(String::as_str).collect();
+        let detail = "Many unknown recipients get 450, because its server rejects most of them. \
+                      Mailboxes that have received mail are not affected, and a recipient list \
+                      would protect new ones.";
+        let problem = |domain: &&str| {
+            let href = format!("/domains/{}", query_value(domain));
+            Problem::new(Level::Reduced, format!("{domain}: dictionary attack"), &href, detail)
+        };
+        let rest: Vec<&str> = domains.iter().skip(DOMAINS_MAX).copied().collect();
+        let title = "More domains are under a dictionary attack".to_owned();
+        let rest = (!rest.is_empty())
+            .then(|| Problem::new(Level::Reduced, title, "/domains", &rest.join(", ")));
+        domains.iter().take(DOMAINS_MAX).map(problem).chain(rest).collect()
     }
 
     fn upgrade(&self) -> Option<Problem> {

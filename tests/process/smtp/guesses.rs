@@ -42,6 +42,7 @@ fn only_unknown_recipients_of_the_attacked_domain_are_deferred() {
     assert_eq!(node.metric("mxfleet_domain_under_attack{domain=\"acme.test\"}"), 1.0);
     let health = &node.json(&["host", "list"])[0]["health"];
     assert_eq!(health["attacked_domains"], serde_json::json!(["acme.test"]));
+    assert!(node.admin(&["host", "list"]).contains("mx1 defers guessed recipients of acme.test"));
 }
 
 #[test]

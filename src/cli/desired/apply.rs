@@ -81,10 +81,10 @@ pub(in crate::cli) fn apply(
     let checked = check(args, client, &status);
     status.clear();
     let (Check { rows, items, mode, .. }, unmentioned) = checked?;
-    let deletions = items.iter().filter(|item| item.deletes()).count();
+    let deletions = items.iter().filter(|item| item.deletes).count();
     if output == Output::Table {
-        let is_shown = |item: &&Item| args.dry_run || items.len() <= ITEMIZED_MAX || item.deletes();
-        items.iter().filter(is_shown).try_for_each(|item| write_out(&clean(&item.text())))?;
+        let is_shown = |item: &&Item| args.dry_run || items.len() <= ITEMIZED_MAX || item.deletes;
+        items.iter().filter(is_shown).try_for_each(|item| write_out(&clean(&item.text)))?;
     }
     if !args.dry_run {
         if args.prune && deletions > 0 {
@@ -127,13 +127,13 @@ fn check<'a>(
     );
     let mode = Mode { prune: args.prune, force: args.force };
     let mut check = Check { client, draft, mode, rows: Vec::new(), items: Vec::new(), problems };
-    check.rows(&rows, status)?;
+    check.rows(rows, status)?;
     let mut absent: Vec<Row> = call(client, DesiredCall::Unmentioned { draft })?;
     absent.retain(|row| has_senders || row.key().table != Table::Sender);
     // After a problem, rows of the file may be missing.
     if args.prune && check.problems.is_empty() {
         let placed = |row| Placed { row, line: 0, fields: Vec::new() };
-        check.rows(&absent.drain(..).map(placed).collect::<Vec<_>>(), status)?;
+        check.rows(absent.drain(..).map(placed).collect(), status)?;
     }
     let ended = call::<()>(client, DesiredCall::End { draft });
     if check.problems.is_empty() {
@@ -149,16 +149,16 @@ fn check<'a>(
 }
 
 impl Check<'_> {
-    fn rows(&mut self, all: &[Placed], status: &StatusLine) -> anyhow::Result<()> {
-        let mut done = 0;
-        for part in parts(all, |placed| &placed.row) {
+    fn rows(&mut self, all: Vec<Placed>, status: &StatusLine) -> anyhow::Result<()> {
+        let (mut done, mut differing) = (0, Vec::new());
+        for part in parts(&all, |placed| &placed.row) {
             let rows = part.iter().map(|placed| placed.row.clone()).collect();
             let check = DesiredCall::Check { draft: self.draft, rows, mode: self.mode };
             let Checked { differences, problems } = call(self.client, check)?;
             for difference in differences {
                 let Some(Placed { row, .. }) = part.get(difference.row) else { continue };
-                self.items.push(Item::new(row.key(), difference));
-                self.rows.push(row.clone());
+                differing.push(done + difference.row);
+                self.items.push(Item::new(row.key(), difference)?);
             }
             for problem in problems {
                 let Some(placed) = part.get(problem.row) else { continue };
@@ -174,6 +174,8 @@ impl Check<'_> {
             done += part.len();
             status.show(&format!("{done} of {} checked", all.len()));
         }
+        let mut rows: Vec<Option<Row>> = all.into_iter().map(|placed| Some(placed.row)).collect();
+        self.rows.extend(differing.into_iter().filter_map(|at| rows.get_mut(at)?.take()));
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Reads the file of `apply` into rows. It finds all problems of form, each with its line; the node
 //! finds those of content.
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use mxfleet_admin::desired::{Row, Table};
@@ -8,10 +9,11 @@ use mxfleet_admin::domains::DomainValues;
 use mxfleet_base::config::hint;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use toml_edit::{Document, Item, TableLike};
+use toml_edit::{Item, TableLike};
 
 use super::super::input;
 use super::super::output::error_text;
+use super::pieces::pieces;
 use super::{SENDER_LISTS, TEMPLATE, fields, section};
 
 const TABLES: [Table; 5] =
@@ -42,25 +44,38 @@ struct Reader<'a> {
     /// Files of recipients are relative to it.
     folder: &'a Path,
     line_ends: Vec<usize>,
+    /// Where the piece that is being read begins in the file.
+    offset: usize,
+    /// The sections so far. The parser finds only those that are repeated in one piece.
+    sections: HashSet<(Table, String)>,
     read: Read,
 }
 
 pub(super) fn read(text: &str, folder: &Path) -> Read {
     let line_ends = memchr::memchr_iter(b'\n', text.as_bytes()).collect();
-    let mut reader = Reader { folder, line_ends, read: Read::default() };
-    match Document::parse(text) {
-        Ok(document) => reader.document(document.as_table()),
-        Err(error) => {
-            let line = reader.line(error.span());
-            reader.problem(line, format!("not valid TOML: {}", error.message()));
+    let (sections, read) = Default::default();
+    let mut reader = Reader { folder, line_ends, offset: 0, sections, read };
+    for (offset, piece) in pieces(text) {
+        reader.offset = offset;
+        match piece {
+            Ok(document) => reader.document(document.as_table()),
+            Err(error) => {
+                // Rows of earlier pieces may need those that cannot be read.
+                reader.read = Read::default();
+                let line = reader.line(error.span());
+                reader.problem(line, format!("not valid TOML: {}", error.message()));
+            }
         }
     }
+    reader.read.rows.sort_by_cached_key(|placed| placed.row.key().table);
     reader.read
 }
 
 impl Reader<'_> {
     fn line(&self, span: Option<std::ops::Range<usize>>) -> usize {
-        span.map_or(0, |span| 1 + self.line_ends.partition_point(|end| *end < span.start))
+        span.map_or(0, |span| {
+            1 + self.line_ends.partition_point(|end| *end < self.offset + span.start)
+        })
     }
 
     fn problem(&mut self, line: usize, text: String) {
@@ -90,7 +105,6 @@ impl Reader<'_> {
                 }
             }
         }
-        self.read.rows.sort_by_cached_key(|placed| placed.row.key().table);
     }
 
     /// TOML takes a name with dots, but without quotes, for a table in a table.
@@ -135,6 +149,9 @@ impl Reader<'_> {
         for (name, line, item) in self.entries(table) {
             let section = section(kind);
             match item.as_table_like() {
+                _ if !self.sections.insert((kind, name.to_owned())) => {
+                    self.problem(line, format!("the section [{section}.\"{name}\"] is repeated"));
+                }
                 None => self.problem(line, format!("this must be a section [{section}.\"NAME\"]")),
                 Some(row) if row.iter().any(|(_, item)| item.is_table_like()) => {
                     let example = format!("[{section}.\"{name}.example\"]");

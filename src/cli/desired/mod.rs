@@ -3,6 +3,7 @@
 mod apply;
 mod export;
 mod file;
+mod pieces;
 mod report;
 
 use serde::de::DeserializeOwned;

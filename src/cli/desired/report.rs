@@ -22,11 +22,39 @@ pub(super) enum Action {
     Remove,
 }
 
-/// A row that differs.
-#[derive(Debug, Serialize)]
+/// A row that differs. It is kept as text, in which a list takes a fourth of the memory.
+#[derive(Debug)]
 pub(super) struct Item {
     pub(super) action: Action,
     pub(super) table: Table,
+    /// Whether sender rules or the row itself are deleted.
+    pub(super) deletes: bool,
+    /// A line for the row, and one for each field.
+    pub(super) text: String,
+    json: Box<str>,
+}
+
+impl Item {
+    pub(super) fn new(key: Key, difference: Difference) -> serde_json::Result<Self> {
+        let details = Details::new(key, difference);
+        let (deletes, text, json) =
+            (details.deletes(), details.text(), serde_json::to_string(&details)?);
+        Ok(Self { action: details.action, table: details.table, deletes, text, json: json.into() })
+    }
+}
+
+impl Serialize for Item {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let value: Value = serde_json::from_str(&self.json).map_err(serde::ser::Error::custom)?;
+        value.serialize(serializer)
+    }
+}
+
+/// How a row differs.
+#[derive(Debug, Serialize)]
+struct Details {
+    action: Action,
+    table: Table,
     name: String,
     fields: BTreeMap<&'static str, Change>,
 }
@@ -39,11 +67,8 @@ enum Change {
     List { added: Vec<Value>, removed: Vec<Value> },
 }
 
-impl Item {
-    pub(super) fn new(
-        Key { table, name }: Key,
-        Difference { before, after, .. }: Difference,
-    ) -> Self {
+impl Details {
+    fn new(Key { table, name }: Key, Difference { before, after, .. }: Difference) -> Self {
         let action = match (&before, &after) {
             (None, _) => Action::Add,
             (Some(_), Some(_)) => Action::Change,
@@ -59,8 +84,7 @@ impl Item {
         Self { action, table, name, fields: changes.collect() }
     }
 
-    /// Whether sender rules or the row itself are deleted.
-    pub(super) fn deletes(&self) -> bool {
+    fn deletes(&self) -> bool {
         let loses = |(field, change): (&&str, &Change)| {
             field.ends_with("_senders")
                 && matches!(change, Change::List { removed, .. } if !removed.is_empty())
@@ -68,8 +92,7 @@ impl Item {
         self.action == Action::Remove || self.fields.iter().any(loses)
     }
 
-    /// A line for the row, and one for each field.
-    pub(super) fn text(&self) -> String {
+    fn text(&self) -> String {
         let sign = match self.action {
             Action::Add => '+',
             Action::Change => '~',

@@ -1,4 +1,4 @@
-"""A flood of junk, a slow resolver, and a backlog."""
+"""A slow resolver, and a backlog."""
 import sys
 import time
 
@@ -10,8 +10,8 @@ from .relays import Fleet, TunedPostfix
 # Per second. The junk is that of 2 million attempts a day. There is more mail than usual, so that
 # its percentiles have more samples.
 MAIL, JUNK = 8, 22
-DAYS = {"usual": {"junk": JUNK, "may_fail": False}, "flood": {"junk": 10 * JUNK},
-        "overload": {"junk": 25 * JUNK}, "slow_dns": {"junk": JUNK, "is_dns_slow": True}}
+DAYS = {"usual": {"junk": JUNK, "may_fail": False},
+        "slow_dns": {"junk": JUNK, "is_dns_slow": True}}
 BACKLOG = 100_000
 BACKLOG_DOMAIN = "backlog.example"
 

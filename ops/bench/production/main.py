@@ -10,7 +10,7 @@ from pathlib import Path
 
 from processes import output
 
-from . import hosts, incidents, rates, report
+from . import floods, hosts, incidents, rates, report
 from .network import DOWN_PORT, Network
 from .relays import Fleet, Floor, TunedPostfix
 
@@ -57,14 +57,17 @@ def main(rounds, into):
             figures["hosts"], balance = hosts.grow(network, rounds)
             figures["backlog"] = incidents.backlog(network)
             figures |= compare(network, rounds)
-            figures["verified"]["growing fleet"] = balance
+            best = figures["junk"]["mxfleet"]["best"]
+            capacity = statistics.median(one["rate"] for one in best)
+            figures["floods"] = floods.measure(network, capacity)
+            figures["verified"] |= {"growing fleet": balance} | figures["floods"].pop("verified")
         finally:
             os.kill(-1, signal.SIGKILL)  # all other processes of this namespace
     figures["minutes"] = (time.monotonic() - start) / 60
     into.mkdir(parents=True, exist_ok=True)
     (into / "figures.json").write_text(json.dumps(figures) + "\n")
     print(report.write(figures, into))
-    print(f"The page and its graph are in {into}.", file=sys.stderr)
+    print(f"The page and its graphs are in {into}.", file=sys.stderr)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,8 @@ CUSTOMERS = {f"customer{number}.example": (f"198.19.{number // 256 + 1}.{number 
 USERS = [f"user{number}" for number in range(20)]
 # As long as the whole benchmark can afford.
 TRIAL_SECONDS = 6
+# A sender gives up if it has no reply to RCPT after this time. That keeps a failed trial short.
+PATIENCE_SECONDS = 5
 # How long a relay may deliver nothing, although mail is missing.
 STANDSTILL_SECONDS = 60
 
@@ -37,7 +39,8 @@ class Network:
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
         # With larger packets, programs that leave Nagle's algorithm on would stall more often.
         sh("ip", "link", "set", "lo", "mtu", 1500, "up")
-        sh("ip", "route", "add", "local", "198.18.0.0/15", "dev", "lo")
+        for addresses in ("198.18.0.0/15", "240.0.0.0/8"):
+            sh("ip", "route", "add", "local", addresses, "dev", "lo")
         (folder / "resolv.conf").write_text("nameserver 127.0.0.1\n")
         sh("mount", "--bind", folder / "resolv.conf", "/etc/resolv.conf")
         self.certificate = make_certificate(folder / "relay.pem", "rsa:2048")
@@ -60,18 +63,21 @@ class Network:
         return stat(self.process.pid)[1] / TICK
 
     def trial(self, relay, mail, junk, first, *, seconds=TRIAL_SECONDS, is_dns_slow=False,
-              may_fail=True):
-        """Send mail and junk at these rates per second, beginning with the message `first`. Unless
-        it `may_fail`, each attempt must get its reply, and each message its results."""
-        counts = {"mail": round(mail * seconds), "junk": round(junk * seconds)}
+              may_fail=True, first_time=0, guesses=None, patience=PATIENCE_SECONDS):
+        """Send mail, junk, mail of first-time senders and guesses at these rates per second,
+        beginning with the message `first`. Unless it `may_fail`, each attempt must get its reply,
+        and each message its results."""
+        rates = {"mail": mail, "junk": junk, "first_time": first_time}
+        counts = {kind: round(rate * seconds) for kind, rate in rates.items()}
         undecided = self.call("verify", account=relay.name)["undecided"]
         cpu, own_cpu = relay.cpu(), self.cpu()
         figures = self.call("trial", account=relay.name, seconds=seconds, first=first, **counts,
                             servers=[f"127.0.0.1:{port}" for port in relay.ports],
-                            is_dns_slow=is_dns_slow, discards=relay.discards)
+                            is_dns_slow=is_dns_slow, discards=relay.discards, patience=patience,
+                            guesses=guesses and round(guesses * seconds))
         cpu, own_cpu, attempts = relay.cpu() - cpu, self.cpu() - own_cpu, sum(counts.values())
         self.attempts[relay.name] += attempts
-        for times in (figures["mail"], figures["junk"]):
+        for times in (figures[kind] for kind in (*rates, "acceptance")):
             for key in ("p50", "p99"):
                 if times[key] is None:
                     times[key] = math.inf if times["count"] else 0

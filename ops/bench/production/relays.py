@@ -14,6 +14,8 @@ from traffic import LOAD
 from .network import CUSTOMERS, USERS
 
 PORTS = itertools.count(21000)
+# The domain that dictionary attacks are for. It has no list of recipients.
+UNLISTED = f"customer{len(CUSTOMERS)}.example"
 
 
 def pinned(core, words):
@@ -92,7 +94,7 @@ contacts = ["ops@elsewhere.example"]
 [domains."{domain}"]
 customer = "c{number}"
 route = "{address}:{port}"
-recipients = {json.dumps(USERS)}
+{"" if domain == UNLISTED else f"recipients = {json.dumps(USERS)}"}
 """ for number, (domain, (address, port)) in enumerate(customers.items())))
         self.admin("apply", desired)
 
@@ -131,6 +133,9 @@ recipients = {json.dumps(USERS)}
     def retry(self):
         self.admin("queue", "retry", "--all")
 
+    def delete_from(self, sender):
+        self.admin("queue", "delete", "--from", sender, "--yes")
+
     def stop(self):
         for host in self.hosts:
             host.stop()
@@ -141,13 +146,15 @@ class TunedPostfix(Postfix):
     does for the mail that it accepts."""
     discards = False
 
-    def __init__(self, network, name="Postfix", customers=CUSTOMERS, is_pinned=True):
+    def __init__(self, network, name="Postfix", customers=CUSTOMERS, is_pinned=True,
+                 has_postscreen=False):
         self.name, self.port = name, next(PORTS)
         self.ports, self.core = [self.port], network.relay_core if is_pinned else None
         super().__init__(network.folder / f"postfix{self.port}", network.certificate)
         self.etc = self.folder / "etc"
         routes = {domain: "smtp:[{}]:{}".format(*server) for domain, server in customers.items()}
         recipients = {f"{user}@{domain}": "OK" for domain in customers for user in USERS}
+        recipients[f"@{UNLISTED}"] = "OK"
         self.configure(relay_domains=self.table("routes", routes), transport_maps="$relay_domains",
                        relay_recipient_maps=self.table("recipients", recipients))
         self.configure(
@@ -162,6 +169,8 @@ class TunedPostfix(Postfix):
         with open(self.etc / "master.cf", "a") as master:
             master.write("tlsproxy unix - - n - 0 tlsproxy\nshowq unix n - n - - showq\n"
                          "flush unix n - n 1000? 0 flush\n")
+        if has_postscreen:
+            self.add_postscreen()
         for milter, options in {
             "opendkim": "Mode v\nNameservers 127.0.0.1\n",
             "opendmarc": "SPFSelfValidate true\nSPFIgnoreResults true\n",
@@ -171,6 +180,14 @@ class TunedPostfix(Postfix):
                 f"AuthservID mx1.relay.example\n{options}")
         self.start()
         wait_for("the milters to start", lambda: len(list(self.folder.glob("*.sock"))) == 2)
+
+    def add_postscreen(self):
+        """With its defaults: new clients wait for the greeting, and those that have passed do not."""
+        self.configure(postscreen_greet_action="enforce",
+                       postscreen_cache_map=f"btree:{self.folder}/data/postscreen")
+        master = self.etc / "master.cf"
+        master.write_text(master.read_text().replace("- smtpd\n", "1 postscreen\n", 1)
+                          + "smtpd pass - - n - - smtpd\n")
 
     def table(self, name, rows):
         (self.etc / name).write_text("".join(f"{key} {value}\n" for key, value in rows.items()))
@@ -194,6 +211,11 @@ class TunedPostfix(Postfix):
 
     def retry(self):
         sh("postqueue", "-c", self.etc, "-f")
+
+    def delete_from(self, sender):
+        queued = map(json.loads, output("postqueue", "-c", self.etc, "-j").splitlines())
+        ids = "".join(f"{one['queue_id']}\n" for one in queued if one["sender"] == sender)
+        output("postsuper", "-c", self.etc, "-d", "-", input=ids)
 
 
 class Floor(Server):

@@ -1,4 +1,4 @@
-"""Writes the figures into the page of results, between its marks, and draws the graph.
+"""Writes the figures into the page of results, between its marks, and draws the graphs.
 
 To change the form without measuring again, run this in `ops/bench`:
 
@@ -13,11 +13,14 @@ import sys
 from pathlib import Path
 
 from . import incidents, sizing
+from .floods import IN_TIME, MULTIPLES
 from .rates import LIMIT, SIMULATED
 
 PAGE = Path(__file__).parents[1] / "RESULTS.md"
 RELAYS = "mxfleet", "Postfix"
 TRAFFIC = {"junk": "95% junk", "no_junk": "No junk"}
+FLOODS = {"connections": "A flood of connections", "guesses": "A dictionary attack"}
+SENDERS = {"mail": "known senders", "first_time": "first-time senders"}
 
 
 def number(value):
@@ -96,8 +99,7 @@ def stall(figures):
 def days(figures):
     rows = [("Good mail", "Relay", "Median, s", "Slowest, s", "Times the usual",
              "Not accepted", "No result")]
-    for day, what in (("usual", "A usual day"), ("flood", "10 times the junk"),
-                      ("overload", "25 times the junk"), ("slow_dns", "A slow resolver")):
+    for day, what in (("usual", "A usual day"), ("slow_dns", "A slow resolver")):
         for relay in RELAYS:
             trials, usual = figures["incidents"][day][relay], figures["incidents"]["usual"][relay]
             count, p99 = sum(each(trials, "mail", "count")), each(trials, "mail", "p99")
@@ -106,6 +108,28 @@ def days(figures):
                          ratio(p99, each(usual, "mail", "p99")),
                          f"{sum(each(trials, 'mail', 'failed')) / count:.0%}",
                          f"{sum(each(trials, 'undecided')) / count:.0%}"))
+    return table(*rows)
+
+
+def in_time(trial, senders):
+    """In percent."""
+    return 100 * trial[senders]["in_time"] / trial[senders]["count"]
+
+
+def floods(figures):
+    measured = figures["floods"]
+    rows = [(f"Junk, in multiples of {measured['capacity']:.0f}/s", "Relay", *map(str, MULTIPLES))]
+
+    def add(flood, what, cell):
+        for relay in RELAYS:
+            rows.append((what if relay == RELAYS[0] else "", relay,
+                         *map(cell, measured[flood][relay])))
+    for flood, name in FLOODS.items():
+        add(flood, f"**{name}:** known senders in time", lambda it: f"{in_time(it, 'mail'):.0f}%")
+        add(flood, "Until their mail is accepted, 99th percentile, s",
+            lambda it: number(it["acceptance"]["p99"]))
+        add(flood, "First-time senders in time", lambda it: f"{in_time(it, 'first_time'):.0f}%")
+    add("guesses", "Guesses that were accepted", lambda it: number(it["guesses"]))
     return table(*rows)
 
 
@@ -175,15 +199,42 @@ set key below reverse Left samplen 2 height 1; set multiplot layout 1,2
 """ + "\n".join(script) + "unset multiplot\n")
 
 
+def draw_floods(figures, path):
+    script = []
+    for flood, name in FLOODS.items():
+        curves = []
+        for relay, title, style in (("Postfix", "Postfix with postscreen", 'lc "#d55e00" ps 1'),
+                                    ("mxfleet", "mxfleet", 'lc "#0072b2" ps 0.7')):
+            points = "".join(f"{times} {in_time(trial, 'mail')} {in_time(trial, 'first_time')}\n"
+                             for times, trial in zip(MULTIPLES, figures["floods"][flood][relay]))
+            script.append(f"${relay} << END\n{points}END")
+            curves += [f'${relay} using 1:{2 + at} with linespoints {style} lw 2 dt {1 + at} '
+                       f'pt {(5 if relay == "Postfix" else 7) - at} title "{title}: {senders}"'
+                       for at, senders in enumerate(SENDERS.values())]
+        unit = "Connections" if flood == "connections" else "Guesses"
+        script.append(f'set title "{name}"\n'
+                      f'set xlabel "{unit} per second, in multiples of mxfleet\'s capacity"\n'
+                      f'plot {", ".join(curves)}\n')
+    subprocess.run(["gnuplot"], check=True, text=True, input=f"""
+set terminal svg size 900,440 font "sans-serif,13" background "white"
+set output "{path}"
+set ylabel "Good mail delivered within {IN_TIME} s"
+set logscale x; set xrange [0.45:22]; set xtics {MULTIPLES}; set yrange [-3:103]
+set format y "%g%%"; set grid lc "gray80"; set border 3; set tics nomirror
+set key below reverse Left samplen 4 height 1; set multiplot layout 1,2
+""" + "\n".join(script) + "unset multiplot\n")
+
+
 def write(figures, folder):
     """Returns the text of the page."""
     parts = {part.__name__: part
-             for part in (run, rates, costs, stall, days, backlog, hosts, sizes, verified)}
+             for part in (run, rates, costs, stall, floods, days, backlog, hosts, sizes, verified)}
     text = re.sub(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)",
                   lambda found: f"{found[1]}{parts[found[2]](figures)}\n{found[3]}",
                   PAGE.read_text(), flags=re.DOTALL)
     (folder / PAGE.name).write_text(text)
     draw(figures, folder / "latency.svg")
+    draw_floods(figures, folder / "floods.svg")
     return text
 
 

@@ -93,15 +93,18 @@ impl Client {
 
     /// Read one reply. Any other than the expected one is an error.
     pub(crate) async fn expect(&mut self, digit: u8) -> io::Result<()> {
+        self.reply(digit).await?.map_err(io::Error::other)
+    }
+
+    /// Read one reply. Returns its text if its code begins with another digit.
+    pub(crate) async fn reply(&mut self, digit: u8) -> io::Result<Result<(), String>> {
         loop {
             if let Some(end) = reply_end(&self.buffer[..self.filled]) {
-                if self.buffer[0] != digit {
-                    let reply = String::from_utf8_lossy(&self.buffer[..end]).into_owned();
-                    return Err(io::Error::other(reply));
-                }
+                let text = || String::from_utf8_lossy(&self.buffer[..end]).into_owned();
+                let reply = if self.buffer[0] == digit { Ok(()) } else { Err(text()) };
                 self.buffer.copy_within(end..self.filled, 0);
                 self.filled -= end;
-                return Ok(());
+                return Ok(reply);
             }
             let count = self.stream.read(&mut self.buffer[self.filled..]).await?;
             if count == 0 {

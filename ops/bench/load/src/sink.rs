@@ -91,9 +91,9 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 impl Sink {
-    /// A server with STARTTLS that accepts all mail.
+    /// A server with STARTTLS that knows all recipients but those that begin with `guess`.
     pub(crate) fn with_tls(tls: TlsAcceptor) -> Self {
-        Self { tls: Some(tls), ..Self::default() }
+        Self { tls: Some(tls), unknown: Some("<guess".to_owned()), ..Self::default() }
     }
 
     /// Serve one client.

@@ -2,7 +2,7 @@
 //!
 //! They share one process, so that one clock and one ledger follow each message from its sender to
 //! its customer. Each line of standard input is a [`Command`] in JSON, and is answered by one line.
-//! All addresses in 198.18.0.0/15 (RFC 2544) must be local.
+//! All addresses in 198.18.0.0/15 (RFC 2544) and 240.0.0.0/8 must be local.
 
 mod customers;
 mod ledger;
@@ -10,7 +10,7 @@ mod mail;
 mod resolver;
 mod senders;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
@@ -18,6 +18,7 @@ use anyhow::Result;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
+use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
 use self::customers::Customers;
@@ -46,6 +47,9 @@ struct Network {
     ledger: Rc<RefCell<Ledger>>,
     resolver: Rc<Resolver>,
     tls: TlsConnector,
+    /// How many addresses of strangers have been used.
+    strangers: Cell<u64>,
+    junk_open: Semaphore,
 }
 
 /// Carry out commands until the input ends.
@@ -55,7 +59,8 @@ pub(crate) async fn run(options: &Options) -> Result<Value> {
     let customers = Customers::new(tls::acceptor(options.text("certificate")?)?, &ledger);
     let resolver = Resolver::start(corpus.key_record())?;
     let tls = tls::connector("new", "x25519")?;
-    let network = Rc::new(Network { corpus, ledger, resolver, tls });
+    let (strangers, junk_open) = (Cell::new(0), Semaphore::new(senders::JUNK_OPEN_MAX));
+    let network = Rc::new(Network { corpus, ledger, resolver, tls, strangers, junk_open });
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let answer = match serde_json::from_str(&line)? {

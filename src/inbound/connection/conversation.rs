@@ -27,7 +27,7 @@ use super::message::Message;
 use super::wire::Wire;
 use super::{Inbound, proxy, turn};
 use crate::filter::{Link, Screening};
-use crate::policy::{Decision, GUESSES, OUTAGE};
+use crate::policy::{Decision, GUESSES, OUTAGE, PendingGuess};
 use crate::session::{Framed, LineContext, LineReader, Outbox, Session, SessionAction};
 
 /// Size of the read buffer for commands.
@@ -83,6 +83,7 @@ pub(super) async fn converse<S, I>(
         out: Outbox::default(),
         session: Session::new(Arc::clone(&inbound.server), client),
         ticket,
+        guesses: Vec::new(),
         message: None,
         link,
         screening: Screening::default(),
@@ -115,6 +116,8 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) out: Outbox,
     pub(super) session: Session,
     ticket: Ticket,
+    /// The unknown recipients of the transaction.
+    guesses: Vec<PendingGuess>,
     /// A message of which more chunks follow.
     pub(super) message: Option<Message<I::Draft>>,
     pub(super) link: Link,
@@ -239,6 +242,7 @@ where
         }
         if self.session.mail_command().is_none() && !self.session.is_chunking() {
             self.screening = Screening::default();
+            self.guesses = Vec::new();
         }
         if self.out.bytes().len() > OUTBOX_BYTES_MAX { self.send().await } else { Ok(()) }
     }
@@ -268,7 +272,8 @@ where
                     decision = self.inbound.policy.verify(&to, wall_time()).await;
                 }
                 if decision == Decision::Accept
-                    && let Some(reply) = policy.limit_guesses(&mut to, self.ticket.is_known)
+                    && let Some(reply) =
+                        policy.limit_guesses(&mut to, self.ticket.is_known, &mut self.guesses)
                 {
                     decision = Decision::Reject { reply, check: GUESSES };
                 }

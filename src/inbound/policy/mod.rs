@@ -28,6 +28,7 @@ use prometheus::IntCounter;
 
 use crate::callout::Callout;
 use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
+pub(crate) use guesses::PendingGuess;
 pub use guesses::{GUESSES, Guesses, QueuedGuesses};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
 pub use spool_shares::{IncomingMessage, SpoolShares};
@@ -211,13 +212,18 @@ impl Policy {
 
     /// Mark an accepted recipient if it is unknown. Returns the reply if its domain has had too
     /// many of those. `is_known`: the client is a known sender.
-    pub(crate) fn limit_guesses(&self, to: &mut Recipient, is_known: bool) -> Option<Reply> {
+    pub(crate) fn limit_guesses(
+        &self,
+        to: &mut Recipient,
+        is_known: bool,
+        pending: &mut Vec<PendingGuess>,
+    ) -> Option<Reply> {
         let state = self.cluster.view();
         let input = self.input(&state, to, wall_time());
         let is_unknown = input.is_unknown(self.callout.as_ref());
         to.is_unknown = is_unknown;
-        let reply =
-            self.guesses.as_ref().filter(|_| is_unknown)?.defer(to, is_known, Instant::now())?;
+        let guesses = self.guesses.as_ref().filter(|_| is_unknown)?;
+        let reply = guesses.defer(to, is_known, pending, Instant::now())?;
         METRICS.policy_decisions_total.with_label_values(&[GUESSES, "reject"]).inc();
         Some(reply)
     }

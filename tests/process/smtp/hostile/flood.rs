@@ -6,6 +6,11 @@ use crate::support::smtp::Smtp;
 #[test]
 fn an_envelope_with_long_parameters_uses_little_memory() {
     let mut relay = Relay::start();
+    // Unknown recipients would be deferred before the envelopes are full.
+    let list = relay.node.folder().join("list");
+    let users: Vec<String> = (0..1000).map(|n| format!("u{n}")).collect();
+    std::fs::write(&list, users.join("\n") + "\nuser\n").unwrap();
+    relay.node.admin(&["domain", "set", "customer.test", "--recipients", list.to_str().unwrap()]);
     let before = relay.node.process().resident_bytes();
     let parameter = "y".repeat(490);
     let mut clients: Vec<Smtp> = (0..100).map(|_| relay.client()).collect();

@@ -24,8 +24,9 @@ use super::counters::COUNTERS;
 use super::deadline::{Deadline, Interrupt};
 use super::intake::Intake;
 use super::message::Message;
+use super::turn::Turn;
 use super::wire::Wire;
-use super::{Inbound, proxy, turn};
+use super::{Inbound, proxy};
 use crate::filter::{Link, Screening};
 use crate::policy::{Decision, GUESSES, OUTAGE, PendingGuess};
 use crate::session::{Framed, LineContext, LineReader, Outbox, Session, SessionAction};
@@ -83,6 +84,7 @@ pub(super) async fn converse<S, I>(
         out: Outbox::default(),
         session: Session::new(Arc::clone(&inbound.server), client),
         ticket,
+        turn: inbound.turns.first_turn(ticket.is_known),
         guesses: Vec::new(),
         message: None,
         link,
@@ -116,6 +118,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) out: Outbox,
     pub(super) session: Session,
     ticket: Ticket,
+    turn: Turn<'a>,
     /// The unknown recipients of the transaction.
     guesses: Vec<PendingGuess>,
     /// A message of which more chunks follow.
@@ -136,7 +139,7 @@ where
         let limits = self.inbound.limits();
         self.greet(untested).await?;
         loop {
-            turn::count_command().await;
+            self.turn.count_command().await;
             let framed = self.lines.next(
                 &self.input,
                 limits.command_bytes_max,
@@ -361,7 +364,7 @@ where
                 if !self.deadline.is_stopping() {
                     *due = extended(*due, bytes, limits.data_rate_min, limits.data_timeout);
                 }
-                turn::count_bytes(bytes).await;
+                self.turn.count_bytes(bytes).await;
                 if self.input.len() >= self.input_bytes {
                     self.input_bytes = (2 * self.input_bytes).min(INPUT_BYTES_MAX);
                 }
@@ -456,7 +459,7 @@ where
             self.wire.shutdown().await?;
             let mut left = LINGER_BYTES_MAX;
             while end == End::Close && left > 0 {
-                turn::count_bytes(self.input.len()).await;
+                self.turn.count_bytes(self.input.len()).await;
                 self.input.clear();
                 match self.wire.read_buf(&mut self.input).await? {
                     0 => break,

@@ -61,6 +61,7 @@ use message::Filtered;
 use patience::PatientClients;
 use proxy::{Proxies, Start};
 use role_quota::RoleQuota;
+use turn::TurnQueues;
 
 /// Called with each stored message, when its reply has been sent or waits for the client. It must
 /// not block.
@@ -110,6 +111,7 @@ pub struct Inbound<I: Intake> {
     tls: Option<Arc<TlsIdentity>>,
     gate: Arc<Gate>,
     admission: Admission,
+    turns: TurnQueues,
     proxies: Proxies,
     etrn: Etrn,
     patient: PatientClients,
@@ -141,6 +143,7 @@ impl<I: Intake> Inbound<I> {
             tls: parts.tls,
             gate: Arc::new(gate),
             admission: parts.admission,
+            turns: TurnQueues::new(),
             patient: PatientClients::new(Instant::now()),
             serving: parts.serving,
             shares: parts.shares,

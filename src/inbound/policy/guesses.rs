@@ -33,21 +33,24 @@ const SHOWN_FOR: Duration = Duration::from_mins(2);
 /// The queued guesses of a destination, if they must be limited.
 pub type QueuedGuesses = Box<dyn Fn(&Destination) -> Option<u64> + Send + Sync>;
 
-/// The number of unknown recipients in open transactions, by domain.
-type PendingCounts = Arc<Mutex<HashMap<Arc<str>, usize>>>;
+/// A domain, and whether the senders are known. So strangers cannot use up the share of those.
+type Share = (Arc<str>, bool);
+
+/// The number of unknown recipients in open transactions.
+type PendingCounts = Arc<Mutex<HashMap<Share, usize>>>;
 
 /// An unknown recipient of an open transaction. It counts until it is dropped.
 pub(crate) struct PendingGuess {
     counts: PendingCounts,
-    domain: Arc<str>,
+    share: Share,
 }
 
 impl Drop for PendingGuess {
     fn drop(&mut self) {
         let mut counts = self.counts.lock();
-        match counts.get_mut(&self.domain) {
+        match counts.get_mut(&self.share) {
             Some(count) if *count > 1 => *count -= 1,
-            Some(_) | None => _ = counts.remove(&self.domain),
+            Some(_) | None => _ = counts.remove(&self.share),
         }
     }
 }
@@ -56,9 +59,8 @@ impl Drop for PendingGuess {
 pub struct Guesses {
     queued: QueuedGuesses,
     queued_max: u64,
-    /// By domain, and by whether the sender is known.
-    budget: Rate<(Arc<str>, bool)>,
-    trickle: Rate<Arc<str>>,
+    budget: Rate<Share>,
+    trickle: Rate<Share>,
     pending: PendingCounts,
     /// When a recipient was last deferred, by domain.
     deferred_at: Mutex<BTreeMap<Arc<str>, Instant>>,
@@ -86,15 +88,15 @@ impl Guesses {
         pending: &mut Vec<PendingGuess>,
         now: Instant,
     ) -> Option<Reply> {
-        let domain = Arc::<str>::from(to.row());
+        let share: Share = (to.row().into(), is_known);
         let has_room = pending.len() < PENDING_EXEMPT
-            || self.pending.lock().get(&domain).is_none_or(|count| *count < PENDING_MAX);
-        if has_room && self.take(to, &domain, is_known, now) {
-            *self.pending.lock().entry(Arc::clone(&domain)).or_default() += 1;
-            pending.push(PendingGuess { counts: Arc::clone(&self.pending), domain });
+            || self.pending.lock().get(&share).is_none_or(|count| *count < PENDING_MAX);
+        if has_room && self.take(to, &share, now) {
+            *self.pending.lock().entry(share.clone()).or_default() += 1;
+            pending.push(PendingGuess { counts: Arc::clone(&self.pending), share });
             return None;
         }
-        let before = self.deferred_at.lock().insert(domain, now);
+        let before = self.deferred_at.lock().insert(share.0, now);
         if before.is_none_or(|at| now - at >= SHOWN_FOR) {
             tracing::warn!(domain = to.row(), "dictionary attack: unknown recipients get 450");
         }
@@ -102,13 +104,12 @@ impl Guesses {
         Some(Reply::new(450, Enhanced(4, 7, 1), format!("<{}>: {why}", to.given())))
     }
 
-    /// Use the domain's allowance, if it is limited. Known senders have one of their own, which
-    /// strangers cannot use up.
-    fn take(&self, to: &Recipient, domain: &Arc<str>, is_known: bool, now: Instant) -> bool {
+    /// Whether a share has room for one more, or is not limited at the moment.
+    fn take(&self, to: &Recipient, share @ (_, is_known): &Share, now: Instant) -> bool {
         let Some(queued) = (self.queued)(&to.destination()) else { return true };
-        let has_room = queued < self.queued_max.saturating_mul(if is_known { 2 } else { 1 });
-        has_room && self.budget.take((Arc::clone(domain), is_known), now).is_ok()
-            || self.trickle.take(Arc::clone(domain), now).is_ok()
+        let has_room = queued < self.queued_max.saturating_mul(if *is_known { 2 } else { 1 });
+        has_room && self.budget.take(share.clone(), now).is_ok()
+            || self.trickle.take(share.clone(), now).is_ok()
     }
 
     /// The domains whose unknown recipients were deferred lately, in order.
@@ -137,7 +138,7 @@ mod tests {
         let (guesses, now) = (Guesses::new(&Limits::default(), Box::new(queued)), Instant::now());
         assert_eq!(accepted(&guesses, "x@new.test", false, now), 20_000);
         assert_eq!(accepted(&guesses, "x@acme.test", false, now), 12);
-        assert_eq!(accepted(&guesses, "x@acme.test", true, now), 5000);
+        assert_eq!(accepted(&guesses, "x@acme.test", true, now), 5000 + 12);
         assert_eq!(accepted(&guesses, "x@acme.test", false, now + Duration::from_secs(5)), 1);
         assert_eq!(guesses.attacked(now + SHOWN_FOR), ["acme.test"]);
         assert!(guesses.attacked(now + 2 * SHOWN_FOR).is_empty());
@@ -146,14 +147,15 @@ mod tests {
     #[test]
     fn open_transactions_have_a_limit_before_the_server_has_rejected_anybody() {
         let guesses = Guesses::new(&Limits::default(), Box::new(|_| None));
-        let transaction = |to| {
+        let transaction = |to, is_known| {
             let (to, mut pending) = (&envelope(&[to]).recipients[0], Vec::new());
-            (0..1000).for_each(|_| _ = guesses.defer(to, false, &mut pending, Instant::now()));
+            (0..1000).for_each(|_| _ = guesses.defer(to, is_known, &mut pending, Instant::now()));
             pending
         };
-        let open = ["x@acme.test"; 7].map(transaction);
+        let open = ["x@acme.test"; 7].map(|to| transaction(to, false));
         assert_eq!(open.each_ref().map(Vec::len), [1000, 1000, 1000, 1000, 1000, 3, 3]);
-        assert_eq!(transaction("x@other.test").len(), 1000);
+        assert_eq!(transaction("x@other.test", false).len(), 1000);
+        assert_eq!(transaction("x@acme.test", true).len(), 1000);
         drop(open);
         assert!(guesses.pending.lock().is_empty());
     }

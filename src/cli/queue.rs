@@ -44,8 +44,15 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
                 let notified = "and notifies the senders that pass SPF or DKIM";
                 confirm_many(client, host, selection, "bounces", notified)?;
             }
-            ("bounced", "held, release them first or name them by ID")
+            ("bounced", "held, release them first")
         }
+    };
+    let whom = match &call.call {
+        QueueCall::Delete { selection, .. } | QueueCall::Bounce { selection, .. } => {
+            let Conditions { to, domain, .. } = &selection.conditions;
+            to.as_ref().or(domain.as_ref()).map(|to| format!(" for {to}")).unwrap_or_default()
+        }
+        _ => String::new(),
     };
     let FromHosts { result: counts, mut problems } = client.call(&Call::Queues(call))?;
     let QueueChanged { changed, unchanged: kept, busy, unconfirmed } = counts;
@@ -56,7 +63,7 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
             counted(unconfirmed, "message")
         ));
     }
-    let mut message = format!("{} {done}", counted(changed, "message"));
+    let mut message = format!("{} {done}{whom}", counted(changed, "message"));
     if kept > 0 {
         message += &format!("; {kept} unchanged ({unchanged})");
     }

@@ -41,6 +41,9 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
         }
     }
     if found.is_found || !found.histories.is_empty() {
+        if let Some(counted) = found.counted_only.filter(|_| output == Output::Table) {
+            eprintln!("mxfleet: there may be more. {counted}");
+        }
         return Ok(());
     }
     anyhow::bail!(nothing(&call, &found))
@@ -115,7 +118,6 @@ fn nothing(call: &TraceCall, found: &FleetTrace) -> String {
     if !found.rows.is_empty() {
         text += ". The rejections are of several senders in that domain, who are not recorded";
     }
-    // They may be about any address, so they matter only if nothing else was found.
     if let Some(counted) = found.counted_only {
         text += &format!(". {counted}; `mxfleet trace --status rejected` lists them");
     }

@@ -135,6 +135,9 @@ impl MailForm {
                 @if !found.is_found { (alert(Level::Planned, &html! { (nothing(found)) })) }
                 (table(&link).page(rows, &self.href(action, &self.until), &listing))
             }
+            @if let Some(counted) = found.counted_only.filter(|_| found.is_found) {
+                p .aside { (counted) "." }
+            }
             @if oldest.is_some() {
                 p .aside {
                     "These are the newest " (LIMIT) " results. "

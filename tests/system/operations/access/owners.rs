@@ -115,8 +115,16 @@ fn assert_clean(fleet: &mut Fleet, customer: &str, server: &Sink) {
     fleet.nodes[0].retry_all();
     for node in &fleet.nodes {
         assert_eq!(send(node, "carol@partner.test", "gone@shop.test"), 250);
-        node.await_log("queued for an earlier owner");
+        // During the outage, its message may have moved to a host that had not tried yet.
+        eventually("an attempt with the earlier owner's mail", SOON, || {
+            let log = std::fs::read_to_string(node.delivery_log()).unwrap();
+            log.contains("queued for an earlier owner") || node.queued() == 0
+        });
     }
+    eventually("all mail of the earlier owner in the queue", SOON, || {
+        let queued = fleet.nodes[0].json(&["queue", "list", "--to", "zq-queued@shop.test"]);
+        queued.as_array().unwrap().len() == 3
+    });
     server.await_count(3, SOON);
     let all = everything(&fleet.nodes[1], customer);
     assert!(all.contains("carol@partner.test"));

@@ -184,6 +184,7 @@ fn clients_with_many_sessions_lose_some_to_new_clients() {
 
 /// Whether this client is greeted while strangers from many networks hold all sessions.
 fn is_served_in_a_flood(node: &Node, client: [u8; 4]) -> bool {
+    eventually("the end of earlier sessions", SOON, || node.metric("mxfleet_smtp_sessions") == 0.0);
     let mut strangers = Vec::new();
     let is_full = (10..250).any(|network| {
         let mut stranger = Smtp::over(connect_from([127, network, 0, 1], node.smtp()));

@@ -13,8 +13,9 @@ TICK = os.sysconf("SC_CLK_TCK")
 
 
 def sh(*words, **options):
-    return subprocess.run([str(word) for word in words], check=True, text=True,
-                          stdin=subprocess.DEVNULL, **options)
+    stdin = None if "input" in options else subprocess.DEVNULL
+    return subprocess.run([str(word) for word in words], check=True, text=True, stdin=stdin,
+                          **options)
 
 
 def output(*words, **options):

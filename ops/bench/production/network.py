@@ -90,7 +90,8 @@ class Network:
               f"{figures['error'] or ''}".strip(), file=sys.stderr)
         if not may_fail and (figures["error"] or figures["undecided"] or figures["mail"]["failed"]):
             sys.exit(f"bench: {relay.name} has failed under a moderate load: {figures}")
-        if figures["generator_busy"] > 0.9 > figures["busy"]:
+        # A refusal costs both sides about the same, so the table of floods shows the generator's load.
+        if figures["generator_busy"] > 0.9 > figures["busy"] and not first_time:
             sys.exit(f"bench: the load generator is slower than {relay.name}")
         return figures
 

@@ -129,6 +129,7 @@ def floods(figures):
         add(flood, "Until their mail is accepted, 99th percentile, s",
             lambda it: number(it["acceptance"]["p99"]))
         add(flood, "First-time senders in time", lambda it: f"{in_time(it, 'first_time'):.0f}%")
+        add(flood, "Load of the senders' core", lambda it: f"{min(it['generator_busy'], 1):.0%}")
     add("guesses", "Guesses that were accepted", lambda it: number(it["guesses"]))
     return table(*rows)
 

@@ -16,6 +16,8 @@ use mxfleet_base::smtp::command::{self, Command};
 use mxfleet_base::system::clock::{self, wall_time};
 use mxfleet_base::system::known_networks::KnownNetworks;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 
 use self::shedder::Shedder;
 
@@ -102,8 +104,17 @@ impl Admission {
     }
 }
 
-/// Unlike `yield_now`, which tokio may resume first, this joins the end of the run queue.
+/// Wait until the tasks that are ready now have run.
 async fn wait_behind_all_tasks() {
+    // A worker's own queue holds 256 tasks, so in a flood most of them wait in the global queue. Only
+    // a task that is spawned from another thread is sure to go there.
+    let runtime = Handle::current();
+    if runtime.metrics().global_queue_depth() > 0
+        && let Ok(probe) = spawn_blocking(move || runtime.spawn(async {})).await
+    {
+        let _ = probe.await; // it fails only if the runtime stops
+    }
+    // Unlike `yield_now`, which tokio may resume first, this joins the end of the worker's queue.
     let mut has_waited = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {
@@ -113,4 +124,24 @@ async fn wait_behind_all_tasks() {
         Poll::Pending
     })
     .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn the_lag_includes_tasks_that_have_overflowed_the_queue_of_a_worker() {
+        static DONE: AtomicUsize = AtomicUsize::new(0);
+        let flood = tokio::spawn(async {
+            for _ in 0..5000 {
+                tokio::spawn(async { DONE.fetch_add(1, Ordering::Relaxed) });
+            }
+            wait_behind_all_tasks().await;
+            DONE.load(Ordering::Relaxed)
+        });
+        assert_eq!(flood.await.unwrap(), 5000);
+    }
 }

@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-/// Connections waiting for `accept`.
-const BACKLOG: i32 = 1024;
+/// Connections waiting for `accept`: the most that Linux allows by default. Beyond it, the kernel drops
+/// those of known senders, too, in the moment before load shedding begins.
+const BACKLOG: i32 = 4096;
 
 /// Listen on `address`. An IPv6 socket accepts only IPv6, so that `0.0.0.0` and `[::]` can be used
 /// together.

@@ -16,7 +16,8 @@ fn root(path: &str) -> PathBuf {
 /// A block of commands and its hosts.
 #[derive(Debug)]
 pub struct Block {
-    page: String,
+    /// The page and the heading of the section, as in `install.md#Create the fleet`.
+    place: String,
     hosts: Vec<String>,
     pub script: String,
 }
@@ -39,10 +40,12 @@ fn pages() -> Vec<String> {
 pub fn blocks(page: &str) -> Vec<Block> {
     let text = std::fs::read_to_string(root("ops/docs").join(page)).unwrap();
     let mut blocks: Vec<Block> = Vec::new();
-    let mut inside = false;
+    let (mut inside, mut place) = (false, page.to_owned());
     for line in text.lines() {
-        if line == "```sh" {
-            blocks.push(Block { page: page.to_owned(), hosts: Vec::new(), script: String::new() });
+        if let Some(heading) = line.strip_prefix("## ") {
+            place = format!("{page}#{heading}");
+        } else if line == "```sh" {
+            blocks.push(Block { place: place.clone(), hosts: Vec::new(), script: String::new() });
             inside = true;
         } else if line.starts_with("```") {
             assert!(inside, "{page} has a block that is not run: {line}");
@@ -85,9 +88,9 @@ impl Site {
         Self { hosts, blocks, mail, sent: 0, _customer }
     }
 
-    /// Run the blocks of a page that have these positions.
+    /// Run the blocks of a page or a section that have these positions.
     fn follow(&self, page: &str, which: std::ops::Range<usize>) {
-        let blocks = self.blocks.iter().filter(|block| block.page == page);
+        let blocks = self.blocks.iter().filter(|block| block.place.starts_with(page));
         let blocks: Vec<&Block> = blocks.collect();
         assert!(which.end <= blocks.len(), "{page} has {} blocks", blocks.len());
         for block in &blocks[which] {
@@ -167,22 +170,22 @@ impl Site {
 pub const FROM_POSTFIX: &str = "guides/move-from-postfix.md";
 const INSTALL: &str = "install.md";
 const CUSTOMER: &str = "guides/add-customer.md";
-const OPERATORS: &str = "guides/operator-mail.md";
+const OPERATORS: &str = "guides/notifications.md#Receive mail to postmaster and support";
 const UPGRADE: &str = "guides/upgrade.md";
 const BACKUP: &str = "guides/backup.md";
 const NAMES: &str = "guides/mx-names.md";
 const FILTERS: &str = "guides/filters.md";
 const RESULTS: &str = "guides/authentication-results.md";
 const CERTIFICATES: &str = "guides/certificates.md";
-const MOVE: &str = "guides/move-name.md";
-const DRAIN: &str = "guides/drain.md";
+const MOVE: &str = "guides/mx-names.md#Move an MX name";
+const DRAIN: &str = "guides/hosts.md#Drain a host";
 const MIGRATION: &str = "guides/migration.md";
-const BY_HAND: &str = "guides/manual-dns.md";
-const LOST_HOST: &str = "guides/lost-host.md";
+const BY_HAND: &str = "guides/dns-providers.md#Publish DNS records by hand";
+const LOST_HOST: &str = "guides/hosts.md#Replace a lost host";
 const COPIES: &str = "guides/copies.md";
-const ADD_HOST: &str = "guides/add-host.md";
+const ADD_HOST: &str = "guides/hosts.md#Add a host";
 const STOLEN: &str = "guides/stolen-host.md";
-const LOST_QUORUM: &str = "guides/lost-quorum.md";
+const LOST_QUORUM: &str = "guides/backup.md#Recover from a lost quorum";
 
 #[test]
 fn every_command_of_the_guide_works() {
@@ -253,7 +256,7 @@ fn every_command_of_the_guide_works() {
 
 /// The link that the installation prints leads to the overview.
 fn open_the_console(site: &Site) {
-    let block = site.blocks.iter().filter(|block| block.page == INSTALL).nth(5).unwrap();
+    let block = &blocks(INSTALL)[5];
     let printed = site.hosts.run("mx1", &format!("exec 2>&1\n{}", block.script));
     let link = printed.split_whitespace().find(|word| word.contains("/login/")).unwrap();
     let page = site.hosts.run("mx1", &format!("curl -sSL --cookie '' {link}"));

@@ -49,7 +49,7 @@ class Customers:
         self.zones = self.read_zones()
 
     def add_domain(self, domain, customer, route, own_records):
-        """`add-customer.md`, `backup-mx.md` and `mta-sts.md`."""
+        """`add-customer.md` and `mta-sts.md`."""
         self.fleet.operate(f"domain add {domain} --customer {customer} --route {route}")
         self.fleet.operate(f"domain set {domain} --mta-sts testing")
         aliases = [row["record"] for row in self.policy_check(domain)["records"]]

@@ -36,14 +36,14 @@ class Operator:
         fleet.await_names()
 
     def add_host(self, name=None):
-        """`add-host.md`."""
+        """`hosts.md`: add a host."""
         host = self.fleet.start_host(name)
         self.fleet.operate(f"host set {host.name} --address {host.address}")
         self.fleet.operate("name rebalance")
         self.proxy.serve(self.fleet.hosts)
 
     def replace_by_drain(self, old):
-        """`replace-hosts.md` and `drain.md`."""
+        """`hosts.md`: drain and replace a host."""
         fleet = self.fleet
         self.add_host()
         fleet.operate(f"host drain {old.name} --deadline 48h")
@@ -55,7 +55,7 @@ class Operator:
         fleet.operate(f"cluster remove {old.name}")
 
     def replace_lost(self, old):
-        """`lost-host.md`. The new host has the same name, but another address."""
+        """`hosts.md`: replace a lost host. The new host has the same name, but another address."""
         self.fleet.operate(f"host retire {old.name} --force")
         self.fleet.operate("name list")
         self.fleet.operate(f"cluster remove {old.name}")

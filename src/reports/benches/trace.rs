@@ -9,11 +9,12 @@
 #![expect(clippy::cast_precision_loss, reason = "for people")]
 #![expect(clippy::print_stdout, reason = "the result")]
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Address, Enhanced, Envelope, Origin, RejectionKind};
+use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, Observer as _, Rejection, Status,
 };
@@ -26,9 +27,6 @@ use mxfleet_spool::EntryId;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// 2026-11-24T00:00:00Z.
-const START_US: u64 = 1_795_478_400_000_000;
-const DAY_US: u64 = 86_400_000_000;
 /// The default size, which limits the junk that is recorded.
 const LIMITS: TraceLimits =
     TraceLimits { events_max: 50_000, bytes_max: 20 << 30, reserve_bytes: 0 };
@@ -54,7 +52,7 @@ fn main() {
     let trace = Trace::start(&dir, &dir.join("trace-log"), LIMITS).unwrap();
     trace.share(1).unwrap();
     for number in 0..messages {
-        deliver(&trace, number, messages);
+        deliver(&trace, number);
         (number * JUNK..(number + 1) * JUNK).for_each(|junk| reject(&trace, junk));
         if number.is_multiple_of(2000) {
             assert!(trace.flush(Duration::from_secs(60)));
@@ -65,11 +63,11 @@ fn main() {
     keep(&trace, messages);
     drop(trace);
     std::thread::sleep(Duration::from_secs(1)); // the writer closes its database
-    let day = dir.join("2026-11-24.sqlite");
+    let day = dir.join(date(0) + ".sqlite");
     let bytes = day.metadata().unwrap().len() as f64 / messages as f64;
     println!("{messages} messages: {cpu:.1} us of CPU and {bytes:.0} bytes each");
     for earlier in 1..days {
-        copy(&day, &dir, earlier);
+        std::fs::copy(&day, dir.join(date(earlier) + ".sqlite")).unwrap();
     }
     let trace = Trace::start(&dir, &dir.join("trace-log"), LIMITS).unwrap();
     let text = |text: &str| Some(text.to_owned());
@@ -118,7 +116,7 @@ fn keep(origin: &Trace, messages: u64) {
             spent_ns += cpu_ns() - before;
         }
     }
-    let bytes = dir.path().join("trace-log/1/2026-11-24.log").metadata().unwrap().len();
+    let bytes = dir.path().join(format!("trace-log/1/{}.log", date(0))).metadata().unwrap().len();
     let [cpu, bytes] = [spent_ns / 1000, bytes].map(|all| all as f64 / messages as f64);
     println!("on the replica: {cpu:.1} us of CPU and {bytes:.0} bytes each");
 }
@@ -135,10 +133,11 @@ fn message_id(number: u64) -> String {
     format!("<{number:032x}@mail.partner-{}.example>", number % 5000)
 }
 
-fn deliver(trace: &Trace, number: u64, messages: u64) {
+fn deliver(trace: &Trace, number: u64) {
+    let now_us = wall_us();
     let address = |text: String| Address::parse(&text, false).unwrap();
     let mut own =
-        Envelope::own(&[address(recipient(number))], "mail.partner.example", 0, true, false);
+        Envelope::own(&[address(recipient(number))], "mail.partner.example", now_us, true, false);
     own.recipients[0].owner = OwnerId::new(1 + number % 1000);
     let ip = std::net::Ipv4Addr::from(0xC000_0200 + u32::try_from(number % 50_000).unwrap());
     let (ip, tls) = (Some(ip.into()), Some("TLSv1.3".to_owned()));
@@ -146,7 +145,7 @@ fn deliver(trace: &Trace, number: u64, messages: u64) {
     let from = Some(format!("Some One <{}>", sender(number * 7)));
     let origin = Origin { ip, tls, message_id: Some(message_id(number)), from, ..own.origin };
     let envelope = Arc::new(Envelope { mail_from, origin, ..own });
-    let id = EntryId::new(START_US + DAY_US / messages * number, 1).unwrap().to_string();
+    let id = EntryId::new(now_us, 1).unwrap().to_string();
     trace.accepted(&Acceptance { id: &id, envelope: &envelope, bytes: 4096 });
     trace.attempted(&Attempt {
         duplicate: None,
@@ -193,9 +192,8 @@ fn cpu_of_writer() -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-fn copy(day: &Path, dir: &Path, earlier: u64) {
-    let start = jiff::Timestamp::from_microsecond(i64::try_from(START_US).unwrap()).unwrap();
-    let name = (start - jiff::SignedDuration::from_hours(24 * i64::try_from(earlier).unwrap()))
-        .to_string();
-    std::fs::copy(day, dir.join(format!("{}.sqlite", &name[.."2010-05-31".len()]))).unwrap();
+/// The date some days ago, as in the names of the files.
+fn date(earlier: u64) -> String {
+    let hours = jiff::SignedDuration::from_hours(24 * i64::try_from(earlier).unwrap());
+    (jiff::Timestamp::now() - hours).strftime("%Y-%m-%d").to_string()
 }

@@ -52,7 +52,8 @@ fn guesses_are_limited_also_if_their_server_defers_them_or_does_not_answer() {
         Step::Rcpt(_) => Action::Raw(Vec::new()),
         _ => Action::Default,
     });
-    let limits = vec![("guesses_queued_max", "10".to_owned())];
+    // A tenth of the 100 recipients counts, and this client is known, so it may have twice the limit.
+    let limits = vec![("guesses_queued_max", "5".to_owned())];
     let node = Node::with(&Setup { limits, ..Setup::default() });
     for domain in ["greylist.test", "tarpit.test"] {
         node.serve(domain, &server.route());

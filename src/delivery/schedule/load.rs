@@ -2,11 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::server::Server;
 use super::time::ScheduleTime;
 use super::{Id, Jobs, Schedule};
+
+/// A walk through this many destinations takes about 2 ms, and is followed by this pause.
+const SCAN_DESTINATIONS: u32 = 500;
+const SCAN_PAUSE: Duration = Duration::from_millis(100);
+/// Changed routes and limits take effect within this time.
+const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// How long to wait after a walk through all destinations or servers, so that such walks take a fixed
+/// part of a processor. A usual queue needs no pause.
+pub fn scan_pause<I: Id>(schedule: &Schedule<I>) -> Duration {
+    let count = u32::try_from(schedule.jobs.numbers.len()).unwrap_or(u32::MAX);
+    SCAN_PAUSE_MAX.min(SCAN_PAUSE * (count / SCAN_DESTINATIONS))
+}
 
 /// The connections to a server that this host needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -57,7 +57,7 @@ use time::{Epoch, ScheduleTime};
 pub(crate) use backup::avoid_failing;
 pub use job::Recipients;
 pub use jobs::Jobs;
-pub use load::{ServerLoad, loads};
+pub use load::{ServerLoad, loads, scan_pause};
 pub use operate::Removal;
 pub(crate) use summary::census;
 pub use summary::{

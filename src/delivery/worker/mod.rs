@@ -176,7 +176,9 @@ impl QueueManager {
         let mut tables = engine.parts.cluster.watch();
         let mut known = engine.parts.cluster.view();
         let mut reread = tokio::time::interval(REREAD_PAUSE);
+        let mut scan_at = clock::now();
         loop {
+            let may_scan = scan_at <= clock::now();
             let alarm = engine.lock().arm().unwrap_or_else(|| clock::now() + REREAD_PAUSE);
             tokio::select! {
                 () = stop.cancelled() => break,
@@ -188,9 +190,11 @@ impl QueueManager {
                     engine.health().expire(wall_time());
                     self.save_clock().await;
                 }
-                Ok(()) = tables.changed() => {
+                () = tokio::time::sleep_until(scan_at.into()), if !may_scan => {}
+                Ok(()) = tables.changed(), if may_scan => {
                     engine.apply_limits();
                     known = engine.retry_rerouted(&known);
+                    scan_at = clock::now() + self.schedule(crate::schedule::scan_pause);
                 }
             }
         }

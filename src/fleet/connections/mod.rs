@@ -54,6 +54,8 @@ impl FleetConnections {
             }
             if is_current {
                 self.adapt(host, queue).await;
+                let pause = queue.schedule(schedule::scan_pause);
+                stop.run_until_cancelled(tokio::time::sleep(pause)).await;
             }
         }
     }

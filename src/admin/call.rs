@@ -39,62 +39,62 @@ use super::trace::TraceCall;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Subcommand)]
 #[serde(tag = "call", rename_all = "snake_case")]
 pub enum Call {
-    /// Customers: organizations whose domains the fleet relays for
+    /// Add and change customers and their contacts
     #[command(subcommand)]
     Customer(CustomerCall),
-    /// Domains: where their mail goes, and which recipients they have
+    /// Add and change domains, their routes and their recipients
     #[command(subcommand)]
     Domain(DomainCall),
     /// Find out what happened to mail, on all hosts
     Trace(TraceCall),
-    /// Check that every host is installed completely and works, and show remedies
+    /// Check the whole installation, and show remedies
     #[command(
         after_help = "It changes nothing, and sends no mail. The exit code is 3 if there is a \
         problem."
     )]
     Doctor,
-    /// Watch the rates, queues and failing servers of all hosts until interrupted
+    /// Watch the rates, queues and failing servers of all hosts
     Top,
-    /// Show how much mail was accepted, rejected, delivered and queued, by hour or by day
+    /// Show how much mail was accepted, rejected, delivered and queued
     Stats(StatsCall),
-    /// Queued mail on all hosts
+    /// List, retry, hold and delete queued mail, on all hosts
     #[command(name = "queue")]
     Queues(QueuesCall),
     /// The queue of the node that receives the call.
     #[command(skip)]
     Queue(QueueCall),
-    /// Blacklist: recipients that are rejected because their server keeps rejecting them
+    /// Show and free recipients that their server keeps rejecting
     #[command(subcommand)]
     Blacklist(BlacklistCall),
-    /// Senders and clients that are blocked or allowed for all domains
+    /// Block and allow senders and clients for all domains
     #[command(subcommand)]
     Sender(SenderCall),
-    /// Explain a decision of this host
+    /// Show why a recipient is accepted or rejected
     #[command(subcommand)]
     Explain(ExplainCall),
-    /// Test the mail servers of a customer's domain from every host, without sending mail
+    /// Test a customer's servers from every host, without sending mail
     Probe(ProbeCall),
-    /// Hosts: their addresses, and taking them in and out of service
+    /// List, drain and retire hosts, and set their addresses
     #[command(subcommand)]
     Host(HostCall),
-    /// MX names: the hostnames in customers' MX records, and the hosts they point to
+    /// Add and move MX names, the hostnames in customers' MX records
     #[command(subcommand)]
     Name(NameCall),
-    /// Migrations: changes of MX names that customers must follow in their DNS
+    /// Ask customers to change their MX records, and follow up
     #[command(subcommand)]
     Migration(MigrationCall),
-    /// Look up the MX records of all domains, and assign customers the MX names that they use
+    /// Look up which MX names customers use, and assign those to them
     Survey(SurveyCall),
-    /// Notifications to customers: previews, tests and templates
+    /// Preview, test and translate the mail that customers get from us
     #[command(subcommand)]
     Notification(NotificationCall),
-    /// Notices about outages and planned work on the status page
+    /// Post outages and planned work on the status page
     #[command(subcommand)]
     Notice(NoticeCall),
-    /// Operators of the web console and the HTTP API
+    /// Give access to the web console and the HTTP API
     #[command(subcommand)]
     Operator(OperatorCall),
-    /// Settings that the whole fleet shares
+    /// Show and change the settings that the whole fleet shares
     #[command(subcommand)]
     Settings(SettingsCall),
     /// Erase the stored records about a mail address on every host

@@ -17,8 +17,8 @@ mod explain;
 mod forget;
 mod generate;
 mod health;
+mod help;
 mod host;
-
 mod input;
 mod migration;
 mod name;
@@ -44,7 +44,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::{AdminClient, ClientError};
 use mxfleet_admin::protocol::{ApiError, CallOptions};
@@ -53,6 +53,7 @@ use mxfleet_base::store;
 use mxfleet_base::system::private;
 use mxfleet_service::customers::mail::sandbox;
 
+pub use help::TASKS;
 pub use output::Output;
 
 /// Exit code of a command that failed.
@@ -107,23 +108,23 @@ enum Subject {
     Run(run::RunArgs),
     /// Check a configuration file and print all problems
     CheckConfig(run::CheckArgs),
-    /// Run a fleet on this machine for a trial, with a simulated customer server
+    /// Try a fleet on this machine, with a simulated customer
     Dev(run::DevArgs),
     /// Check the health of the node on this host
     Health(health::HealthArgs),
-    /// The fleet: its members, backup and recovery
+    /// Create, join, back up and recover the fleet; remove hosts
     #[command(subcommand)]
     Cluster(cluster::Verb),
     #[command(flatten)]
     Call(Call),
-    /// Print the settings, customers and domains as a TOML file for `apply`
+    /// Print settings, customers and domains as a file for `apply`
     Export,
-    /// Change the settings, customers and domains to those in a TOML file
+    /// Change settings, customers and domains to those in a TOML file
     Apply(desired::ApplyArgs),
-    /// Convert the configuration of another mail server to a file for `apply`
+    /// Convert the configuration of Postfix to a file for `apply`
     #[command(subcommand)]
     Import(postfix::Source),
-    /// List the mail in Postfix's logs that the fleet would reject or deliver differently
+    /// List mail in Postfix's logs that would be treated differently
     Compare(compare::CompareArgs),
     /// Classify SMTP replies, one a line; prints a JSON object for each
     #[command(hide = true)]
@@ -146,13 +147,13 @@ enum Subject {
 
 /// All commands with their options and help texts.
 pub fn command() -> clap::Command {
-    Cli::command()
+    help::grouped(Cli::command())
 }
 
 /// Run the command line.
 pub fn main() -> ExitCode {
     private::restrict_new_files();
-    let cli = Cli::parse();
+    let cli = Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit());
     let options = CallOptions {
         is_restricted: false,
         // With sudo the audit log names the operator, not root.

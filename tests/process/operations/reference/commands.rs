@@ -18,10 +18,10 @@ a failure, 2 for wrong usage, and 78 for a wrong configuration or a clone of a r
 fn the_page_of_commands_is_current() {
     let mut program = mxfleet::cli::command();
     program.build();
-    let mut page = INTRODUCTION.to_owned() + &columns(&["Command", "Purpose"]);
-    for command in visible(&program) {
-        let link = format!("[{0}](#mxfleet-{0})", command.get_name());
-        page += &row(&[&link, &prose(&command.get_about().unwrap().to_string())]);
+    let mut page = INTRODUCTION.to_owned() + &columns(&["Task", "Commands"]);
+    for (task, names) in mxfleet::cli::TASKS {
+        let links: Vec<_> = names.iter().map(|name| format!("[{name}](#mxfleet-{name})")).collect();
+        page += &row(&[task, &links.join(", ")]);
     }
     page += &heading(2, "Global options");
     page += &table(program.get_arguments().filter(|option| option.is_global_set()));

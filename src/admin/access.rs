@@ -135,6 +135,7 @@ fn setting(name: &str) -> Permission {
         SettingKind::Duration { .. }
         | SettingKind::DurationOrOff { .. }
         | SettingKind::Count { .. }
+        | SettingKind::Size { .. }
         | SettingKind::Choice(_)
         | SettingKind::Rate { .. }
         | SettingKind::DomainName

@@ -108,8 +108,6 @@ pub struct Admin {
     pub portal: Portal,
     /// How often operators and customers may call.
     pub quotas: Arc<quotas::Quotas>,
-    /// The size limit of this host.
-    pub message_bytes_max: u64,
     /// The decision at RCPT.
     pub policy: Arc<Policy>,
     /// The filters for senders and clients.

@@ -129,7 +129,7 @@ fn one(admin: &Admin, state: &State, envelope: &Envelope, now: UnixTime) -> Repl
     let client = envelope.client.map(|ip| (ip, envelope.client_name.as_deref()));
     let blocked = || blocked_by_rules(state, found.recipient.given(), &sender, client);
     let bytes_max = admin.policy.bytes_max(&found.recipient).unwrap_or(u64::MAX);
-    let is_too_large = envelope.bytes > Some(bytes_max.min(admin.message_bytes_max));
+    let is_too_large = envelope.bytes > Some(bytes_max.min(admin.policy.message_bytes_max()));
     let replayed = match &found.decision {
         Decision::Reject { reply, check } => rejected(check, reply.to_string()),
         Decision::Operators | Decision::OnlyBounces => Replayed::default(),

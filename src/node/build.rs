@@ -280,7 +280,6 @@ impl Node {
             stats: stats.clone(),
             portal: portal.clone(),
             quotas: Arc::new(Quotas::new(&limits)),
-            message_bytes_max: limits.message_bytes_max,
             own: Arc::new(own),
             health: health.clone(),
             doctor: Doctor::new(cluster.clone(), name, doctor::Examiner::new(doctor)),

@@ -81,8 +81,6 @@ limits! {
     sessions_crowded_percent: usize = 80, 0..=100;
     /// Longest silence of a client while the host is crowded, as in Postfix under stress.
     crowded_timeout: Duration = 10 * SECOND, MILLISECOND..;
-    /// Size of one message, announced with SIZE. With a higher value the disk fills sooner.
-    message_bytes_max: u64 = 50 * MIB, MIB / 16..;
     /// Size of the header of a message, as in Exchange. DKIM and filters need it in memory, and
     /// what they cannot see must not be delivered.
     header_bytes_max: usize = 256 * KIB, 4 * KIB..=256 * KIB;
@@ -246,7 +244,7 @@ limits! {
     /// the milter gets the commands of that transaction again when it continues.
     milter_idle_sessions_max: usize = 20, 0..;
     /// Memory for all bodies that milters have replaced and that are not stored yet; a message
-    /// beyond it is deferred. It must exceed `message_bytes_max`.
+    /// beyond it is deferred. It must exceed `smtp.message_size_max`.
     filter_body_bytes_max: usize = 256 * KIB * KIB, KIB * KIB..=1024 * 1024 * KIB * KIB;
 
     // Mail to the operators.

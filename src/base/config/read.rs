@@ -90,7 +90,13 @@ impl<'s> Section<'s> {
             if options.contains(&key) {
                 continue;
             }
-            let hint = hint(key, options);
+            let hint = match key {
+                // Operators look for it here, and the most similar option means something else.
+                "message_bytes_max" | "message_size_max" | "message_size_limit" => {
+                    "use `mxfleet settings set smtp.message_size_max`".to_owned()
+                }
+                _ => hint(key, options),
+            };
             let text = format!("there is no option {}; {hint}", join(&self.path, key));
             self.source.problem(self.line(key, item), text);
         }

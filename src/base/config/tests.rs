@@ -20,7 +20,7 @@ servers = ["127.0.0.1", "[::1]:5353"]
 [log]
 format = "json"
 [limits]
-message_bytes_max = "25MiB"
+trace_bytes_max = "25MiB"
 command_timeout = "90s"
 recipients_max = 200
 "#;
@@ -38,7 +38,7 @@ fn a_valid_file_is_read_completely() {
     assert_eq!(config.dns_servers[0].port(), 53);
     assert_eq!(config.log.format, LogFormat::Json);
     assert_eq!(config.admin_socket.to_str(), Some("/var/lib/mxfleet/admin.sock"));
-    assert_eq!(config.limits.message_bytes_max, 25 << 20);
+    assert_eq!(config.limits.trace_bytes_max, 25 << 20);
     assert_eq!(config.limits.command_timeout, Duration::from_secs(90));
     assert_eq!(config.limits.recipients_max, 200);
     assert_eq!(config.limits.hops_max, Limits::default().hops_max);
@@ -90,7 +90,7 @@ exempt_networks = ["127.0.0.0/99"]
 [limits]
 recipients_max = 5
 command_timeout = "soon"
-message_bytes_max = "25MB"
+trace_bytes_max = "25MB"
 session_errors_max = 99999999999
 spool_share_percent = 101
 reply_timeout = 500
@@ -109,7 +109,7 @@ format = "xml"
         "line 6: smtp.exempt_networks \"127.0.0.0/99\": is not a network such as 192.0.2.0/24",
         "line 8: limits.recipients_max must be at least 100",
         "line 9: limits.command_timeout = \"soon\": is not a duration such as 90s, 4h or 5d",
-        "line 10: limits.message_bytes_max = \"25MB\": is not a size such as 64KiB or 25MiB",
+        "line 10: limits.trace_bytes_max = \"25MB\": is not a size such as 64KiB or 25MiB",
         "line 11: limits.session_errors_max is out of range",
         "line 12: limits.spool_share_percent must be at most 100",
         "line 13: limits.reply_timeout must be a string in quotes",

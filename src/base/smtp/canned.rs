@@ -153,7 +153,7 @@ canned! {
 
 // Limits.
 canned! {
-    /// The message exceeds `message_bytes_max`.
+    /// The message exceeds `smtp.message_size_max`.
     TOO_BIG = "552 5.3.4 Message exceeds the size limit";
     /// The header exceeds `header_bytes_max` or `header_fields_max`.
     HEADER_TOO_BIG = "552 5.3.4 Message header is too large or has too many fields";

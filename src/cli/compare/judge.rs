@@ -122,7 +122,7 @@ pub(super) fn explanation(cause: &str) -> (&'static str, &'static str) {
         ),
         "message_size" => (
             "the message is too large",
-            "Raise the domain's message_size_max, or limits.message_bytes_max on each host.",
+            "Raise the domain's message_size_max, or the setting smtp.message_size_max.",
         ),
         OUTGOING => (
             "Postfix has relayed it from your own clients to strangers",

@@ -23,8 +23,6 @@ pub(super) struct Converted {
     pub(super) customers: Customers,
     pub(super) rows: Rows,
     pub(super) notes: Notes,
-    /// The option `message_size_max` of all domains.
-    pub(super) size_limit: Option<u64>,
 }
 
 impl Converted {
@@ -80,8 +78,6 @@ impl Converted {
         } else {
             values.push(("route", json!(way.hop.route.to_string())));
             values.extend(way.hop.options.clone());
-            values
-                .push(("message_size_max", json!(self.size_limit.map(|bytes| bytes.to_string()))));
             values.push(("verify", json!(has_callouts.then_some("callout"))));
         }
         // `false` removes the list of an earlier import. An alias then has that of its target.

@@ -111,8 +111,7 @@ fn convert(folder: &Path, billing: &Billing) -> anyhow::Result<Converted> {
         let customers = billing.customers(&rows, &mut notes);
         parameters::list(&site.config, &mut notes);
         site.list_tables(&mut notes)?;
-        let size_limit = settings::size_limit(&site.config, &mut notes);
-        return Ok(Converted { settings, senders, customers, rows, notes, size_limit });
+        return Ok(Converted { settings, senders, customers, rows, notes });
     }
     bail!("a table that cannot be listed rewrites addresses without end")
 }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mxfleet_base::config::Limits;
-use mxfleet_cluster::settings::{self, Setting};
-use mxfleet_inbound::policy::OWN_FIELDS_BYTES;
+use mxfleet_cluster::settings::{self, Setting, SettingKind};
 
 use super::address::UNKNOWN;
 use super::config::{Config, unbraced, words};
@@ -33,6 +31,7 @@ pub(super) fn values(site: &Site, notes: &mut Notes) -> Values {
     let lifetime = duration(config.get("maximal_queue_lifetime"));
     converter.set(settings::queue::LIFETIME.setting, "maximal_queue_lifetime", &lifetime);
     converter.set(settings::sender::BLOCK_SCOPE.setting, "smtpd_sender_restrictions", "envelope");
+    converter.message_size();
     converter.milters();
     let usual = site.restrictions.walk(Probe::Nobody);
     converter.restrictions(&usual);
@@ -45,18 +44,6 @@ pub(super) fn values(site: &Site, notes: &mut Notes) -> Values {
         converter.notes.insert(place.note(Risk::Other, reason));
     }
     converter.values
-}
-
-/// The limit for each domain, if that of Postfix is below that of a host.
-pub(super) fn size_limit(config: &Config, notes: &mut Notes) -> Option<u64> {
-    let theirs =
-        config.of_server("message_size_limit").parse::<u64>().ok().filter(|bytes| *bytes > 0);
-    let ours = Limits::default().message_bytes_max;
-    if theirs.is_none_or(|theirs| theirs > ours) {
-        let cause = "Postfix accepts larger messages; set limits.message_bytes_max on each host";
-        notes.insert(Place::parameter("message_size_limit").note(Risk::Setup, cause));
-    }
-    theirs.filter(|theirs| *theirs < ours).map(|theirs| (theirs + OWN_FIELDS_BYTES).max(64 << 10))
 }
 
 impl Converter<'_> {
@@ -73,6 +60,21 @@ impl Converter<'_> {
 
     fn note(&mut self, parameter: &str, risk: Risk, cause: &'static str) {
         self.notes.insert(Place::parameter(parameter).note(risk, cause));
+    }
+
+    /// In Postfix, 0 means that there is no limit.
+    fn message_size(&mut self) {
+        let (setting, parameter) = (settings::smtp::MESSAGE_SIZE_MAX.setting, "message_size_limit");
+        let text = self.config.of_server(parameter);
+        let (SettingKind::Size { min, max }, Ok(theirs)) = (setting.kind, text.parse::<u64>())
+        else {
+            return self.set(setting, parameter, text);
+        };
+        let ours = if theirs == 0 { max.0 } else { theirs.clamp(min.0, max.0) };
+        if ours != theirs {
+            self.note(parameter, Risk::Setup, "smtp.message_size_max gets the nearest value");
+        }
+        self.set(setting, parameter, &ours.to_string());
     }
 
     fn milters(&mut self) {

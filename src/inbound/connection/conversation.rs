@@ -212,6 +212,7 @@ where
             writable: self.inbound.intake.is_writable(),
             stopping: self.deadline.is_stopping() || !self.inbound.serving.is_serving(),
             tls: self.is_tls_offered,
+            message_bytes_max: self.inbound.policy.message_bytes_max(),
         };
         let line = &self.input[..bytes - 1];
         let line = line.strip_suffix(b"\r").unwrap_or(line);

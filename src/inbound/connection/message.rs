@@ -94,9 +94,10 @@ impl<D: Draft> Message<D> {
         };
         let (name, id) = (client_name.as_deref(), draft.id());
         let trace = incoming.trace(server.hostname(), name, &id, clock::wall_us());
+        let of_domain = incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to));
+        let bytes_max = inbound.policy.message_bytes_max().min(of_domain.unwrap_or(u64::MAX));
         let mut message = Self {
-            text: Text::new(server, framing, own_fields(inbound, incoming.recipients()))
-                .limited(incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to))),
+            text: Text::new(server, framing, own_fields(inbound, incoming.recipients()), bytes_max),
             client_name,
             due,
             draft: Some(draft),

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 use super::conversation::{Conversation, End};
-use super::intake::{Draft, Intake};
+use super::intake::Intake;
 use super::message::{Message, NotAccepted};
 use crate::session::{Incoming, SessionAction};
 
@@ -40,7 +40,7 @@ where
             if end {
                 return self.finish(message).await;
             }
-            self.check_size(&message)?;
+            self.check_size(message.text.bytes())?;
         }
     }
 
@@ -81,7 +81,7 @@ where
             drop(scan);
             self.input.advance(take);
             left -= take as u64;
-            self.check_size(&message)?;
+            self.check_size(message.text.bytes())?;
         }
         if chunk.last {
             let missing = message.text.finish_chunks();
@@ -105,10 +105,7 @@ where
 
     /// Read and discard a rejected chunk.
     pub(super) async fn discard(&mut self, bytes: u64) -> Result<(), End> {
-        let limits = self.inbound.limits();
-        if bytes > limits.message_bytes_max.saturating_add(limits.discard_bytes_max) {
-            return self.close(canned::TOO_MUCH);
-        }
+        self.check_size(bytes)?;
         let mut due = self.text_is_due();
         let mut left = bytes;
         while left > 0 {
@@ -178,10 +175,13 @@ where
     }
 
     /// Disconnect a client whose text is far beyond the limit.
-    fn check_size(&mut self, message: &Message<impl Draft>) -> Result<(), End> {
-        let limits = self.inbound.limits();
-        let most = limits.message_bytes_max.saturating_add(limits.discard_bytes_max);
-        if message.text.bytes() > most { self.close(canned::TOO_MUCH) } else { Ok(()) }
+    fn check_size(&mut self, bytes: u64) -> Result<(), End> {
+        let excess = bytes.saturating_sub(self.inbound.policy.message_bytes_max());
+        if excess > self.inbound.limits().discard_bytes_max {
+            self.close(canned::TOO_MUCH)
+        } else {
+            Ok(())
+        }
     }
 
     fn text_is_due(&self) -> Instant {

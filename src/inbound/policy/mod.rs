@@ -36,7 +36,7 @@ use verify::Doubt;
 pub use verify::OUTAGE;
 
 /// The part of a domain's size limit that is kept for the fields that we add.
-pub const OWN_FIELDS_BYTES: u64 = 1024;
+const OWN_FIELDS_BYTES: u64 = 1024;
 
 /// The decision about one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,6 +116,11 @@ struct Counted {
 }
 
 impl Policy {
+    /// The largest message that the fleet accepts.
+    pub fn message_bytes_max(&self) -> u64 {
+        self.view().settings().get(settings::smtp::MESSAGE_SIZE_MAX)
+    }
+
     /// The largest message for a recipient, if its domain has a limit.
     pub fn bytes_max(&self, to: &Recipient) -> Option<u64> {
         let limit = self.view().target_of(to.address.domain())?.options.message_size_max?;

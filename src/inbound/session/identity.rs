@@ -22,9 +22,6 @@ pub struct ServerIdentity {
     hostname: String,
     limits: Arc<Limits>,
     banner: String,
-    helo: String,
-    ehlo: String,
-    ehlo_with_tls: String,
     /// Memory of all open envelopes beyond [`ENVELOPE_BYTES_FREE`] each.
     envelopes_bytes: AtomicUsize,
     /// Memory of all headers beyond [`HEADER_BYTES_FREE`] each.
@@ -116,9 +113,6 @@ impl ServerIdentity {
     pub fn new(hostname: &str, limits: Arc<Limits>) -> Self {
         Self {
             banner: format!("220 {hostname} {GREETING}\r\n"),
-            helo: format!("250 {hostname}\r\n"),
-            ehlo: ehlo(hostname, &limits, false),
-            ehlo_with_tls: ehlo(hostname, &limits, true),
             hostname: hostname.to_owned(),
             limits,
             envelopes_bytes: AtomicUsize::new(0),
@@ -141,24 +135,18 @@ impl ServerIdentity {
     }
 
     /// The reply to EHLO or HELO. STARTTLS is not offered twice (RFC 3207 section 4.2).
-    pub(super) fn hello(&self, extended: bool, offers_tls: bool) -> &str {
-        match (extended, offers_tls) {
-            (false, _) => &self.helo,
-            (true, false) => &self.ehlo,
-            (true, true) => &self.ehlo_with_tls,
+    pub(super) fn hello(&self, extended: bool, offers_tls: bool, bytes_max: u64) -> String {
+        let Self { hostname, limits, .. } = self;
+        if !extended {
+            return format!("250 {hostname}\r\n");
         }
+        let starttls = if offers_tls { "250-STARTTLS\r\n" } else { "" };
+        // LIMITS (RFC 9422) lets clients avoid rejections.
+        format!(
+            "250-{hostname}\r\n250-PIPELINING\r\n250-SIZE {bytes_max}\r\n250-8BITMIME\r\n\
+             250-SMTPUTF8\r\n250-ENHANCEDSTATUSCODES\r\n250-DSN\r\n250-CHUNKING\r\n250-ETRN\r\n\
+             {starttls}250 LIMITS RCPTMAX={} MAILMAX={}\r\n",
+            limits.recipients_max, limits.session_messages_max,
+        )
     }
-}
-
-fn ehlo(hostname: &str, limits: &Limits, starttls: bool) -> String {
-    let starttls = if starttls { "250-STARTTLS\r\n" } else { "" };
-    // LIMITS (RFC 9422) lets clients avoid rejections.
-    format!(
-        "250-{hostname}\r\n250-PIPELINING\r\n250-SIZE {size}\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n\
-         250-ENHANCEDSTATUSCODES\r\n250-DSN\r\n250-CHUNKING\r\n250-ETRN\r\n{starttls}\
-         250 LIMITS RCPTMAX={recipients} MAILMAX={messages}\r\n",
-        size = limits.message_bytes_max,
-        recipients = limits.recipients_max,
-        messages = limits.session_messages_max,
-    )
 }

@@ -43,6 +43,8 @@ pub struct LineContext {
     pub stopping: bool,
     /// STARTTLS is offered to this client.
     pub tls: bool,
+    /// The setting `smtp.message_size_max`.
+    pub message_bytes_max: u64,
 }
 
 /// What the connection must do after a line.
@@ -197,7 +199,8 @@ impl Session {
         }
         self.reset();
         self.helo = Some(Helo { name, extended });
-        out.line(250, self.server.hello(extended, context.tls && self.tls.is_none()));
+        let offers_tls = context.tls && self.tls.is_none();
+        out.line(250, &self.server.hello(extended, offers_tls, context.message_bytes_max));
         SessionAction::Read
     }
 
@@ -212,7 +215,7 @@ impl Session {
         if self.transaction.is_some() {
             return self.reject(canned::NESTED_MAIL, out);
         }
-        if mail.parameters.size.is_some_and(|size| size > limits.message_bytes_max) {
+        if mail.parameters.size.is_some_and(|size| size > context.message_bytes_max) {
             return self.reject(canned::TOO_BIG, out);
         }
         if self.messages >= limits.session_messages_max {

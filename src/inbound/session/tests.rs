@@ -11,7 +11,14 @@ fn session() -> Session {
 }
 
 fn context() -> LineContext {
-    LineContext { now: Instant::now(), buffered: false, writable: true, stopping: false, tls: true }
+    LineContext {
+        now: Instant::now(),
+        buffered: false,
+        writable: true,
+        stopping: false,
+        tls: true,
+        message_bytes_max: 50 << 20,
+    }
 }
 
 /// The reply and next step for a line. Recipients are accepted.

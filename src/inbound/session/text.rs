@@ -26,24 +26,23 @@ pub struct Text {
 
 impl Text {
     /// A text of which nothing has arrived.
-    pub fn new(server: &Arc<ServerIdentity>, framing: Framing, own: OwnFields) -> Self {
+    pub fn new(
+        server: &Arc<ServerIdentity>,
+        framing: Framing,
+        own: OwnFields,
+        bytes_max: u64,
+    ) -> Self {
         let limits = server.limits();
         Self {
             scanner: TextScanner::new(framing),
             normalizer: Normalizer::new(own, limits),
             header: HeaderReader::new(server.hostname()),
             memory: HeaderMemory::new(server),
-            bytes_max: limits.message_bytes_max,
+            bytes_max,
             hops_max: limits.hops_max,
             own_hops_max: limits.own_hops_max,
             failure: None,
         }
-    }
-
-    /// The same with the size limit of its recipients, if they have one.
-    #[must_use]
-    pub(crate) fn limited(self, bytes_max: Option<u64>) -> Self {
-        Self { bytes_max: self.bytes_max.min(bytes_max.unwrap_or(u64::MAX)), ..self }
     }
 
     /// Scan input for the text and its end.

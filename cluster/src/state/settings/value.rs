@@ -9,8 +9,8 @@ use ipnet::IpNet;
 use super::dns_lists::{DnsList, parse_dns_lists};
 use super::phrases::{NoPhrases, Phrases};
 use crate::duration::{parse_duration, render_duration};
-use crate::state::Route;
 use crate::state::text::is_host_name;
+use crate::state::{Route, Size, parse_size};
 
 /// The punctuation marks of a local part without quotes (RFC 5322 section 3.2.3).
 const DELIMITERS: &str = "!#$%&'*+-./=?^_`{|}~";
@@ -40,6 +40,13 @@ pub enum SettingKind {
         min: u64,
         /// Maximum.
         max: u64,
+    },
+    /// A number of bytes, such as `10240000` or `25MiB`.
+    Size {
+        /// Minimum.
+        min: Size,
+        /// Maximum.
+        max: Size,
     },
     /// One of these words.
     Choice(&'static [&'static str]),
@@ -104,6 +111,9 @@ impl SettingKind {
                 text == OFF || Self::Duration { min, max }.accepts(text)
             }
             Self::Count { min, max } => text.parse().is_ok_and(|n: u64| (min..=max).contains(&n)),
+            Self::Size { min, max } => {
+                parse_size(text).is_some_and(|n| (min.0..=max.0).contains(&n))
+            }
             Self::Choice(words) => words.contains(&text),
             Self::Rate { count_max, period_max } => parse_rate(text).is_some_and(|(n, period)| {
                 n <= count_max && !period.is_zero() && period <= period_max
@@ -149,6 +159,9 @@ impl fmt::Display for SettingKind {
                 write!(f, "{OFF}, or {}", Self::Duration { min, max })
             }
             Self::Count { min, max } => write!(f, "a whole number from {min} to {max}"),
+            Self::Size { min, max } => {
+                write!(f, "a size from {} to {}, such as 10240000 or 25MiB", min.text(), max.text())
+            }
             Self::Choice(words) => write!(f, "one of {}", words.join(", ")),
             Self::Rate { count_max, period_max } => {
                 let period = render_duration(*period_max);
@@ -222,6 +235,13 @@ impl Value for u64 {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
         text.parse().ok()
+    }
+}
+
+impl Value for Size {
+    type Out<'a> = u64;
+    fn read(text: &str) -> Option<u64> {
+        parse_size(text)
     }
 }
 

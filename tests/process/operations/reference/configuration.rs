@@ -29,7 +29,7 @@ Limits bound what a host spends on memory, disk space and time. They are options
 
 ```toml
 [limits]
-message_bytes_max = \"25MiB\"    # sizes in KiB, MiB or GiB
+trace_bytes_max = \"50GiB\"      # sizes in KiB, MiB or GiB
 command_timeout = \"90s\"        # durations in ms, s, m, h or d
 sessions_max = 10000
 ```

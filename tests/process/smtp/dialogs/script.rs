@@ -3,6 +3,7 @@
 //! ```text
 //! == Title of the case
 //! > limits recipients_max=2         configuration of the server (before the first C: or S:)
+//! > size 100000                     the same for the setting smtp.message_size_max
 //! C: MAIL FROM:<a@b.test>           the client sends this line and CRLF
 //! c: half a li                      the client sends exactly this
 //! C*3: NOOP                         three times
@@ -69,6 +70,9 @@ fn setup(case: &Case) -> Setup {
             Some((">", "spool full at DATA")) => setup.spool = SpoolState::FullAtBegin,
             Some((">", "spool fails at write")) => setup.spool = SpoolState::FailsAtPush,
             Some((">", "spool fails at sync")) => setup.spool = SpoolState::FailsAtCommit,
+            Some((">", rest)) if let Some(size) = rest.strip_prefix("size ") => {
+                setup.message_size_max = Some(size.to_owned());
+            }
             Some((">", rest)) if rest.starts_with("limits ") => {
                 rest.split(' ').skip(1).for_each(|word| set_limit(&mut setup.limits, word));
             }
@@ -89,7 +93,6 @@ fn set_limit(limits: &mut Limits, word: &str) {
         "session_junk_commands_max" => limits.session_junk_commands_max = value,
         "sessions_max" => limits.sessions_max = value as usize,
         "sessions_per_network_max" => limits.sessions_per_network_max = value as usize,
-        "message_bytes_max" => limits.message_bytes_max = u64::from(value),
         "discard_bytes_max" => limits.discard_bytes_max = u64::from(value),
         "command_timeout" => limits.command_timeout = Duration::from_millis(value.into()),
         "data_timeout" => limits.data_timeout = Duration::from_millis(value.into()),

@@ -10,7 +10,7 @@ use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::known_networks::KnownNetworks;
 use mxfleet_cluster::{
     Cluster, Command, Customer, CustomerCommand, CustomerStatus, Domain, DomainCommand, Request,
-    UnixTime,
+    SettingCommand, UnixTime,
 };
 use mxfleet_inbound::connection::{
     Admission, CertificateFiles, Draft, Full, Inbound, Intake, NotStored, Parts, Serving,
@@ -31,6 +31,7 @@ pub(crate) const MX_NAME: &str = "mx-a.relay.test";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
     pub(crate) limits: Limits,
+    pub(crate) message_size_max: Option<String>,
     pub(crate) tls: bool,
     pub(crate) spool: SpoolState,
 }
@@ -128,6 +129,9 @@ impl Server {
     pub(crate) async fn start(setup: Setup) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cluster = tables().await;
+        let name = "smtp.message_size_max".to_owned();
+        let size = SettingCommand::Set { name, value: setup.message_size_max };
+        cluster.change("test", UnixTime::from_ms(1), size).await.unwrap().unwrap();
         let hostnames = vec![HOSTNAME.to_owned(), MX_NAME.to_owned()];
         let memory = Memory { state: setup.spool, ..Memory::default() };
         let accepted = Arc::clone(&memory.accepted);

@@ -11,7 +11,8 @@ const MIB: usize = 1024 * 1024;
 
 #[test]
 fn a_declared_size_is_checked_before_the_text() {
-    let relay = Relay::limited(&[("message_bytes_max", "1048576")]);
+    let relay = Relay::start();
+    relay.node.admin(&["settings", "set", "smtp.message_size_max", "1MiB"]);
     let mut client = relay.client();
     for size in ["abc", "-1", "", "9999999999999999999999999999999999999999", "1 SIZE=2"] {
         let reply = client.command(&format!("MAIL FROM:<s@client.test> SIZE={size}"));
@@ -25,7 +26,8 @@ fn a_declared_size_is_checked_before_the_text() {
 
 #[test]
 fn an_oversized_message_is_discarded_and_rejected() {
-    let relay = Relay::limited(&[("message_bytes_max", "1048576")]);
+    let relay = Relay::start();
+    relay.node.admin(&["settings", "set", "smtp.message_size_max", "1MiB"]);
     let mut client = relay.client();
     let long = message::text(1, 3 * MIB);
     let reply = client.deliver("s@client.test", &[USER], &long);

@@ -40,7 +40,7 @@ macro_rules! domain_options {
             recipients_max: Option<u32> = None;
 
             /// Largest message that the domain's servers accept, such as 10240000 or 25MiB. Larger
-            /// ones are rejected during the session; 0 leaves only the limit of the host
+            /// ones are rejected during the session; 0 leaves only smtp.message_size_max
             [value_name = "SIZE"]
             message_size_max: Option<$crate::Size> = None, check: message_size;
 

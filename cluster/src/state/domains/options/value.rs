@@ -91,7 +91,7 @@ impl Score {
 pub struct Size(pub u64);
 
 impl Size {
-    fn text(self) -> String {
+    pub(in crate::state) fn text(self) -> String {
         let fits = |(_, unit): &&(&str, u64)| self.0.is_multiple_of(*unit);
         let (name, unit) = UNITS.iter().rfind(fits).unwrap_or(&UNITS[0]);
         format!("{}{name}", self.0 / unit)

@@ -185,6 +185,15 @@ super::settings! {
 
     /// Sessions of senders.
     smtp {
+        MESSAGE_SIZE_MAX: Size {
+            name: "smtp.message_size_max", default: "50MiB",
+            // RFC 5321 section 4.5.3.1.7 requires the minimum.
+            kind: SettingKind::Size { min: Size(64 << 10), max: Size(1 << 30) },
+            about: "largest message that is accepted; a domain can have a lower limit",
+            caution: "too low: large mail is returned to its senders; too high: filters and \
+                      customers' servers refuse such mail, and the disks fill sooner; \
+                      with milters that replace bodies, stay below limits.filter_body_bytes_max",
+        }
         NO_STARTTLS_NETWORKS: Vec<IpNet> {
             name: "smtp.no_starttls_networks", default: "", kind: SettingKind::Networks,
             about: "clients that are not offered STARTTLS, because their handshakes fail and they \

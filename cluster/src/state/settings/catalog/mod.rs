@@ -29,7 +29,7 @@ use super::{
 };
 use super::{Key, Setting};
 use crate::duration::{DAY, SECOND, days};
-use crate::state::Route;
+use crate::state::{Route, Size};
 
 const UP_TO_60_DAYS: SettingKind = SettingKind::Duration { min: SECOND, max: days(60) };
 

@@ -1,5 +1,6 @@
-//! The `[limits]` section: what an operator may change, each with its default and allowed values.
-//! Limits that nobody needs to change are constants where they are used.
+//! The `[limits]` section, with defaults and allowed values. The first part is for operators. Internal
+//! limits are read in the same way, so that tests can reach them quickly, but they are left out of the
+//! reference and may change in any release. A new limit that no test must change is a constant.
 //!
 //! Beyond a limit we answer 4xx, wait, or drop and count.
 
@@ -41,6 +42,137 @@ macro_rules! limits {
 }
 
 limits! {
+    // Capacity: the limits to look at first.
+    /// Concurrent sessions; more are greeted with 421. Each needs a file descriptor and 20 to
+    /// 300 KiB of memory.
+    sessions_max: usize = 5000, 1..;
+    /// Concurrent sessions of one client (IPv4 address or IPv6 /64) while the host is crowded; more
+    /// are greeted with 421. The networks around it have a multiple: IPv4 /24 and IPv6 /56 twice,
+    /// IPv6 /48 four times.
+    sessions_per_network_max: usize = 64, 1..;
+    /// Concurrent connections to all customers' servers together. Each needs a file descriptor.
+    outbound_connections_max: usize = 2000, 1..;
+    /// Free disk space below which mail is answered 452, so that results can still be recorded.
+    disk_reserve_bytes: u64 = 256 * MIB, 0..;
+    /// Percentage of the disk space not used by others that the queued mail of one customer may
+    /// use. Beyond it its recipients are answered 452, so that one failing server cannot block all.
+    spool_share_percent: u64 = 20, 0..=100;
+    /// Size of the trace, which also uses at most a tenth of the disk. The oldest days are deleted
+    /// before `trace.retention` if it is larger.
+    trace_bytes_max: u64 = 20 * GIB, MIB..;
+
+    // What one client may do.
+    /// Rejected or unknown commands in one session before 421, as in Postfix. It slows down
+    /// dictionary attacks; a lower value hurts mailing lists with old addresses.
+    session_errors_max: u32 = 20, 0..;
+    /// Recipients of one message before 452. RFC 5321 section 4.5.3.1.8 requires at least 100.
+    recipients_max: usize = 1000, 100..;
+    /// Size of the header of a message, as in Exchange. DKIM and filters need it in memory, and
+    /// what they cannot see must not be delivered.
+    header_bytes_max: usize = 256 * KIB, 4 * KIB..=256 * KIB;
+    /// Fields in the header of a message. Each is a request to each milter. Genuine mail has at
+    /// most a few hundred.
+    header_fields_max: usize = 2000, 100..=10_000;
+    /// Received fields in a message before it is rejected as a loop (RFC 5321 section 6.3).
+    hops_max: usize = 100, 1..;
+    /// Time for one command line, from our last reply to its CRLF (RFC 5321 section 4.5.3.2.7).
+    command_timeout: Duration = 5 * MINUTE, MILLISECOND..;
+    /// Longest silence during DATA or BDAT, so that a dead client frees its session.
+    data_idle_timeout: Duration = 3 * MINUTE, MILLISECOND..;
+    /// Bytes per second of a message's text. A client that is always faster has any time it needs.
+    data_rate_min: u64 = 500, 1..;
+    /// Time for the PROXY header of a load balancer, as in Postfix.
+    proxy_header_timeout: Duration = 5 * SECOND, MILLISECOND..;
+    /// ETRN commands of one client per minute, with multiples as in `sessions_per_network_max`;
+    /// more are answered 458.
+    etrn_per_network_max: usize = 20, 0..;
+    /// Shortest time between two retries of a domain that ETRN causes. An earlier request waits.
+    etrn_interval: Duration = 30 * SECOND, MILLISECOND..;
+    /// Messages of one client to role addresses per hour, with multiples as in
+    /// `sessions_per_network_max`; more are answered 450. Contacts of customers whose address SPF
+    /// confirms are counted separately.
+    role_messages_per_network_max: usize = 10, 0..;
+    /// Messages of all clients to role addresses per hour. Half of it is reserved for clients that
+    /// have sent none.
+    role_messages_max: usize = 100, 0..;
+
+    // Junk.
+    /// Queued unknown recipients of a domain whose server rejects most of them; more are answered
+    /// 450. Known senders may use twice as many. If the server defers them, or is slow to answer, the
+    /// limit is ten times as high.
+    guesses_queued_max: u64 = 1000, 1..;
+    /// Unknown recipients of such a domain that are accepted in an hour, a quarter of them at once;
+    /// more are answered 450. Known senders are counted separately. Each costs a request to the
+    /// customer's server, and 1.5 KB in the trace and the log.
+    guesses_per_hour_max: u32 = 20_000, 4..;
+    /// Rejections of one domain by one check that are logged and traced in ten minutes; more are
+    /// only counted. Each takes about 250 bytes in the log, and as much in the trace.
+    rejections_logged_max: u64 = 2000, 1..;
+    /// How long a client waits for a callout. A later answer counts for its next attempt.
+    callout_timeout: Duration = 5 * SECOND, MILLISECOND..;
+    /// Concurrent connections for callouts to the servers of one domain. More means more load
+    /// there during a dictionary attack.
+    callout_connections_max: usize = 4, 1..;
+
+    // Filters and DNS.
+    /// Connections to one milter on which a recipient or a message is being checked. Others wait
+    /// for at most `filter.timeout`. With the idle ones it is 100, the default of Postfix.
+    milter_sessions_max: usize = 80, 1..=100_000;
+    /// Connections to one milter that wait for an SMTP client. Beyond it the oldest is closed, and
+    /// the milter gets the commands of that transaction again when it continues.
+    milter_idle_sessions_max: usize = 20, 0..;
+    /// Memory for all bodies that milters have replaced and that are not stored yet; a message
+    /// beyond it is deferred. It must exceed `smtp.message_size_max`.
+    filter_body_bytes_max: usize = 256 * KIB * KIB, KIB * KIB..=1024 * 1024 * KIB * KIB;
+    /// Time for SPF and DKIM of one message, and again for DMARC. Then the result is `temperror`.
+    authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
+    /// Time for one DNS lookup with all its retries. Then it fails temporarily.
+    dns_timeout: Duration = 10 * SECOND, MILLISECOND..;
+    /// Time for one run of `dns.command`. Then all its processes are killed, and it is retried. No
+    /// other change of DNS is made meanwhile.
+    dns_command_timeout: Duration = 30 * SECOND, MILLISECOND..;
+
+    // Delivery.
+    /// Time for a TCP connect, as in Postfix.
+    connect_timeout: Duration = 30 * SECOND, MILLISECOND..;
+    /// Time for the banner and the replies to EHLO, MAIL and RCPT (RFC 5321 section 4.5.3.2).
+    reply_timeout: Duration = 5 * MINUTE, MILLISECOND..;
+    /// Time for the reply to the final dot (RFC 5321 section 4.5.3.2.6). Less causes duplicates.
+    final_reply_timeout: Duration = 10 * MINUTE, MILLISECOND..;
+    /// Recipients that a server may reject on one connection before we close it. Servers slow down
+    /// clients with many unknown recipients: Postfix does from the tenth error on.
+    rejections_per_connection_max: usize = 8, 1..;
+    /// Longest pause before an unreachable destination is tried again. After a repair, its mail
+    /// can wait this long.
+    probe_pause_max: Duration = 5 * MINUTE, MILLISECOND..;
+    /// Text of delivered messages is removed from the disk after this time. Compaction takes up to
+    /// 15 minutes more, so that no text is left an hour after delivery.
+    delivered_text_retention: Duration = 45 * MINUTE, Duration::ZERO..;
+    /// Size of the record of ended messages, 16 bytes for each one of this host and each copy. A
+    /// host that is away until its copies are no longer in the record delivers them again.
+    ended_bytes_max: u64 = 128 * MIB, 64 * KIB as u64..;
+
+    // Pages and the HTTP API.
+    /// Connections; a new one replaces an idle one.
+    http_connections_max: usize = 512, 1..;
+    /// Connections of one client network, with multiples as in `sessions_per_network_max`; a
+    /// browser opens six. Behind a proxy, concurrent requests.
+    http_connections_per_network_max: usize = 16, 1..;
+    /// Requests of one operator, with its token, its sessions and the customer links that it made.
+    /// A billing system can add some thousand domains without a pause.
+    operator_requests_per_minute_max: u32 = 3000, 1..;
+    /// Requests of one customer, with all its tokens and links.
+    customer_requests_per_minute_max: u32 = 600, 1..;
+    /// Changes among those. Each is an entry in the Raft log and in the audit log.
+    customer_changes_per_minute_max: u32 = 120, 1..;
+    /// Searches for mail of one operator or customer. Each makes all hosts read their disks.
+    searches_per_minute_max: u32 = 120, 1..;
+    /// Invalid tokens of one client network, and as many invalid links and cookies, with multiples
+    /// as in `sessions_per_network_max`. Each asks the leader. Valid ones are never refused.
+    failed_logins_per_minute_max: usize = 30, 1..;
+
+    // Internal limits.
+
     // Sessions: what one client may do.
     /// Longest command line, CRLF included. RFC 5321 requires 512; extensions add to it.
     command_bytes_max: usize = 2 * KIB, 512..;
@@ -49,29 +181,17 @@ limits! {
     command_discard_bytes_max: u64 = MIB, 0..;
     /// Commands in one session before 421, so that no session lasts forever.
     session_commands_max: u32 = 100_000, 1..;
-    /// Rejected or unknown commands in one session before 421, as in Postfix. It slows down
-    /// dictionary attacks; a lower value hurts mailing lists with old addresses.
-    session_errors_max: u32 = 20, 0..;
     /// Commands such as NOOP and RSET since the last message, before each further one counts as an
     /// error. The same as `smtpd_junk_command_limit` in Postfix.
     session_junk_commands_max: u32 = 100, 1..;
     /// Messages in one session before 421, announced with MAILMAX (RFC 9422).
     session_messages_max: u32 = 25_000, 1..;
-    /// Recipients of one message before 452. RFC 5321 section 4.5.3.1.8 requires at least 100.
-    recipients_max: usize = 1000, 100..;
     /// Addresses and parameters of one envelope before 452. The default holds a hundred recipients
     /// of the greatest length; a thousand of them would take a MiB in each session.
     envelope_bytes_max: usize = 64 * KIB, 4 * KIB..;
     /// Memory of all envelopes being received, not counting the first 4 KiB of each. When it is
     /// used up, long lists of recipients are answered 452 and other mail passes.
     all_envelopes_bytes_max: usize = 64 * KIB * KIB, 0..;
-    /// Concurrent sessions; more are greeted with 421. Each needs a file descriptor and 20 to
-    /// 300 KiB of memory.
-    sessions_max: usize = 5000, 1..;
-    /// Concurrent sessions of one client (IPv4 address or IPv6 /64) while the host is crowded; more
-    /// are greeted with 421. The networks around it have a multiple: IPv4 /24 and IPv6 /56 twice,
-    /// IPv6 /48 four times.
-    sessions_per_network_max: usize = 64, 1..;
     /// Percentage of `sessions_max` reserved for exempt networks and for networks without a
     /// session, so that clients with many sessions cannot take the last one.
     sessions_reserved_percent: usize = 10, 0..=100;
@@ -81,44 +201,23 @@ limits! {
     sessions_crowded_percent: usize = 80, 0..=100;
     /// Longest silence of a client while the host is crowded, as in Postfix under stress.
     crowded_timeout: Duration = 10 * SECOND, MILLISECOND..;
-    /// Size of the header of a message, as in Exchange. DKIM and filters need it in memory, and
-    /// what they cannot see must not be delivered.
-    header_bytes_max: usize = 256 * KIB, 4 * KIB..=256 * KIB;
-    /// Fields in the header of a message. Each is a request to each milter. Genuine mail has at
-    /// most a few hundred.
-    header_fields_max: usize = 2000, 100..=10_000;
     /// Memory of all headers being received, not counting the first 64 KiB of each. When it is used
     /// up, messages with larger headers are answered 452 and other mail passes.
     all_headers_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// A message that is too long is read to its end, so that the client gets the reply 552. If it
     /// is too long by more than this, the session ends with 421.
     discard_bytes_max: u64 = GIB, 0..;
-    /// Received fields in a message before it is rejected as a loop (RFC 5321 section 6.3).
-    hops_max: usize = 100, 1..;
     /// Received fields written by this host before a message is rejected as a loop. Forwarded mail
     /// can pass more than once.
     own_hops_max: usize = 4, 0..;
     /// Pause before the banner for new clients. One that sends something during it is disconnected.
     greet_pause: Duration = 2 * MILLISECOND, Duration::ZERO..;
-    /// Time for the PROXY header of a load balancer, as in Postfix.
-    proxy_header_timeout: Duration = 5 * SECOND, MILLISECOND..;
     /// Connections of load balancers whose PROXY header has not arrived; more are greeted with 421.
     /// They do not count as sessions yet.
     proxy_connections_max: usize = 1024, 1..=1_000_000;
-    /// ETRN commands of one client per minute, with multiples as in `sessions_per_network_max`;
-    /// more are answered 458.
-    etrn_per_network_max: usize = 20, 0..;
-    /// Shortest time between two retries of a domain that ETRN causes. An earlier request waits.
-    etrn_interval: Duration = 30 * SECOND, MILLISECOND..;
-    /// Time for one command line, from our last reply to its CRLF (RFC 5321 section 4.5.3.2.7).
-    command_timeout: Duration = 5 * MINUTE, MILLISECOND..;
-    /// Longest silence during DATA or BDAT, so that a dead client frees its session.
-    data_idle_timeout: Duration = 3 * MINUTE, MILLISECOND..;
     /// How long a client may send the text of a message slower than `data_rate_min`. Faster phases
     /// make up for slower ones.
     data_timeout: Duration = 5 * MINUTE, MILLISECOND..;
-    /// Bytes per second of a message's text. A client that is always faster has any time it needs.
-    data_rate_min: u64 = 500, 1..;
     /// After closing a session we discard what the client still sends for this time. Otherwise a
     /// TCP reset could destroy our last reply.
     linger_timeout: Duration = 2 * SECOND, Duration::ZERO..;
@@ -136,11 +235,6 @@ limits! {
     // Spool: disk and memory of queued messages.
     /// Size of one segment file, preallocated. The spool takes and frees disk space in such steps.
     segment_bytes: u64 = 64 * MIB, MIB..;
-    /// Free disk space below which mail is answered 452, so that results can still be recorded.
-    disk_reserve_bytes: u64 = 256 * MIB, 0..;
-    /// Percentage of the disk space not used by others that the queued mail of one customer may
-    /// use. Beyond it its recipients are answered 452, so that one failing server cannot block all.
-    spool_share_percent: u64 = 20, 0..=100;
     /// Queued mail to our own role addresses. Anybody can write to them.
     role_waiting_bytes_max: u64 = 64 * MIB, 0..;
     /// Size of a message to our own postmaster while no operators are configured to read it.
@@ -159,37 +253,20 @@ limits! {
     /// Segments with a smaller percentage of live data are compacted. More saves disk space, and
     /// costs writes.
     compact_live_percent: u64 = 50, 0..=100;
-    /// Text of delivered messages is removed from the disk after this time. Compaction takes up to
-    /// 15 minutes more, so that no text is left an hour after delivery.
-    delivered_text_retention: Duration = 45 * MINUTE, Duration::ZERO..;
-    /// Size of the record of ended messages, 16 bytes for each one of this host and each copy. A
-    /// host that is away until its copies are no longer in the record delivers them again.
-    ended_bytes_max: u64 = 128 * MIB, 64 * KIB as u64..;
     /// Bytes per second that compaction may write, so that it does not delay new mail.
     compact_bytes_per_second: u64 = 16 * MIB, 1..;
 
     // Delivery.
-    /// Concurrent connections to all customers' servers together. Each needs a file descriptor.
-    outbound_connections_max: usize = 2000, 1..;
     /// Concurrent connections to a destination before its capacity is known, as in Postfix.
     initial_destination_concurrency: u32 = 5, 1..;
     /// Messages on one connection before it is closed, so that no connection lasts forever.
     messages_per_connection_max: u32 = 1000, 1..;
-    /// Recipients that a server may reject on one connection before we close it. Servers slow down
-    /// clients with many unknown recipients: Postfix does from the tenth error on.
-    rejections_per_connection_max: usize = 8, 1..;
     /// An idle connection is closed after this time, as in Postfix. Until then new mail reuses it.
     connection_idle_timeout: Duration = 2 * SECOND, Duration::ZERO..;
-    /// Time for a TCP connect, as in Postfix.
-    connect_timeout: Duration = 30 * SECOND, MILLISECOND..;
-    /// Time for the banner and the replies to EHLO, MAIL and RCPT (RFC 5321 section 4.5.3.2).
-    reply_timeout: Duration = 5 * MINUTE, MILLISECOND..;
     /// Time for the reply to DATA (RFC 5321 section 4.5.3.2.4).
     data_reply_timeout: Duration = 2 * MINUTE, MILLISECOND..;
     /// Time for sending one block of text (RFC 5321 section 4.5.3.2.5).
     data_block_timeout: Duration = 3 * MINUTE, MILLISECOND..;
-    /// Time for the reply to the final dot (RFC 5321 section 4.5.3.2.6). Less causes duplicates.
-    final_reply_timeout: Duration = 10 * MINUTE, MILLISECOND..;
     /// Size of one reply, all lines together, so that a server cannot fill the memory.
     reply_bytes_max: usize = 8 * KIB, 512..;
     /// Lines of one reply, so that it cannot be endless.
@@ -201,9 +278,6 @@ limits! {
     last_reply_timeout: Duration = 2 * SECOND, MILLISECOND..;
     /// First pause before an unreachable destination is tried again; it doubles each time.
     probe_pause_min: Duration = 5 * SECOND, MILLISECOND..;
-    /// Longest pause before an unreachable destination is tried again. After a repair, its mail
-    /// can wait this long.
-    probe_pause_max: Duration = 5 * MINUTE, MILLISECOND..;
     /// Delivery results waiting to be recorded by the blacklist; beyond it connections wait.
     results_waiting_max: usize = 1000, 1..;
     /// Servers tried in one attempt to deliver a message. Each can cost a timeout.
@@ -213,19 +287,12 @@ limits! {
     log_lines_max: usize = 10_000, 1..;
     /// Addresses tried for one server name, so that other servers get a turn.
     addresses_per_host_max: usize = 4, 1..;
-    /// Time for one DNS lookup with all its retries. Then it fails temporarily.
-    dns_timeout: Duration = 10 * SECOND, MILLISECOND..;
     /// Memory for DNS answers, which senders can fill. It is enough for 25,000 usual ones.
     dns_cache_bytes_max: usize = 32 * KIB * KIB, 64 * KIB..;
     /// Slow DNS lookups that go on for the cache when nothing waits for them. Each needs sockets.
     dns_background_lookups_max: usize = 256, 0..=1_000_000;
-    /// Time for one run of `dns.command`. Then all its processes are killed, and it is retried. No
-    /// other change of DNS is made meanwhile.
-    dns_command_timeout: Duration = 30 * SECOND, MILLISECOND..;
 
     // Authentication of senders.
-    /// Time for SPF and DKIM of one message, and again for DMARC. Then the result is `temperror`.
-    authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
     /// DNS lookups for one message. RFC 7208 section 4.6.4 allows SPF ten terms, some of which need
     /// several.
     authentication_lookups_max: usize = 40, 0..;
@@ -236,25 +303,7 @@ limits! {
     /// of a message are looked up in turn. Each lookup needs up to three sockets.
     authentication_parallel_keys_max: usize = 1024, 0..=1_000_000;
 
-    // Filters.
-    /// Connections to one milter on which a recipient or a message is being checked. Others wait
-    /// for at most `filter.timeout`. With the idle ones it is 100, the default of Postfix.
-    milter_sessions_max: usize = 80, 1..=100_000;
-    /// Connections to one milter that wait for an SMTP client. Beyond it the oldest is closed, and
-    /// the milter gets the commands of that transaction again when it continues.
-    milter_idle_sessions_max: usize = 20, 0..;
-    /// Memory for all bodies that milters have replaced and that are not stored yet; a message
-    /// beyond it is deferred. It must exceed `smtp.message_size_max`.
-    filter_body_bytes_max: usize = 256 * KIB * KIB, KIB * KIB..=1024 * 1024 * KIB * KIB;
-
     // Mail to the operators.
-    /// Messages of one client to role addresses per hour, with multiples as in
-    /// `sessions_per_network_max`; more are answered 450. Contacts of customers whose address SPF
-    /// confirms are counted separately.
-    role_messages_per_network_max: usize = 10, 0..;
-    /// Messages of all clients to role addresses per hour. Half of it is reserved for clients that
-    /// have sent none.
-    role_messages_max: usize = 100, 0..;
     /// Calls of the webhook per hour; the next one then reports how many were left out. Customers
     /// are counted separately.
     webhook_alerts_max: usize = 10, 0..;
@@ -269,35 +318,14 @@ limits! {
     rejections_window: Duration = 5 * MINUTE, MILLISECOND..;
 
     // Callouts.
-    /// How long a client waits for a callout. A later answer counts for its next attempt.
-    callout_timeout: Duration = 5 * SECOND, MILLISECOND..;
-    /// Concurrent connections for callouts to the servers of one domain. More means more load
-    /// there during a dictionary attack.
-    callout_connections_max: usize = 4, 1..;
     /// Callouts waiting for the servers of one domain; no further ones are made.
     callouts_waiting_max: usize = 100, 0..;
     /// Pause in callouts to a server that did not answer, so that clients do not wait for it.
     callout_pause: Duration = 30 * SECOND, Duration::ZERO..;
 
-    // Guessed recipients.
-    /// Queued unknown recipients of a domain whose server rejects most of them; more are answered
-    /// 450. Known senders may use twice as many. If the server defers them, or is slow to answer, the
-    /// limit is ten times as high.
-    guesses_queued_max: u64 = 1000, 1..;
-    /// Unknown recipients of such a domain that are accepted in an hour, a quarter of them at once;
-    /// more are answered 450. Known senders are counted separately. Each costs a request to the
-    /// customer's server, and 1.5 KB in the trace and the log.
-    guesses_per_hour_max: u32 = 20_000, 4..;
-
     // Trace, logs and VERP reports.
-    /// Rejections of one domain by one check that are logged and traced in ten minutes; more are
-    /// only counted. Each takes about 250 bytes in the log, and as much in the trace.
-    rejections_logged_max: u64 = 2000, 1..;
     /// Events waiting to be written to the trace; more are dropped and counted.
     trace_events_max: usize = 50_000, 1..;
-    /// Size of the trace, which also uses at most a tenth of the disk. The oldest days are deleted
-    /// before `trace.retention` if it is larger.
-    trace_bytes_max: u64 = 20 * GIB, MIB..;
     /// A stopping node waits this long for each log to be written, in case its reader hangs.
     log_flush_timeout: Duration = 5 * SECOND, Duration::ZERO..;
     /// Remembered reports to VERP return paths, so that none counts twice. More are ignored.
@@ -307,28 +335,8 @@ limits! {
     verp_report_timeout: Duration = 24 * HOUR, Duration::ZERO..;
 
     // HTTP: the public and the metrics listener, each.
-    /// Connections; a new one replaces an idle one.
-    http_connections_max: usize = 512, 1..;
-    /// Connections of one client network, with multiples as in `sessions_per_network_max`; a
-    /// browser opens six. Behind a proxy, concurrent requests.
-    http_connections_per_network_max: usize = 16, 1..;
     /// Time for a request header, so that slow clients cannot occupy the connections.
     http_header_timeout: Duration = 30 * SECOND, MILLISECOND..;
-
-    // The console, the HTTP API and customer pages. The uses of a minute are possible at once;
-    // beyond them the answer is 429.
-    /// Requests of one operator, with its token, its sessions and the customer links that it made.
-    /// A billing system can add some thousand domains without a pause.
-    operator_requests_per_minute_max: u32 = 3000, 1..;
-    /// Requests of one customer, with all its tokens and links.
-    customer_requests_per_minute_max: u32 = 600, 1..;
-    /// Changes among those. Each is an entry in the Raft log and in the audit log.
-    customer_changes_per_minute_max: u32 = 120, 1..;
-    /// Searches for mail of one operator or customer. Each makes all hosts read their disks.
-    searches_per_minute_max: u32 = 120, 1..;
-    /// Invalid tokens of one client network, and as many invalid links and cookies, with multiples
-    /// as in `sessions_per_network_max`. Each asks the leader. Valid ones are never refused.
-    failed_logins_per_minute_max: usize = 30, 1..;
 
     // Blacklist.
     /// Rejections waiting to be reported to the fleet; beyond it the oldest are dropped, counted.

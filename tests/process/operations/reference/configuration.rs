@@ -35,6 +35,7 @@ sessions_max = 10000
 ```
 
 Most fleets need to change none. `mxfleet check-config FILE` reports values that are out of range.
+Limits that this page does not list are internal, and may change or disappear in any release.
 ";
 
 #[test]
@@ -72,7 +73,8 @@ fn options(section: &str) -> Vec<String> {
 fn the_page_of_limits_is_current() {
     let mut defaults = defaults();
     let (mut page, mut comment) = (LIMITS_INTRODUCTION.to_owned(), String::new());
-    for line in macro_lines(LIMITS, "limits") {
+    let lines = macro_lines(LIMITS, "limits").into_iter();
+    for line in lines.take_while(|line| line != "// Internal limits.") {
         if let Some(text) = line.strip_prefix("///") {
             comment += text;
         } else if let Some(title) = line.strip_prefix("// ") {
@@ -84,7 +86,6 @@ fn the_page_of_limits_is_current() {
             page += &row(&[&format!("`{name}`"), &default, &prose(&std::mem::take(&mut comment))]);
         }
     }
-    assert!(defaults.is_empty(), "not found in {LIMITS}: {defaults:?}");
     assert_current("limits", LIMITS, &page);
 }
 

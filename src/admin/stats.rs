@@ -50,7 +50,7 @@ pub struct Counts {
     pub rejected: BTreeMap<Reason, u64>,
 }
 
-/// One hour or day.
+/// One minute, hour or day.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatsRow {
     /// Its start: milliseconds since 1970, UTC.
@@ -66,7 +66,7 @@ pub struct StatsRow {
 /// The mail of a period.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FleetStats {
-    /// Whether the rows are hours or days.
+    /// Whether the rows are minutes, hours or days.
     pub period: Period,
     /// All intervals, the present one last.
     pub rows: Vec<StatsRow>,

@@ -32,6 +32,8 @@ const SOURCES: usize = 2;
 /// with queued mail. So measuring takes a fixed part of a processor.
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 const SAMPLE_PAUSE_EACH: Duration = Duration::from_millis(3);
+/// Each minute of a graph needs a measurement.
+const SAMPLE_PAUSE_MAX: Duration = Duration::from_secs(50);
 /// Time for an answer to one of these queries.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -99,7 +101,7 @@ async fn sample(hosts: &QueryAll<StatsHandler>) {
     let cluster = &hosts.local().cluster;
     let mut scopes = 0;
     loop {
-        sleep(SAMPLE_EVERY + SAMPLE_PAUSE_EACH * scopes).await;
+        sleep(SAMPLE_PAUSE_MAX.min(SAMPLE_EVERY + SAMPLE_PAUSE_EACH * scopes)).await;
         if cluster.is_current() && !cluster.is_leader() {
             continue;
         }

@@ -1,4 +1,4 @@
-//! The statistics: how much mail the fleet, each customer and each domain had, by hour and by day.
+//! The statistics: how much mail the fleet, each customer and each domain had, by minute, hour and day.
 //!
 //! Events are counted in memory (`tally.rs`), and added to a SQLite database every ten
 //! seconds (`store.rs`). That database also has copies of the rows of all other hosts. An answer reads a
@@ -168,9 +168,10 @@ impl Stats {
         self.with(|store| store.merge(host, changes, self.passed()))
     }
 
-    /// Delete some of the rows that have expired.
+    /// Delete the rows that have expired, in steps between which others can read.
     pub fn expire(&self) -> io::Result<()> {
-        self.with(|store| store.expire(self.passed()))
+        while self.with(|store| store.expire(self.passed()))? {}
+        Ok(())
     }
 
     fn passed(&self) -> UnixTime {

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use mxfleet_cluster::duration::HOUR;
+use mxfleet_cluster::duration::{HOUR, MINUTE};
 use mxfleet_cluster::settings::FilterKind;
 use mxfleet_cluster::{OwnerId, UnixTime};
 use ring::digest::{SHA256, digest};
@@ -26,19 +26,32 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Period {
+    /// 60 minutes, by minute
+    Hour = 2,
     /// 24 hours, by hour
     #[default]
-    Day,
+    Day = 0,
     /// 30 days, by day in UTC
-    Month,
+    Month = 1,
 }
 
 impl Period {
-    pub(super) const ALL: [Self; 2] = [Self::Day, Self::Month];
+    /// All of them, the shortest first. The database has their numbers.
+    pub const ALL: [Self; 3] = [Self::Hour, Self::Day, Self::Month];
+
+    /// Its length for people.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Hour => "60 minutes",
+            Self::Day => "24 hours",
+            Self::Month => "30 days",
+        }
+    }
 
     /// The length of an interval.
     pub fn interval(self) -> Duration {
         match self {
+            Self::Hour => MINUTE,
             Self::Day => HOUR,
             Self::Month => 24 * HOUR,
         }
@@ -46,9 +59,11 @@ impl Period {
 
     /// The numbers of its intervals, counted from 1970.
     pub fn intervals(self, now: UnixTime) -> RangeInclusive<u64> {
-        let (last, earlier) = match self {
-            Self::Day => (now.periods(self.interval()), 23),
-            Self::Month => (now.periods(self.interval()), 29),
+        let last = now.periods(self.interval());
+        let earlier = match self {
+            Self::Hour => 59,
+            Self::Day => 23,
+            Self::Month => 29,
         };
         last.saturating_sub(earlier)..=last
     }

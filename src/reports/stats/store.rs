@@ -167,19 +167,22 @@ impl Store {
         self.db.query_row(find, [host], |row| row.get(0))
     }
 
-    /// Delete some of the rows that no graph shows any more.
-    pub(super) fn expire(&self, now: UnixTime) -> rusqlite::Result<()> {
+    /// Delete some of the rows that no graph shows any more. Returns whether more may be left.
+    pub(super) fn expire(&self, now: UnixTime) -> rusqlite::Result<bool> {
         let delete = "DELETE FROM counts WHERE position IN \
                       (SELECT position FROM counts WHERE period = ? AND interval < ? LIMIT ?)";
-        Period::ALL.into_iter().try_for_each(|period| {
+        Period::ALL.into_iter().try_fold(false, |has_more, period| {
             let first = *period.intervals(now).start();
-            self.db.execute(delete, params![period as i64, first, ROWS_MAX]).map(drop)
+            let deleted = self.db.execute(delete, params![period as i64, first, ROWS_MAX])?;
+            Ok(has_more || deleted == ROWS_MAX)
         })
     }
 }
 
 fn row(found: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
-    let period = if found.get(1)? { Period::Month } else { Period::Day };
+    let number: u8 = found.get(1)?;
+    let unknown = rusqlite::Error::IntegralValueOutOfRange(1, number.into());
+    let period = Period::ALL.into_iter().find(|one| *one as u8 == number).ok_or(unknown)?;
     let mut values = Values::default();
     for (index, value) in values.0.iter_mut().enumerate() {
         *value = found.get(FIRST_VALUE + index)?;

@@ -9,7 +9,7 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
-use mxfleet_cluster::duration::HOUR;
+use mxfleet_cluster::duration::MINUTE;
 use mxfleet_cluster::{Cluster, OwnerId, State, UnixTime, domain_of};
 use parking_lot::Mutex;
 
@@ -18,10 +18,10 @@ use super::row::{Measure, Reason, Scope, Values};
 /// Each thread has a table of its own, unless there are more threads.
 const TABLES: usize = 16;
 
-/// The counts for a domain in one hour, while it had one customer.
+/// The counts for a domain in one minute, while it had one customer.
 struct Entry {
     owner: OwnerId,
-    hour: UnixTime,
+    minute: UnixTime,
     values: Values,
 }
 
@@ -51,35 +51,35 @@ impl Tally {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TABLES);
         let (name, owner) = row.unwrap_or_default();
-        let hour = wall_time().truncate(HOUR);
+        let minute = wall_time().truncate(MINUTE);
         let mut table = self.tables[TABLE.with(|index| *index)].lock();
         let last = table.get_mut(name).and_then(|entries| entries.last_mut());
-        match last.filter(|last| last.hour == hour && last.owner == owner) {
+        match last.filter(|last| last.minute == minute && last.owner == owner) {
             Some(last) => last.values.add(&values),
             None => {
-                let entry = Entry { owner, hour, values };
+                let entry = Entry { owner, minute, values };
                 table.entry(name.to_owned()).or_default().push(entry);
             }
         }
     }
 
-    /// Pass all counts since the last call to `add`, with the start of their hour in milliseconds.
+    /// Pass all counts since the last call to `add`, with the start of their minute in milliseconds.
     pub(super) fn take(&self, mut add: impl FnMut(Scope, UnixTime, &Values)) {
         let mut taken = Vec::new();
         for table in &self.tables {
             table.lock().retain(|name, entries| {
                 entries.retain(|entry| entry.values != Values::default());
-                for Entry { owner, hour, values } in entries.iter_mut() {
-                    taken.push((name.clone(), *owner, *hour, std::mem::take(values)));
+                for Entry { owner, minute, values } in entries.iter_mut() {
+                    taken.push((name.clone(), *owner, *minute, std::mem::take(values)));
                 }
                 !entries.is_empty()
             });
         }
-        for (name, owner, hour, values) in taken {
-            add(Scope::FLEET, hour, &values);
+        for (name, owner, minute, values) in taken {
+            add(Scope::FLEET, minute, &values);
             if !name.is_empty() {
-                add(Scope::of(owner, None), hour, &values);
-                add(Scope::of(owner, Some(&name)), hour, &values);
+                add(Scope::of(owner, None), minute, &values);
+                add(Scope::of(owner, Some(&name)), minute, &values);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The graphs of the statistics.
 
 use maud::{Markup, html};
+use mxfleet_admin::protocol::word;
 use mxfleet_admin::stats::{FleetStats, Period, Reason, StatsRow};
 use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::UnixTime;
@@ -16,7 +17,7 @@ pub(crate) fn traffic(stats: &FleetStats) -> Markup {
     html! {
         (incomplete(&stats.problems))
         @if is_idle {
-            (empty(&format!("No mail was counted in the last {}.", length(stats.period))))
+            (empty(&format!("No mail was counted in the last {}.", stats.period.label())))
         } @else {
             div .columns { (charts(stats)) }
         }
@@ -26,6 +27,7 @@ pub(crate) fn traffic(stats: &FleetStats) -> Markup {
 
 fn charts(stats: &FleetStats) -> Markup {
     let (each, tick) = match stats.period {
+        Period::Hour => ("minute", "%H:%M"),
         Period::Day => ("hour", "%H:%M"),
         Period::Month => ("day", "%-d %b"),
     };
@@ -77,17 +79,10 @@ fn color(reason: Reason) -> u8 {
     }
 }
 
-fn length(period: Period) -> &'static str {
-    match period {
-        Period::Day => "24 hours",
-        Period::Month => "30 days",
-    }
-}
-
-/// The name of the hour or day that begins at a time.
+/// The name of the minute, hour or day that begins at a time.
 pub fn interval(period: Period, start: UnixTime) -> String {
     match period {
-        Period::Day => moment(start),
+        Period::Hour | Period::Day => moment(start),
         Period::Month => day(start),
     }
 }
@@ -102,9 +97,9 @@ pub fn stats_gaps(stats: &FleetStats) -> Vec<String> {
 pub(crate) fn period_tabs(path: &str, period: Period) -> Markup {
     html! {
         nav .tabs aria-label="Period" {
-            @for (one, name) in [(Period::Day, "day"), (Period::Month, "month")] {
-                a href={ (path) "?period=" (name) } aria-current=[(one == period).then_some("true")]
-                    { (length(one)) }
+            @for one in Period::ALL {
+                a href={ (path) "?period=" (word(one)) }
+                    aria-current=[(one == period).then_some("true")] { (one.label()) }
             }
         }
     }

@@ -10,13 +10,13 @@ use mxfleet_admin::hosts::{HostCall, HostRow};
 use mxfleet_admin::operators::OperatorCall;
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
-use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
+use mxfleet_admin::stats::{FleetStats, StatsCall};
 use mxfleet_cluster::{MigrationStage, NotificationResult, State};
-use serde::Deserialize;
 
 use super::attention::{FleetSignals, Problem};
 use super::queues::Queues;
 use super::session::Session;
+use super::standing::Chosen;
 use super::{Console, Failure, Shown, hosts, page};
 use crate::components::mail::MailForm;
 use crate::components::{
@@ -28,21 +28,19 @@ pub(super) fn router() -> Router<Console> {
     Router::new().route("/", get(show))
 }
 
-/// The period of the graphs.
-#[derive(Deserialize)]
-struct Tab {
-    period: Option<String>,
-}
-
 /// `GET /`
-async fn show(session: Session, Query(search): Query<MailForm>, Query(tab): Query<Tab>) -> Shown {
+async fn show(
+    session: Session,
+    Query(search): Query<MailForm>,
+    Query(chosen): Query<Chosen>,
+) -> Shown {
     // Tickets have links from the time when this page was the search.
     if !search.is_empty() {
         return Ok(Redirect::to(&search.href("/mail", "")).into_response());
     }
-    let period = if tab.period.as_deref() == Some("month") { Period::Month } else { Period::Day };
+    let stats = chosen.stats(&session, StatsCall::default());
     let (stats, hosts, names, queues) = tokio::try_join!(
-        session.call::<FleetStats>(Call::Stats(StatsCall { period, ..StatsCall::default() })),
+        async { stats.await.map_err(|error| Failure::new(&session, &error)) },
         session.call::<Vec<HostRow>>(Call::Host(HostCall::List)),
         hosts::names(&session),
         Queues::load(&session, Scope::default()),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
+use mxfleet_admin::protocol::{ApiError, word};
 use mxfleet_admin::queue::Scope;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
@@ -147,16 +148,30 @@ impl Chosen {
         if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) }
     }
 
+    /// The figures of the chosen period. The default is 24 hours, unless they would show no more
+    /// than the last hour does, as in a new fleet or after a cutover.
+    pub(super) async fn stats(
+        &self,
+        session: &Session,
+        of: StatsCall,
+    ) -> Result<FleetStats, ApiError> {
+        let ask = |period| {
+            session.try_call::<FleetStats>(Call::Stats(StatsCall { period, ..of.clone() }))
+        };
+        if let Some(chosen) = Period::ALL.into_iter().find(|one| word(one) == self.period) {
+            return ask(chosen).await;
+        }
+        let (day, hour) = tokio::try_join!(ask(Period::Day), ask(Period::Hour))?;
+        let (total, recent) = (day.total(), hour.total());
+        let is_new = total.accepted > 0 && recent.accepted >= total.accepted;
+        Ok(if is_new { hour } else { day })
+    }
+
     /// The card with the graphs of the page at `path`.
     pub(super) async fn traffic(&self, session: &Session, path: &str, of: StatsCall) -> Markup {
-        let period = if self.period == "month" { Period::Month } else { Period::Day };
-        let stats = session.try_call::<FleetStats>(Call::Stats(StatsCall { period, ..of })).await;
-        let content = html! {
-            (period_tabs(path, period))
-            @match &stats {
-                Ok(stats) => { (traffic(stats)) }
-                Err(error) => { (alert(Level::Issue, &html! { (error.error) })) }
-            }
+        let content = match self.stats(session, of).await {
+            Ok(stats) => html! { (period_tabs(path, stats.period)) (traffic(&stats)) },
+            Err(error) => alert(Level::Issue, &html! { (error.error) }),
         };
         card("Traffic", &content)
     }

@@ -22,7 +22,7 @@ pub(super) async fn load(
 
 /// The totals of a period, and the number of messages that are queued now.
 pub(super) fn totals(stats: &FleetStats, period: Period, queued: u64) -> Markup {
-    let (total, period) = (stats.total(), words(period));
+    let (total, period) = (stats.total(), period.label());
     // Senders try again after a temporary rejection.
     let junk = total.rejected_total() - total.rejected.get(&Reason::Temporary).unwrap_or(&0);
     tiles(&[
@@ -31,11 +31,4 @@ pub(super) fn totals(stats: &FleetStats, period: Period, queued: u64) -> Markup 
         (&format!("Junk kept away in {period}"), junk),
         ("Queued now", queued),
     ])
-}
-
-fn words(period: Period) -> &'static str {
-    match period {
-        Period::Day => "24 hours",
-        Period::Month => "30 days",
-    }
 }

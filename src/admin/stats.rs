@@ -33,6 +33,9 @@ pub struct StatsCall {
     /// Only the mail for this domain, while its present customer had it
     #[arg(long, value_name = "NAME")]
     pub domain: Option<String>,
+    /// Only the mail that this host has handled; not with a customer or a domain
+    #[arg(long, value_name = "NAME")]
+    pub host: Option<String>,
 }
 
 /// Numbers of recipients. Mail that the fleet generates is not counted.
@@ -129,6 +132,12 @@ pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats>
             return Err(ApiError::no_such("domain", name, "domain list"));
         }
     }
+    if let Some(name) = &call.host {
+        if call.customer.is_some() || domain.is_some() {
+            return Err(ApiError::invalid("a host's mail is not counted by customer or domain"));
+        }
+        state.hosts().named(name).ok_or_else(|| ApiError::no_such("host", name, "host list"))?;
+    }
     Ok(gather(&admin.stats, &StatsCall { domain, ..call }).await)
 }
 
@@ -138,7 +147,12 @@ pub async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetSt
     let owner = |name| state.domains().get(name).map(|row| row.owner);
     let customer = call.customer.as_deref().map(|id| state.customers().owner(id));
     let owner = call.domain.as_deref().map(|name| owner(name).unwrap_or_default());
-    let subject = Subject { owner: customer.or(owner), domain: call.domain.clone() };
+    let host = call.host.as_deref().and_then(|name| state.hosts().named(name));
+    let subject = match (customer.or(owner), host) {
+        (Some(owner), _) => Subject::Customer { owner, domain: call.domain.clone() },
+        (None, Some(host)) => Subject::Host(host.id),
+        (None, None) => Subject::Fleet,
+    };
     let (scope, period) = (subject.scope(), call.period);
     let mut replies = hosts.ask(&StatsQuery::Rows { subject, period, now }, TIMEOUT).receiver;
     let mut answers = Vec::new();

@@ -27,11 +27,14 @@ pub struct StatsHandler {
 
 /// The mail that a graph is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Subject {
-    /// A customer; `None` stands for the fleet.
-    pub owner: Option<OwnerId>,
-    /// The name of one of its domains.
-    pub domain: Option<String>,
+pub enum Subject {
+    Fleet,
+    Host(HostId),
+    /// All mail of a customer, or that for one of its domains.
+    Customer {
+        owner: OwnerId,
+        domain: Option<String>,
+    },
 }
 
 /// A query to a host.
@@ -62,12 +65,22 @@ pub struct StatsAnswer {
 impl Subject {
     /// The scope of its rows.
     pub fn scope(&self) -> Scope {
-        self.owner.map_or(Scope::FLEET, |id| Scope::of(id, self.domain.as_deref()))
+        match self {
+            Self::Fleet => Scope::FLEET,
+            Self::Host(id) => Scope::of_host(*id),
+            Self::Customer { owner, domain } => Scope::of(*owner, domain.as_deref()),
+        }
     }
 
-    fn includes(&self, to: &Destination) -> bool {
-        to.relayed_domain().is_some_and(|name| self.domain.as_ref().is_none_or(|own| own == name))
-            && (self.owner.is_none() || self.owner == to.owner())
+    /// Whether it includes a queue on a host.
+    fn includes(&self, to: &Destination, host: Option<HostId>) -> bool {
+        to.relayed_domain().is_some_and(|name| match self {
+            Self::Fleet => true,
+            Self::Host(id) => host == Some(*id),
+            Self::Customer { owner, domain } => {
+                to.owner() == Some(*owner) && domain.as_ref().is_none_or(|own| own == name)
+            }
+        })
     }
 }
 
@@ -96,7 +109,8 @@ impl StatsHandler {
                 if scope != Scope::FLEET {
                     answer.rows.extend(self.stats.read(scope, period, now)?);
                 }
-                let queued = self.queue.destinations(|to| subject.includes(to));
+                let host = self.cluster.node_id();
+                let queued = self.queue.destinations(|to| subject.includes(to, host));
                 answer.queued = vec![(scope, queued.iter().map(|view| view.recipients).sum())];
             }
             StatsQuery::Sample => answer.queued = self.sample(),
@@ -124,7 +138,8 @@ impl StatsHandler {
                 .flat_map(|owner| [None, Some(to.domain())].map(|domain| Scope::of(owner, domain)));
             own.chain([Scope::FLEET]).for_each(|of| *sums.entry(of).or_default() += recipients);
         }
-        let mut sums: Vec<_> = sums.into_iter().collect();
+        let own = self.cluster.node_id().map(Scope::of_host).zip(sums.get(&Scope::FLEET).copied());
+        let mut sums: Vec<_> = sums.into_iter().chain(own).collect();
         sums.sort_unstable_by_key(|(_, recipients)| std::cmp::Reverse(*recipients));
         sums.truncate(SAMPLED_MAX);
         sums

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mxfleet_cluster::duration::{HOUR, MINUTE};
 use mxfleet_cluster::settings::FilterKind;
-use mxfleet_cluster::{OwnerId, UnixTime};
+use mxfleet_cluster::{HostId, OwnerId, UnixTime};
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -135,7 +135,16 @@ impl Scope {
 
     /// The mail of a customer, or that for a domain while it was this customer's.
     pub fn of(owner: OwnerId, domain: Option<&str>) -> Self {
-        let hash = digest(&SHA256, format!("{owner} {}", domain.unwrap_or("")).as_bytes());
+        Self::named(&format!("{owner} {}", domain.unwrap_or("")))
+    }
+
+    /// The mail that one host has handled.
+    pub fn of_host(host: HostId) -> Self {
+        Self::named(&format!("host {host}"))
+    }
+
+    fn named(name: &str) -> Self {
+        let hash = digest(&SHA256, name.as_bytes());
         Self(i64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default()))
     }
 }

@@ -75,8 +75,9 @@ impl Tally {
                 !entries.is_empty()
             });
         }
+        let host = self.cluster.node_id().map(Scope::of_host);
         for (name, owner, minute, values) in taken {
-            add(Scope::FLEET, minute, &values);
+            host.into_iter().chain([Scope::FLEET]).for_each(|scope| add(scope, minute, &values));
             if !name.is_empty() {
                 add(Scope::of(owner, None), minute, &values);
                 add(Scope::of(owner, Some(&name)), minute, &values);

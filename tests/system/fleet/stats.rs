@@ -118,6 +118,8 @@ fn each_customer_has_the_figures_of_its_own_mail() {
     assert_eq!(all["counted_since_ms"], Value::Null);
     for (words, counts, rejected) in [
         (&["--period", "month"][..], [13, 12, 1], [60, 6, 9]),
+        (&["--period", "hour"], [13, 12, 1], [60, 6, 9]),
+        (&["--host", "mx2"], [5, 4, 1], [20, 2, 3]),
         (&["--customer", "acme"], [7, 6, 1], [60, 0, 0]),
         (&["--customer", "bolt"], [6, 6, 0], [0, 6, 0]),
         (&["--domain", "acme.test"], [4, 3, 1], [60, 0, 0]),

@@ -16,7 +16,7 @@ pub(super) async fn load(
     domain: Option<&str>,
 ) -> (FleetStats, Queues) {
     let (customer, domain) = (Some(login.customer.id.clone()), domain.map(str::to_owned));
-    let call = StatsCall { period, customer, domain };
+    let call = StatsCall { period, customer, domain, host: None };
     tokio::join!(stats::gather(&shared.stats, &call), Queues::load(shared, login))
 }
 

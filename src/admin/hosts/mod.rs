@@ -12,6 +12,7 @@ use clap::Subcommand;
 use futures_util::future::OptionFuture;
 use mxfleet_cluster::duration::{millis, parse_duration};
 use mxfleet_cluster::{Fleet, HostCommand, HostId, MemberState, UnixTime};
+use mxfleet_service::doctor::{self, Machine};
 use mxfleet_service::health::HostHealth;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -156,6 +157,8 @@ pub struct HostRow {
     pub vote_waits_for: Option<String>,
     /// The mail in its queue, if it answers. Only `host show` asks for it.
     pub queue: Option<HostQueue>,
+    /// Its disk and certificates, if it answers. Only `host show` asks for them.
+    pub machine: Option<Machine>,
     /// Takeovers of the last day from or by this host. Only `host show` asks for them.
     pub takeovers: Vec<TakeoverRow>,
 }
@@ -270,10 +273,11 @@ async fn show(admin: &Admin, name: &str) -> Answer<HostRow> {
     let row = row.ok_or_else(|| ApiError::no_such("host", name, "host list"))?;
     let may_answer = row.answers != MemberState::Down;
     let queue = OptionFuture::from(may_answer.then(|| queue_of_host(admin, name)));
-    let (queue, copies) = tokio::join!(queue, admin.copies.status(&members));
+    let machine = OptionFuture::from(may_answer.then(|| doctor::machine(&admin.doctor, name)));
+    let (queue, machine, copies) = tokio::join!(queue, machine, admin.copies.status(&members));
     let takeovers = copies.takeovers.iter().filter(|one| one.from == name || one.by == name);
     let takeovers = takeovers.map(TakeoverRow::from).collect();
-    Ok(HostRow { queue: queue.flatten(), takeovers, ..row })
+    Ok(HostRow { queue: queue.flatten(), machine: machine.flatten(), takeovers, ..row })
 }
 
 fn parse_wait(text: &str) -> Result<u64, String> {

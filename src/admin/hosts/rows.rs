@@ -69,6 +69,7 @@ fn host_row(state: &State, members: &[Member], host: &Host, load: u64) -> HostRo
         drain,
         vote_waits_for,
         queue: None,
+        machine: None,
         takeovers: Vec::new(),
     }
 }

@@ -208,6 +208,11 @@ impl TlsIdentity {
         files.first_end.into_iter().chain(fleet.first_end).min()
     }
 
+    /// The certificates in use from the files of this host.
+    pub fn of_files(&self) -> Vec<CertificatePair> {
+        self.store.files.load().sources.iter().map(|(_, pair)| pair.clone()).collect()
+    }
+
     /// The certificate for connections to servers that ask for one.
     pub fn client_certificate(&self) -> Arc<dyn ResolvesClientCert> {
         Arc::clone(&self.store) as Arc<dyn ResolvesClientCert>

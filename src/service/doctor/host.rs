@@ -38,16 +38,24 @@ pub(super) async fn examine(parts: &Parts) -> Examination {
             "Check the terms of the list; most refuse public resolvers.",
         )
     };
-    let others: Vec<_> = (late.chain(room(parts)).chain(ports(parts)))
+    let others: Vec<_> = late
         .chain(found.problems.extract_if(.., |problem| problem.check == Check::Resolver))
         .filter(|new| problems.iter().all(|known| known.check != new.check))
         .collect();
     problems.extend(others);
     problems.extend(lists.unwrap_or_default().into_iter().map(list));
-    problems.extend(certificates(parts).into_iter().chain(clock(parts)));
+    problems.extend(quick_checks(parts));
     found.problems.extend(problems);
     found.problems.sort();
     found
+}
+
+/// The checks that wait for nothing, without what the health of the host already reports.
+pub(super) fn quick_checks(parts: &Parts) -> Vec<Problem> {
+    let known = parts.health.own().problems;
+    let is_new = |new: &Problem| known.iter().all(|known| known.check != new.check);
+    let found = room(parts).into_iter().chain(ports(parts)).filter(is_new);
+    found.chain(certificates(parts)).chain(clock(parts)).collect()
 }
 
 /// The checks that need DNS. Without a resolver, their findings would only mislead.
@@ -58,7 +66,7 @@ async fn with_resolver(parts: &Parts) -> Examination {
         (Ok(false) | Err(_), _) => Examination {
             problems: vec![Degraded.of(Check::Resolver, "no name server answers", RESOLVER)],
             omissions: vec!["addresses and routes, which need the resolver".to_owned()],
-            ports: None,
+            ..Examination::default()
         },
     }
 }

@@ -5,6 +5,7 @@
 //! later, or only for some senders.
 
 mod host;
+mod machine;
 mod outbound;
 mod port;
 
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+pub use self::machine::{Machine, OwnCertificate};
 use self::port::Ports;
 use crate::customers::mail::Mailer;
 use crate::health::{Check, Monitor, Problem, Severity};
@@ -75,6 +77,8 @@ pub enum DoctorQuery {
     Ports,
     /// Connect to the ports of another host.
     Connect(Ports),
+    /// Describe your machine.
+    Machine,
 }
 
 /// The answer of a host.
@@ -85,6 +89,7 @@ pub struct Examination {
     /// What was not checked, and why.
     pub omissions: Vec<String>,
     ports: Option<Ports>,
+    machine: Option<Machine>,
 }
 
 impl Examiner {
@@ -107,6 +112,7 @@ impl QueryHandler for Examiner {
                 host::examine(parts).await
             }
             DoctorQuery::Ports => Examination { ports: Ports::own(parts), ..nothing },
+            DoctorQuery::Machine => Examination { machine: Some(Machine::own(parts)), ..nothing },
             DoctorQuery::Connect(ports) => {
                 Examination { problems: ports.connect(&parts.client).await, ..nothing }
             }
@@ -128,6 +134,12 @@ pub async fn examine(doctor: &Doctor) -> Vec<NodeAnswer<Examination>> {
         }
     }
     hosts
+}
+
+/// The machine of a host; `None` if it does not answer.
+pub async fn machine(doctor: &Doctor, host: &str) -> Option<Machine> {
+    let mut answers = doctor.ask_host(host, &DoctorQuery::Machine, QUICK_TIMEOUT)?.all().await;
+    answers.pop()?.answer.ok()?.machine
 }
 
 /// What other hosts find at the ports of each one. A host without others connects to itself.

@@ -136,7 +136,7 @@ async fn routes(parts: &Parts, state: &State) -> Examination {
     Examination {
         problems: forbidden.into_iter().map(|it| Degraded.of(Check::Route, it, remedy)).collect(),
         omissions: Vec::from_iter((checked < total).then_some(late)),
-        ports: None,
+        ..Examination::default()
     }
 }
 

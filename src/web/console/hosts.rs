@@ -1,11 +1,10 @@
 //! Hosts and their MX names.
 
 use axum::Router;
-use axum::extract::Path;
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::call::Call;
-use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState, TakeoverRow};
+use mxfleet_admin::hosts::{DrainRow, DrainStep, HostCall, HostRow, ServiceState};
 use mxfleet_admin::names::{NameCall, NameRow};
 use mxfleet_admin::protocol::word;
 use mxfleet_cluster::{MemberState, NameStatus};
@@ -14,11 +13,11 @@ use mxfleet_service::health::{HostHealth, Severity};
 use super::session::Session;
 use super::{Console, Failure, Shown, page};
 use crate::components::{
-    Level, Table, alert, card, heading, number, progress, properties, query_value, status, time_of,
+    Level, Table, card, heading, progress, properties, query_value, status, time_of,
 };
 
 pub(super) fn router() -> Router<Console> {
-    Router::new().route("/hosts", get(list)).route("/hosts/{name}", get(show))
+    Router::new().route("/hosts", get(list))
 }
 
 pub(super) async fn names(session: &Session) -> Result<Vec<NameRow>, Failure> {
@@ -39,55 +38,6 @@ async fn list(session: Session) -> Shown {
         (card("MX names", &names_table().all(&names)))
     };
     Ok(page(&session, "Hosts", "/hosts", &content))
-}
-
-/// `GET /hosts/NAME`
-async fn show(session: Session, Path(name): Path<String>) -> Shown {
-    let host: HostRow = session.call(Call::Host(HostCall::Show { name })).await?;
-    let mut names = names(&session).await?;
-    names.retain(|row| host.names.contains(&row.name) || row.home == host.name);
-    let queue = html! {
-        @match &host.queue {
-            Some(queue) => {
-                (number(queue.messages))
-                @if queue.without_copy > 0 { ", " (number(queue.without_copy)) " without a copy" }
-            },
-            None => { "unknown, because it does not answer" },
-        }
-    };
-    let facts = properties(&[
-        ("Queued messages", queue),
-        ("Addresses", lines(&host.addresses)),
-        ("Delivers from", lines(&host.delivery_addresses)),
-        ("Zone", html! { (host.zone.as_deref().unwrap_or_default()) }),
-        ("Version", html! { (host.version) }),
-        ("Retired", host.retired.as_deref().map(time_of).unwrap_or_default()),
-    ]);
-    let takeovers = Table::<TakeoverRow>::new("Takeovers", "")
-        .column("Time", |row| time_of(&row.at))
-        .column("From", |row| html! { (row.from) })
-        .column("By", |row| html! { (row.by) })
-        .count("Messages", |row| row.messages)
-        .count("Possible duplicates", |row| row.possible_duplicates);
-    let (overall, words) = condition(&host);
-    let content = html! {
-        (heading(&[("/hosts", "Hosts")], &host.name, &status(overall, words)))
-        @for problem in host.health.iter().flat_map(|health| &health.problems) {
-            (alert(level(problem.severity), &html! {
-                p { strong { "Problem: " } (problem.cause) "." }
-                p { (problem.remedy) }
-            }))
-        }
-        @if let Some(what) = &host.vote_waits_for {
-            @let text = format!("Keep it running: it still votes, and waits for {what}.");
-            (alert(Level::Planned, &html! { (text) }))
-        }
-        @if let Some(row) = &host.drain { (card("Drain", &drain(row))) }
-        (card("Details", &facts))
-        (card("MX names", &names_table().all(&names)))
-        @if !host.takeovers.is_empty() { (card("Takeovers", &takeovers.all(&host.takeovers))) }
-    };
-    Ok(page(&session, &host.name, "/hosts", &content))
 }
 
 /// One word for the state of a host, its health, and whether it answers.
@@ -128,7 +78,7 @@ pub(super) fn table<'a>() -> Table<'a, HostRow> {
         .column("MX names", |host| lines(&host.names))
 }
 
-fn names_table<'a>() -> Table<'a, NameRow> {
+pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
     Table::<NameRow>::new("MX names", "There are no MX names.")
         .column("Name", |row| html! { (row.name) })
         .column("Status", |row| match row.state {
@@ -181,6 +131,6 @@ pub(super) fn drain(row: &DrainRow) -> Markup {
     ])
 }
 
-fn lines(values: &[impl ToString]) -> Markup {
+pub(super) fn lines(values: &[impl ToString]) -> Markup {
     html! { @for value in values { div { (value.to_string()) } } }
 }

@@ -11,6 +11,7 @@ mod customers;
 mod domains;
 mod done;
 mod forms;
+mod host;
 mod hosts;
 mod login;
 mod mail;
@@ -86,6 +87,7 @@ impl Console {
             .merge(blacklist::router())
             .merge(recipients::router())
             .merge(hosts::router())
+            .merge(host::router())
             .merge(audit::router())
             .layer(from_fn(done::once))
             .layer(map_response(private))

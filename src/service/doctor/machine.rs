@@ -1,0 +1,44 @@
+//! What a host knows about its machine without any test, for its page.
+
+use mxfleet_cluster::UnixTime;
+use mxfleet_inbound::connection::CertificatePair;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Parts, host};
+use crate::health::Problem;
+
+/// The disk and the certificates of a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Machine {
+    /// The free disk space that mail may use.
+    pub room_bytes: u64,
+    /// The certificates of its configuration file. It also has those of all MX names.
+    pub certificates: Vec<OwnCertificate>,
+    /// The findings of those checks of `doctor` that take no time.
+    pub findings: Vec<Problem>,
+}
+
+/// A certificate of one host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OwnCertificate {
+    /// The names that it is valid for.
+    pub names: Vec<String>,
+    /// When it expires: milliseconds since 1970, UTC.
+    #[serde(rename = "ends_at_ms")]
+    pub ends_at: Option<UnixTime>,
+}
+
+impl Machine {
+    pub(super) fn own(parts: &Parts) -> Self {
+        let certificate = |pair: CertificatePair| OwnCertificate {
+            names: pair.names,
+            ends_at: pair.ends.map(|ends| UnixTime::from_secs(ends.max(0).unsigned_abs())),
+        };
+        Self {
+            room_bytes: parts.health.local().parts.spool.room_bytes(),
+            certificates: parts.tls.of_files().into_iter().map(certificate).collect(),
+            findings: host::quick_checks(parts),
+        }
+    }
+}

@@ -95,6 +95,14 @@ impl<'a> Healths<'a> {
         }
     }
 
+    /// The domains whose mail waits unexpectedly, without their aliases.
+    pub(crate) fn with_problems(&self) -> impl Iterator<Item = &'a Domain> {
+        let deferred = self.deferred.iter().filter(|name| !self.incidents.contains_key(*name));
+        let names = self.incidents.keys().chain(deferred);
+        let rows = names.filter_map(|name| self.state.domains().get(name));
+        rows.filter(|domain| self.of(domain) <= Health::Deferred)
+    }
+
     /// The incident behind [`Health::Failing`].
     pub(crate) fn incident(&self, domain: &Domain) -> Option<&Incident<'a>> {
         self.incidents.get(domain.alias_of().unwrap_or(&domain.name))

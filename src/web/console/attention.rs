@@ -1,67 +1,27 @@
 //! What needs attention now, the worst first. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::html;
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::{AgreedTime, Notice, NoticeStatus, State, Upgrade};
+use mxfleet_cluster::{Notice, NoticeStatus, Upgrade};
 
-use super::hosts;
-use super::queues::{Queued, Queues};
-use crate::components::health::{Health, Healths};
-use crate::components::{Level, counted, mark, query_value, time};
+use super::problem::{FleetSignals, Problem, Side};
+use super::{causes, hosts};
+use crate::components::{Level, counted, query_value, time};
 
-/// Domains with problems that are listed, those with the most mail. The queue has all.
+/// Domains under attack that get a row each.
 const DOMAINS_MAX: usize = 8;
-
-/// What this host knows about the fleet.
-pub(super) struct FleetSignals<'a> {
-    pub(super) state: &'a State,
-    pub(super) now: AgreedTime,
-    /// Whether a quorum has confirmed the state lately.
-    pub(super) is_current: bool,
-    /// Whether the reader may see the operators.
-    pub(super) shows_tokens: bool,
-    pub(super) hosts: &'a [HostRow],
-    pub(super) names: &'a [NameRow],
-    pub(super) queues: &'a Queues,
-}
-
-pub(super) struct Problem {
-    level: Level,
-    title: String,
-    /// The page with the details.
-    href: String,
-    detail: Markup,
-}
-
-impl Problem {
-    fn new(level: Level, title: String, href: &str, detail: &str) -> Self {
-        Self { level, title, href: href.to_owned(), detail: html! { (detail) } }
-    }
-
-    pub(super) fn render(&self) -> Markup {
-        html! {
-            li {
-                (mark(self.level))
-                div {
-                    p { a href=(self.href) { strong { (self.title) } } }
-                    p .aside { (self.detail) }
-                }
-            }
-        }
-    }
-}
 
 impl FleetSignals<'_> {
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut all: Vec<Problem> = self.quorum().into_iter().collect();
-        all.extend(self.hosts.iter().filter_map(host));
+        all.extend(hosts_by_cause(self.hosts));
         all.extend(self.overload());
         all.extend(self.attacks());
-        all.extend(self.domains());
-        all.extend(self.names.iter().flat_map(name));
+        all.extend(causes::problems(self));
+        all.extend(names_by_cause(self.names));
         all.extend(self.mail());
         all.extend(self.notices());
         all.extend(self.upgrade());
@@ -109,7 +69,8 @@ impl FleetSignals<'_> {
         let title = "More domains are under a dictionary attack".to_owned();
         let rest = (!rest.is_empty())
             .then(|| Problem::new(Level::Reduced, title, "/domains", &rest.join(", ")));
-        domains.iter().take(DOMAINS_MAX).map(problem).chain(rest).collect()
+        let all = domains.iter().take(DOMAINS_MAX).map(problem).chain(rest);
+        all.map(|problem| Problem { side: Side::Senders, ..problem }).collect()
     }
 
     fn upgrade(&self) -> Option<Problem> {
@@ -118,7 +79,7 @@ impl FleetSignals<'_> {
             hosts => html! { "These hosts have the previous version: " (hosts.join(", ")) "." },
         };
         let (title, href) = ("An upgrade is unfinished".to_owned(), "/hosts".to_owned());
-        Some(Problem { level: Level::Reduced, title, href, detail })
+        Some(Problem { level: Level::Reduced, side: Side::Ours, title, href, detail })
     }
 
     /// The status page warns customers for as long as somebody forgets to resolve one.
@@ -130,39 +91,6 @@ impl FleetSignals<'_> {
         })
     }
 
-    fn domains(&self) -> Vec<Problem> {
-        let healths = Healths::new(self.state, self.now, self.queues.deferred());
-        let failing = self.state.incidents().open(self.now).into_iter().map(|one| one.domain);
-        let mut names: Vec<&str> = failing.chain(self.queues.deferred()).collect();
-        names.sort_unstable();
-        names.dedup();
-        let rows = names.into_iter().filter_map(|name| self.state.domains().get(name));
-        let mut rows: Vec<_> = rows.map(|domain| (healths.of(domain), domain)).collect();
-        rows.retain(|(health, _)| *health <= Health::Deferred);
-        rows.sort_by_cached_key(|(health, domain)| {
-            (*health == Health::Deferred, std::cmp::Reverse(self.queues.messages(&domain.name)))
-        });
-        let more = rows.split_off(rows.len().min(DOMAINS_MAX));
-        let problem = |(health, domain): (Health, &mxfleet_cluster::Domain)| {
-            let (incident, queued) = (healths.incident(domain), self.queues.rows.get(&domain.name));
-            let last_reply = queued.and_then(|Queued { reply, .. }| reply.as_deref());
-            let detail = html! {
-                (counted(self.queues.messages(&domain.name), "message")) " queued for customer "
-                a href={ "/customers/" (query_value(&domain.customer)) } { (domain.customer) }
-                @if let Some(incident) = incident { " since " (time(incident.since)) }
-                @if let Some(reply) = incident.map(|one| one.reply).or(last_reply) { ": " (reply) }
-            };
-            let title = format!("{}: {}", domain.name, health.words());
-            let href = format!("/domains/{}", query_value(&domain.name));
-            Problem { level: health.level(), title, href, detail }
-        };
-        let rest = more.first().map(|(health, _)| {
-            let title = format!("{} with problems", counted(more.len() as u64, "more domain"));
-            Problem::new(health.level(), title, "/domains?sort=status", "")
-        });
-        rows.into_iter().map(problem).chain(rest).collect()
-    }
-
     /// Tokens that a program still uses, and that expire soon or have expired.
     fn tokens(&self) -> impl Iterator<Item = Problem> {
         let now = self.now.time();
@@ -171,6 +99,7 @@ impl FleetSignals<'_> {
             let verb = if ends_at > now { "expires" } else { "expired" };
             token.is_used.then(|| Problem {
                 level: Level::Reduced,
+                side: Side::Ours,
                 title: format!("The token of {name} is in use, and needs to be replaced"),
                 href: format!("/audit?find={}", query_value(name)),
                 detail: html! {
@@ -188,24 +117,47 @@ impl FleetSignals<'_> {
         let held = "Such mail is not delivered until an operator releases it.";
         let unlisted = "No more of their recipients are blacklisted.";
         let kinds = [
-            (total.without_copy, "message", " without a copy", "/queue", lost),
-            (total.held, "held message", "", "/queue", held),
-            (frozen, "frozen domain", "", "/blacklist", unlisted),
+            (total.without_copy, "message", " without a copy", "/queue", lost, Side::Ours),
+            (total.held, "held message", "", "/queue", held, Side::Ours),
+            (frozen, "frozen domain", "", "/blacklist", unlisted, Side::Customer),
         ];
-        kinds.into_iter().filter(|(count, ..)| *count > 0).map(|(count, noun, more, href, why)| {
-            Problem::new(Level::Reduced, counted(count, noun) + more, href, why)
+        let kinds = kinds.into_iter().filter(|(count, ..)| *count > 0);
+        kinds.map(|(count, noun, more, href, why, side)| Problem {
+            side,
+            ..Problem::new(Level::Reduced, counted(count, noun) + more, href, why)
         })
     }
 }
 
+/// Hosts whose health has the same problem share a row.
+fn hosts_by_cause(rows: &[HostRow]) -> Vec<Problem> {
+    let (mut causes, mut all) = (BTreeMap::<_, (_, Vec<&str>)>::new(), Vec::new());
+    for row in rows {
+        let (level, words) = hosts::condition(row);
+        let problem = row.health.as_ref().and_then(|health| health.problems.first());
+        match problem.filter(|_| level != Level::Planned) {
+            Some(one) => {
+                causes.entry((words, &one.cause)).or_insert((level, vec![])).1.push(&row.name)
+            }
+            None => all.extend(host(row)),
+        }
+    }
+    all.extend(causes.into_iter().map(|((words, cause), (level, names))| {
+        let title = match names.as_slice() {
+            [name] => format!("Host {name} is {words}"),
+            names => format!("Hosts {} are {words}", names.join(", ")),
+        };
+        // The page of any of them has the remedy.
+        let href = format!("/hosts/{}", query_value(names[0]));
+        Problem::new(level, title, &href, &format!("The cause: {cause}."))
+    }));
+    all
+}
+
+/// A host that does not answer, or whose drain is late.
 fn host(row: &HostRow) -> Option<Problem> {
     let href = format!("/hosts/{}", query_value(&row.name));
     let (level, words) = hosts::condition(row);
-    let problem = row.health.as_ref().and_then(|health| health.problems.first());
-    if let Some(problem) = problem.filter(|_| level != Level::Planned) {
-        let detail = format!("The cause: {}.", problem.cause);
-        return Some(Problem::new(level, format!("Host {} is {words}", row.name), &href, &detail));
-    }
     if level == Level::Issue {
         let detail = match row.names.as_slice() {
             [] => "No MX name points to it.".to_owned(),
@@ -218,11 +170,18 @@ fn host(row: &HostRow) -> Option<Problem> {
     Some(Problem::new(Level::Reduced, title, &href, &format!("It waits for {}.", drain.waits_for)))
 }
 
-fn name(row: &NameRow) -> impl Iterator<Item = Problem> {
-    let faults =
-        [("DNS is out of sync", &row.dns_fault), ("no new certificate", &row.certificate_fault)];
-    faults.into_iter().filter_map(|(what, fault)| {
-        let title = format!("{}: {what}", row.name);
-        Some(Problem::new(Level::Reduced, title, "/hosts", fault.as_ref()?))
+fn names_by_cause(rows: &[NameRow]) -> impl Iterator<Item = Problem> {
+    let mut causes = BTreeMap::<_, Vec<&str>>::new();
+    for row in rows {
+        let faults = [
+            ("DNS is out of sync", &row.dns_fault),
+            ("no new certificate", &row.certificate_fault),
+        ];
+        for cause in faults.into_iter().filter_map(|(what, fault)| Some((what, fault.as_ref()?))) {
+            causes.entry(cause).or_default().push(&row.name);
+        }
+    }
+    causes.into_iter().map(|((what, fault), names)| {
+        Problem::new(Level::Reduced, format!("{}: {what}", names.join(", ")), "/hosts", fault)
     })
 }

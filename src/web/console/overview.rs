@@ -13,7 +13,7 @@ use mxfleet_admin::run_blocking;
 use mxfleet_admin::stats::{FleetStats, StatsCall};
 use mxfleet_cluster::{MigrationStage, NotificationResult, State};
 
-use super::attention::{FleetSignals, Problem};
+use super::problem::{FleetSignals, Problem};
 use super::queues::Queues;
 use super::session::Session;
 use super::standing::Chosen;

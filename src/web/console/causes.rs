@@ -1,0 +1,133 @@
+//! Groups the domains whose mail waits by the cause that they share. Pure.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+use mxfleet_cluster::{Cause, Domain, Route};
+
+use super::problem::{FleetSignals, Problem, Side};
+use super::queues::{customer_link, domain_link};
+use super::standing::domain_path;
+use crate::components::health::{Health, Healths};
+use crate::components::{counted, query_value, time};
+
+/// Causes that are listed, those with the most mail. The list of domains has all.
+const CAUSES_MAX: usize = 8;
+/// Domains that the row of a cause names.
+const NAMED_MAX: usize = 3;
+const ALL: &str = "/domains?status=problem";
+
+/// What the domains of one row have in common.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Shared<'a> {
+    /// These hosts of ours fail with many servers.
+    Hosts(Vec<&'a str>),
+    /// A route, or the name of a domain that is routed by its own MX records.
+    Server(String),
+}
+
+/// One row for each cause.
+pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
+    let FleetSignals { state, now, queues, .. } = *signals;
+    let healths = Healths::new(state, now, queues.deferred());
+    let mut groups = BTreeMap::<_, Vec<&Domain>>::new();
+    for domain in healths.with_problems() {
+        let shared = match (healths.incident(domain), &domain.route) {
+            (Some(one), _) if one.cause == Cause::Host => Shared::Hosts(one.failing.clone()),
+            (_, Route::Mx) => Shared::Server(domain.name.clone()),
+            (_, route) => Shared::Server(route.to_string()),
+        };
+        groups.entry(shared).or_default().push(domain);
+    }
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    for (_, domains) in &mut groups {
+        domains.sort_by_cached_key(|one| (healths.of(one), Reverse(queues.messages(&one.name))));
+    }
+    // No group is empty, and its first domain is its worst.
+    groups.sort_by_cached_key(|(shared, domains)| {
+        let is_minor = healths.of(domains[0]) == Health::Deferred;
+        (matches!(shared, Shared::Server(_)), is_minor, Reverse(messages(signals, domains)))
+    });
+    let more = groups.split_off(groups.len().min(CAUSES_MAX));
+    let rest = more.first().map(|(_, worst)| {
+        let count = more.iter().map(|(_, domains)| domains.len() as u64).sum();
+        let title = format!("{} with problems", counted(count, "more domain"));
+        Problem {
+            side: Side::Unknown,
+            ..Problem::new(healths.of(worst[0]).level(), title, ALL, "")
+        }
+    });
+    let rows = groups.iter().map(|(shared, domains)| row(signals, &healths, shared, domains));
+    rows.chain(rest).collect()
+}
+
+fn messages(signals: &FleetSignals<'_>, domains: &[&Domain]) -> u64 {
+    domains.iter().map(|domain| signals.queues.messages(&domain.name)).sum()
+}
+
+fn row(
+    signals: &FleetSignals<'_>,
+    healths: &Healths<'_>,
+    shared: &Shared<'_>,
+    domains: &[&Domain],
+) -> Problem {
+    let worst = domains[0];
+    let (health, incident) = (healths.of(worst), healths.incident(worst));
+    let (title, href) = match (shared, domains) {
+        (Shared::Hosts(hosts), _) => {
+            (format!("{} cannot deliver to many servers", hosts.join(", ")), ALL.to_owned())
+        }
+        (Shared::Server(_), [one]) => {
+            (format!("{}: {}", one.name, health.words()), domain_path(&one.name))
+        }
+        (Shared::Server(route), _) => {
+            let href = format!("{ALL}&find={}", query_value(first_server(&worst.route)));
+            (format!("{route}: {}", health.words()), href)
+        }
+    };
+    let side = match incident.map(|one| one.cause) {
+        Some(Cause::Host) => Side::Ours,
+        Some(Cause::Server) => Side::Customer,
+        Some(Cause::Path) | None => Side::Unknown,
+    };
+    let last_reply = signals.queues.rows.get(&worst.name).and_then(|row| row.reply.as_deref());
+    let since = domains.iter().filter_map(|one| Some(healths.incident(one)?.since)).min();
+    let detail = html! {
+        (counted(messages(signals, domains), "message")) " queued for " (affected(domains))
+        @if let Some(since) = since { " since " (time(since)) }
+        @if let Some(one) = incident.filter(|one| one.cause == Cause::Path) {
+            ", only on " (one.failing.join(", "))
+        }
+        @if let Some(reply) = incident.map(|one| one.reply).or(last_reply) { ": " (reply) }
+    };
+    Problem { level: health.level(), side, title, href, detail }
+}
+
+/// What finds the domains with this route in their list.
+fn first_server(route: &Route) -> &str {
+    match route {
+        Route::Servers(servers) => servers.first().map_or("", |server| &server.host),
+        Route::MxOf { name, .. } | Route::Alias(name) => name,
+        Route::Mx => "",
+    }
+}
+
+fn affected(domains: &[&Domain]) -> Markup {
+    let customers: BTreeSet<&str> = domains.iter().map(|one| one.customer.as_str()).collect();
+    let more = domains.len().saturating_sub(NAMED_MAX) as u64;
+    html! {
+        @if domains.len() > 1 {
+            @for (at, one) in domains.iter().take(NAMED_MAX).enumerate() {
+                @if at > 0 { ", " }
+                (domain_link(&one.name))
+            }
+            @if more > 0 { " and " (counted(more, "more domain")) }
+            " of "
+        }
+        @match customers.first().filter(|_| customers.len() == 1) {
+            Some(id) => { "customer " (customer_link(id)) },
+            None => { (counted(customers.len() as u64, "customer")) },
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! A row of "Needs attention", and what such rows are made from.
+
+use maud::{Markup, html};
+use mxfleet_admin::hosts::HostRow;
+use mxfleet_admin::names::NameRow;
+use mxfleet_cluster::{AgreedTime, State};
+
+use super::queues::Queues;
+use crate::components::{Level, mark};
+
+/// What this host knows about the fleet.
+pub(super) struct FleetSignals<'a> {
+    pub(super) state: &'a State,
+    pub(super) now: AgreedTime,
+    /// Whether a quorum has confirmed the state lately.
+    pub(super) is_current: bool,
+    /// Whether the reader may see the operators.
+    pub(super) shows_tokens: bool,
+    pub(super) hosts: &'a [HostRow],
+    pub(super) names: &'a [NameRow],
+    pub(super) queues: &'a Queues,
+}
+
+/// Who can end a problem.
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Ours,
+    Customer,
+    Senders,
+    /// The hosts disagree about a server, or have not compared their findings yet.
+    Unknown,
+}
+
+impl Side {
+    fn words(self) -> &'static str {
+        match self {
+            Self::Ours => "Our side",
+            Self::Customer => "Customer's side",
+            Self::Senders => "Senders' side",
+            Self::Unknown => "Either side",
+        }
+    }
+}
+
+pub(super) struct Problem {
+    pub(super) level: Level,
+    pub(super) side: Side,
+    pub(super) title: String,
+    /// The page with the details.
+    pub(super) href: String,
+    pub(super) detail: Markup,
+}
+
+impl Problem {
+    /// A problem on our side.
+    pub(super) fn new(level: Level, title: String, href: &str, detail: &str) -> Self {
+        Self { level, side: Side::Ours, title, href: href.to_owned(), detail: html! { (detail) } }
+    }
+
+    pub(super) fn render(&self) -> Markup {
+        html! {
+            li {
+                (mark(self.level))
+                div {
+                    p {
+                        a href=(self.href) { strong { (self.title) } }
+                        " " span .side { (self.side.words()) }
+                    }
+                    p .aside { (self.detail) }
+                }
+            }
+        }
+    }
+}

@@ -7,13 +7,15 @@ use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::blacklist::{BlacklistCall, BlacklistEntryRow, RejectionRow};
 use mxfleet_admin::call::Call;
+use mxfleet_admin::domains::DomainCall;
 use mxfleet_admin::explain::{ExplainCall, Explanation};
 use mxfleet_admin::protocol::{ApiError, Changed};
 use serde::Deserialize;
 
 use super::queues::domain_link;
 use super::session::Session;
-use super::{Console, Shown, page};
+use super::standing::{customer_path, offer, related};
+use super::{Console, Failure, Shown, page};
 use crate::components::{
     Field, Level, Table, alert, card, heading, properties, query_value, time_of,
 };
@@ -52,8 +54,7 @@ async fn show(session: Session, Query(Wanted { address }): Query<Wanted>) -> Sho
 async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
     let show = BlacklistCall::Show { address: address.to_owned() };
     let entry: BlacklistEntryRow = session.try_call(Call::Blacklist(show)).await?;
-    let explain = ExplainCall::Rcpt { address: address.to_owned(), from: None, client: None };
-    let explained: Explanation = session.try_call(Call::Explain(explain)).await?;
+    let explained = explain(session, address).await?;
     let remove = Call::Blacklist(BlacklistCall::Remove { address: address.to_owned() });
     let rejections = Table::<&RejectionRow>::new("Rejections", "")
         .column("Time", |row| time_of(&row.at))
@@ -64,6 +65,7 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
         (card(&entry.address, &html! {
             (verdict(&entry, &explained))
             div .actions {
+                (remedy(session, address, &explained))
                 @if session.may(&remove) { (buttons(&entry, &explained)) }
                 a href={ "/mail?to=" (query_value(&entry.address)) } { "Find its mail" }
             }
@@ -72,6 +74,59 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
             (card("Rejections by its server", &rejections.all(&newest_first)))
         }
     })
+}
+
+async fn explain(session: &Session, address: &str) -> Result<Explanation, ApiError> {
+    let call = ExplainCall::Rcpt { address: address.to_owned(), from: None, client: None };
+    session.try_call(Call::Explain(call)).await
+}
+
+/// Why a check rejects a recipient. The replies of the other checks explain themselves.
+fn reason(check: &str) -> Option<&'static str> {
+    Some(match check {
+        "served_domain" => "Its domain belongs to no customer.",
+        "customer_active" => "Its customer is suspended.",
+        "blacklist" => {
+            "It is blacklisted, because the customer's server has rejected it too often."
+        }
+        "recipient_list" => "It is not on the recipient list of its domain.",
+        "callout" => "We have asked the customer's server, which does not know it.",
+        "role_address" => "Nobody reads this address, because service.operators is not set.",
+        _ => return None,
+    })
+}
+
+/// What ends a rejection that the blacklist has not caused.
+fn remedy(session: &Session, address: &str, explained: &Explanation) -> Markup {
+    let state = session.admin.cluster.view();
+    let domain = explained.domain.as_deref().and_then(|name| state.domains().get(name));
+    match (explained.check.as_str(), domain) {
+        ("served_domain", _) => {
+            let add = Call::Domain(DomainCall::Add(Default::default()));
+            offer(session, &add, "/add-domain", "Add a domain")
+        }
+        ("customer_active", Some(domain)) => {
+            related(session, &customer_path(&domain.customer), "Open the customer")
+        }
+        _ if listing(session, explained).is_some_and(|call| session.may(&call)) => {
+            button(address, "list", "Add to the recipient list")
+        }
+        _ => html! {},
+    }
+}
+
+/// The call that adds a recipient to the list that lacks it. An alias without a list of its own
+/// uses that of its target.
+fn listing(session: &Session, explained: &Explanation) -> Option<Call> {
+    let state = session.admin.cluster.view();
+    let domain = state.domains().get(explained.domain.as_deref()?)?;
+    let (local, _) = explained.recipient.as_deref()?.rsplit_once('@')?;
+    let target = domain.alias_of().filter(|_| state.recipients().list(&domain.name).is_none());
+    let (name, add) = (target.unwrap_or(&domain.name).to_owned(), vec![local.to_owned()]);
+    let call = DomainCall::Recipients { name, add, remove: vec![], entries: None, force: false };
+    // In a list, an asterisk would admit other recipients, too, and a number sign begins a comment.
+    (explained.check == "recipient_list" && !local.contains(['*', '#']))
+        .then_some(Call::Domain(call))
 }
 
 fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
@@ -88,7 +143,10 @@ fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
         }
     };
     html! {
-        (alert(level, &html! { (words) }))
+        (alert(level, &html! {
+            strong { (words) }
+            @if let Some(why) = reason(&explained.check).filter(|_| !explained.accepted) { " " (why) }
+        }))
         (properties(&[
             ("Our reply", html! { (explained.reply) }),
             ("Domain", explained.domain.as_deref().map(domain_link).unwrap_or_default()),
@@ -135,13 +193,20 @@ async fn change(session: Session, request: Request) -> Shown {
     let Change { address, action } = session.fields(request).await?;
     let path = format!("/recipients?address={}", query_value(&address));
     let call = match action.as_str() {
+        "list" => {
+            let explained = explain(&session, &address).await;
+            listing(&session, &explained.map_err(|error| Failure::new(&session, &error))?)
+        }
         "allow" => {
             let reason = format!("allowed by {}", session.operator.name);
-            BlacklistCall::Allow { address, reason, until: None }
+            Some(Call::Blacklist(BlacklistCall::Allow { address, reason, until: None }))
         }
-        "disallow" => BlacklistCall::Disallow { address },
-        _ => BlacklistCall::Remove { address },
+        "disallow" => Some(Call::Blacklist(BlacklistCall::Disallow { address })),
+        _ => Some(Call::Blacklist(BlacklistCall::Remove { address })),
     };
-    session.call::<Changed>(Call::Blacklist(call)).await?;
+    // There is none if the reason has changed meanwhile. The page then shows the new one.
+    if let Some(call) = call {
+        session.call::<Changed>(call).await?;
+    }
     Ok(Redirect::to(&path).into_response())
 }

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use mxfleet_base::smtp::{Address, canned, command};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{State, UnixTime, domain_of};
-use mxfleet_delivery::route::ServerAt;
+use mxfleet_delivery::route::{RouteFailure, ServerAt};
 use mxfleet_inbound::filter::blocked_by_rules;
 use mxfleet_inbound::policy::Decision;
 use schemars::JsonSchema;
@@ -99,12 +99,12 @@ pub(super) async fn replay(admin: &Admin, envelopes: &[Envelope]) -> Answer<Vec<
 
 async fn servers(admin: &Admin, domain: &str, until: Instant) -> Vec<Server> {
     let server = |ServerAt { name, addresses }| {
-        let problem = addresses.as_ref().err().map(ToString::to_string);
+        let problem = addresses.as_ref().err().map(RouteFailure::for_operators);
         Server { name, addresses: addresses.unwrap_or_default(), problem }
     };
     let problem = match timeout_at(until, admin.router.servers(domain)).await {
         Ok(Ok(found)) => return found.into_iter().map(server).collect(),
-        Ok(Err(failure)) => failure.to_string(),
+        Ok(Err(failure)) => failure.for_operators(),
         Err(_) => "the name servers did not answer in time".to_owned(),
     };
     vec![Server { problem: Some(problem), ..Server::default() }]

@@ -109,7 +109,7 @@ pub struct Failure {
 impl Failure {
     /// A failure without a reply.
     pub fn new(stage: Stage, cause: Cause, status: Enhanced, text: impl Into<String>) -> Self {
-        Self { stage, cause, status, reply: None, text: text.into() }
+        Self { stage, cause, status, reply: None, text: without_errno(text.into()) }
     }
 
     /// A reply that does not accept.
@@ -157,6 +157,7 @@ impl fmt::Display for Failure {
         let tls = if *cause == Cause::BrokenOverTls { " over TLS" } else { "" };
         match (stage, cause) {
             _ if !cause.is_broken() => f.write_str(text),
+            (Stage::Connect, Cause::Refused) => f.write_str(text),
             (Stage::FinalDot, Cause::Garbled) => {
                 write!(f, "{TWICE}, since the reply to it is unclear: {text}")
             }
@@ -164,6 +165,17 @@ impl fmt::Display for Failure {
             _ => write!(f, "{text}{tls} (at {stage})"),
         }
     }
+}
+
+/// A text without the numbers that Rust appends to errors of the system, as in `Connection refused
+/// (os error 111)`. Customers and senders read these texts.
+pub fn without_errno(mut text: String) -> String {
+    while let Some((before, rest)) = text.split_once(" (os error ")
+        && let Some((_, after)) = rest.split_once(')')
+    {
+        text = format!("{before}{after}");
+    }
+    text
 }
 
 /// The server's enhanced code with the class of its reply code. If there is none, the code that
@@ -221,5 +233,17 @@ impl Response {
             Self::Failed(failure) => failure.text.clone(),
             Self::NotTried => "the server closed the connection".to_owned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_system_has_no_number() {
+        let error = std::io::Error::from_raw_os_error(111);
+        let failure = Failure::broken(Stage::Connect, Cause::Refused, format!("{error}; {error}"));
+        assert_eq!(failure.text, "Connection refused; Connection refused");
     }
 }

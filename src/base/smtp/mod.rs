@@ -30,7 +30,7 @@ pub use command::Command;
 pub use date::date;
 pub use destination::Destination;
 pub use envelope::{BodyType, Envelope, HeaderFields, Origin, Ret, ReversePath};
-pub use failure::{Cause, Failure, FailureKind, Response};
+pub use failure::{Cause, Failure, FailureKind, Response, without_errno};
 pub use generated::{DsnKind, Generated, GeneratedKind, OperatorMail};
 pub use insertion::{Inserter, Insertion};
 pub use parse::{Garbage, ReplyParser};

@@ -78,13 +78,10 @@ pub enum RouteFailure {
     NoAddress(String),
     /// DNS has only addresses outside the public Internet. They are not named, because a customer
     /// could look up our internal names that way.
-    #[error(
-        "{0} has no public address, and its network is not in this relay's \
-         delivery.allowed_networks"
-    )]
+    #[error("{0} has no public address, and this relay may not deliver into its network")]
     NotPublic(String),
     /// The host is limited to one version of IP, and the server has only the other.
-    #[error("{0} has no address of the IP version in this relay's delivery.inet_protocols")]
+    #[error("{0} has no address of the IP version that this relay uses")]
     OtherProtocol(String),
 }
 
@@ -103,6 +100,32 @@ impl RouteFailure {
             | Self::OtherProtocol(_)
             | Self::NotPublic(_) => Enhanced(4, 4, 4),
         }
+    }
+
+    /// The option of this host that rules out the server's addresses, if that is the failure.
+    fn option(&self) -> Option<&'static str> {
+        match self {
+            Self::NotPublic(_) => Some("delivery.allowed_networks"),
+            Self::OtherProtocol(_) => Some("delivery.inet_protocols"),
+            Self::NotServed(_)
+            | Self::EarlierOwner(_)
+            | Self::NoSubdomain(_)
+            | Self::NullMx
+            | Self::LoopsBack
+            | Self::RouteLoopsBack(_)
+            | Self::Dns(_)
+            | Self::NoAddress(_) => None,
+        }
+    }
+
+    /// The description with the option to change. `Display` is for customers and senders.
+    pub fn for_operators(&self) -> String {
+        self.option().map_or_else(|| self.to_string(), |option| format!("{self} ({option})"))
+    }
+
+    /// Whether the route leads to a server that this host will not use.
+    pub fn is_forbidden(&self) -> bool {
+        self.is_loop() || self.option().is_some()
     }
 
     /// Whether the mail would come back to the fleet.

@@ -167,7 +167,8 @@ async fn only_operators_can_lead_mail_into_a_private_network() {
         [("mx", "mail.acme.test."), ("mx", "10.0.0.5."), ("mail.acme.test:25", "mail.acme.test.")]
     {
         let failure = hops(route, &zones(host, private())).await.unwrap_err();
-        assert!(failure.to_string().contains("delivery.allowed_networks"), "{failure}");
+        assert!(failure.for_operators().contains("delivery.allowed_networks"), "{failure}");
+        assert!(!failure.to_string().contains("delivery."), "{failure}");
         assert_eq!(failure.dsn().0, 4);
     }
     let mixed = zones("mail.acme.test.", vec![a("10.0.0.5"), a("10.1.0.5")]);

@@ -115,7 +115,7 @@ impl NoBounce {
             Self::NotRequested => "the sender requested none",
             Self::NotCustomer => "the sender's domain is not a customer's",
             Self::NotAuthentic => "the sender passes neither SPF nor DKIM",
-            Self::BudgetExceeded => "bounce.budget is exceeded for the sender's domain",
+            Self::BudgetExceeded => "the sender's domain has used up its budget of bounces",
             Self::NotStored => "it could not be stored",
         }
     }

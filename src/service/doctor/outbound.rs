@@ -119,7 +119,8 @@ async fn routes(parts: &Parts, state: &State) -> Examination {
     let (total, mut checked, mut forbidden) = (names.len(), 0, Vec::new());
     let look = |name: String| async move {
         let why = parts.router.hops(&Destination::of(state, &name)).await.err();
-        why.filter(is_forbidden).map(|why| format!("it cannot deliver mail for {name}: {why}"))
+        let why = why.filter(RouteFailure::is_forbidden)?.for_operators();
+        Some(format!("it cannot deliver mail for {name}: {why}"))
     };
     let lookups = stream::iter(names).map(look).buffer_unordered(LOOKUPS_MAX);
     let mut lookups = pin!(lookups.take_until(sleep(CHECK_TIMEOUT)));
@@ -137,20 +138,5 @@ async fn routes(parts: &Parts, state: &State) -> Examination {
         problems: forbidden.into_iter().map(|it| Degraded.of(Check::Route, it, remedy)).collect(),
         omissions: Vec::from_iter((checked < total).then_some(late)),
         ..Examination::default()
-    }
-}
-
-fn is_forbidden(failure: &RouteFailure) -> bool {
-    match failure {
-        RouteFailure::NotPublic(_)
-        | RouteFailure::OtherProtocol(_)
-        | RouteFailure::LoopsBack
-        | RouteFailure::RouteLoopsBack(_) => true,
-        RouteFailure::NotServed(_)
-        | RouteFailure::EarlierOwner(_)
-        | RouteFailure::NoSubdomain(_)
-        | RouteFailure::NullMx
-        | RouteFailure::Dns(_)
-        | RouteFailure::NoAddress(_) => false,
     }
 }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use clap::ValueEnum;
-use mxfleet_base::smtp::is_unprintable;
+use mxfleet_base::smtp::{is_unprintable, without_errno};
 use mxfleet_delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -123,7 +123,7 @@ impl Finding {
     pub fn new(details: Details, grade: Option<Grade>, text: &str) -> Self {
         let plain =
             text.chars().take(TEXT_LENGTH_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
-        Self { grade, text: plain.collect(), details }
+        Self { grade, text: without_errno(plain.collect()), details }
     }
 }
 

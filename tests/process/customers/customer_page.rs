@@ -12,7 +12,7 @@ fn invalid_requests_and_links_get_a_plain_message() {
     let page = see(&node, "/customer");
     assert!(page.contains("Login links cannot be sent") && !page.contains("<form"), "{page}");
     let (status, page) = post(&node, "/customer", "of=acme.test");
-    assert_eq!((status, page.contains("site.url")), (503, true), "{page}");
+    assert_eq!((status, page.contains("is not configured")), (503, true), "{page}");
     let printed = node.json(&["customer", "link", "acme"]);
     assert!(printed["link"].as_str().unwrap().starts_with("/customer/"), "{printed}");
     let good = printed["link"].as_str().unwrap().to_owned();

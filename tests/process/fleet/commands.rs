@@ -55,7 +55,7 @@ fn a_change_beyond_the_budget_is_refused_before_it_is_proposed() {
     std::fs::write(&file, lines.join("\n")).unwrap();
     let done =
         node.try_admin(&["domain", "set", "acme.test", "--recipients", file.to_str().unwrap()]);
-    assert_fails(&done, "customer.budget_mib");
+    assert_fails(&done, "its budget of 1 MiB");
     // The state machine records all that it refuses.
     assert!(!node.admin(&["cluster", "audit"]).contains("recipients"));
 }

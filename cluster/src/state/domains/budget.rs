@@ -57,8 +57,7 @@ impl Budgets {
         let what = "the domains, sender rules and recipient lists";
         if exceeds(self.used(customer), self.budget_mib) {
             return Err(CommandError::OverBudget(format!(
-                "{what} of customer {customer} would take more than {} MiB (setting \
-                 customer.budget_mib)",
+                "{what} of customer {customer} would exceed its budget of {} MiB",
                 self.budget_mib
             )));
         }

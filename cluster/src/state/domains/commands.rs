@@ -83,7 +83,7 @@ fn add(state: &mut State, at: u64, row: &Domain) -> Outcome {
         return Err(CommandError::conflict(why));
     }
     if state.settings.service_domain() == Some(name) {
-        let why = format!("{name} is the service's own domain (setting service.domain)");
+        let why = format!("{name} is the service's own domain");
         return Err(CommandError::conflict(why));
     }
     put(state, at, row.clone())

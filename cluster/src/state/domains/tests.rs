@@ -158,7 +158,7 @@ fn rows_and_lists_share_the_budget_of_their_customer_also_after_a_snapshot() {
     state.parts().for_each(|part| restored.restore(part));
     for state in [&mut state, &mut restored] {
         let refusal = apply(state, DomainCommand::Add(large.clone())).unwrap_err();
-        assert!(refusal.ends_with("1 MiB (setting customer.budget_mib)"), "{refusal}");
+        assert!(refusal.ends_with("its budget of 1 MiB"), "{refusal}");
         assert!(state.domains().get("large.test").is_none());
         remove(state, "acme.test").unwrap();
         apply(state, DomainCommand::Add(large.clone())).unwrap();

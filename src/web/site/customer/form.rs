@@ -95,12 +95,12 @@ fn recipient(text: &str) -> Option<Recipient> {
 fn obstacle(shared: &Shared) -> Option<Refused> {
     let tables = shared.cluster.view();
     if tables.settings().get(settings::site::URL).is_none() {
-        let why = "Login links cannot be sent, because the address of this site is not configured \
-                   (site.url). Please contact the operators.";
+        let why = "Login links cannot be sent, because the address of this site is not configured. \
+                   Please contact the operators.";
         return Some((StatusCode::SERVICE_UNAVAILABLE, why));
     }
     if !are_notifications_on(&tables) {
-        let why = "This service does not send login links at the moment (service.notifications). \
+        let why = "This service does not send login links at the moment. \
                    Please contact the operators.";
         return Some((StatusCode::SERVICE_UNAVAILABLE, why));
     }

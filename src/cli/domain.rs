@@ -169,6 +169,7 @@ fn server(domain: &DomainRow) -> String {
             ProblemKind::Down => "down",
             ProblemKind::RejectsRelay => "rejects us",
             ProblemKind::RejectsRecipients => "rejects all recipients",
+            ProblemKind::Forbidden => "address not allowed",
             ProblemKind::Loop => "mail loop",
             ProblemKind::Slow => "slow",
             ProblemKind::Incompatible => "lacks TLS or XCLIENT",

@@ -39,6 +39,8 @@ pub enum Cause {
     Loop = 9,
     /// This host: its disk, its operator, or a setting.
     Local = 10,
+    /// The configuration of this host rules out all addresses of the server.
+    Forbidden = 11,
 }
 
 impl Cause {
@@ -57,6 +59,7 @@ impl Cause {
             Route,
             Loop,
             Local,
+            Forbidden,
         ]
         .into_iter()
         .find(|cause| *cause as u8 == number)
@@ -73,7 +76,8 @@ impl Cause {
             | Self::Unsupported
             | Self::Route
             | Self::Loop
-            | Self::Local => false,
+            | Self::Local
+            | Self::Forbidden => false,
         }
     }
 }

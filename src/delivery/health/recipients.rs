@@ -169,6 +169,7 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
 pub(crate) fn problem_kind(failure: &Failure) -> ProblemKind {
     match &failure.reply {
         None if failure.cause == Cause::Loop => ProblemKind::Loop,
+        None if failure.cause == Cause::Forbidden => ProblemKind::Forbidden,
         None if matches!(failure.cause, Cause::Tls | Cause::Unsupported) => {
             ProblemKind::Incompatible
         }

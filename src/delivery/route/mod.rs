@@ -136,7 +136,11 @@ impl RouteFailure {
 
 impl From<&RouteFailure> for Failure {
     fn from(failure: &RouteFailure) -> Self {
-        let cause = if failure.is_loop() { Cause::Loop } else { Cause::Route };
+        let cause = match failure.option() {
+            Some(_) => Cause::Forbidden,
+            None if failure.is_loop() => Cause::Loop,
+            None => Cause::Route,
+        };
         Self::new(Stage::Queue, cause, failure.dsn(), failure.to_string())
     }
 }

@@ -29,7 +29,9 @@ pub(super) fn started<'a>(
     }
     let is_due = |incident: &Incident<'_>| {
         let times = match (incident.cause, incident.kind) {
-            (Cause::Path, ProblemKind::Down | ProblemKind::Slow) => NOTIFY_AFTER_PATH,
+            (Cause::Path, ProblemKind::Down | ProblemKind::Forbidden | ProblemKind::Slow) => {
+                NOTIFY_AFTER_PATH
+            }
             // Some of our addresses are not allowed.
             (Cause::Path, _) | (Cause::Server | Cause::Host, _) => NOTIFY_AFTER,
         };

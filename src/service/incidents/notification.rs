@@ -58,6 +58,7 @@ pub fn words(kind: ProblemKind) -> &'static str {
         ProblemKind::RejectsRecipients => "the server rejects all recipients",
         ProblemKind::Slow => "the server is very slow",
         ProblemKind::Incompatible => "the server lacks a required feature",
+        ProblemKind::Forbidden => "the server has no address that we can use",
         ProblemKind::Loop => "the mail is routed back to us",
     }
 }

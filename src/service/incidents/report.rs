@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    AgreedTime, Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ProblemKind,
-    ServerReport, State, UnixTime,
+    AgreedTime, Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ServerReport,
+    State, UnixTime,
 };
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::queue::Silence;
@@ -77,9 +77,8 @@ impl IncidentReporter {
         checks.collect();
         checks.doubted.retain(|domain| open.iter().any(|incident| incident.domain == domain));
         // A connection shows nothing about later steps of the dialog.
-        let is_checked = |one: &&Incident<'_>| {
-            one.kind == ProblemKind::Down || checks.doubted.contains(one.domain)
-        };
+        let is_checked =
+            |one: &&Incident<'_>| one.kind.is_unreachable() || checks.doubted.contains(one.domain);
         let is_unknown = |incident: &&Incident<'_>| match findings.get(incident.domain) {
             None => true,
             Some(Finding::Works { at } | Finding::Greets { at }) => *at <= incident.since,

@@ -39,6 +39,7 @@ impl Health {
             Self::Failing(ProblemKind::RejectsRelay) => "server rejects us",
             Self::Failing(ProblemKind::RejectsRecipients) => "server rejects all recipients",
             Self::Failing(ProblemKind::Slow) => "server slow",
+            Self::Failing(ProblemKind::Forbidden) => "address not allowed",
             Self::Failing(ProblemKind::Loop) => "mail loop",
             Self::Failing(ProblemKind::Incompatible) => "server incompatible",
             Self::Deferred => "mail deferred",

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
-use mxfleet_cluster::{Cause, Domain, Route};
+use mxfleet_cluster::{Cause, Domain, ProblemKind, Route};
 
 use super::problem::{FleetSignals, Problem, Side};
 use super::queues::{customer_link, domain_link};
@@ -87,6 +87,7 @@ fn row(
         }
     };
     let side = match incident.map(|one| one.cause) {
+        Some(_) if health == Health::Failing(ProblemKind::Forbidden) => Side::Ours,
         Some(Cause::Host) => Side::Ours,
         Some(Cause::Server) => Side::Customer,
         Some(Cause::Path) | None => Side::Unknown,

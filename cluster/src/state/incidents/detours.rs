@@ -33,7 +33,7 @@ impl<'a> IncidentsView<'a> {
         // Other hosts connect to a server that is down, even without mail for it.
         let needs_greeting = match report(host)?.problem()?.kind {
             ProblemKind::Slow | ProblemKind::Loop => return None,
-            ProblemKind::Down => true,
+            ProblemKind::Down | ProblemKind::Forbidden => true,
             ProblemKind::RejectsRelay
             | ProblemKind::RejectsRecipients
             | ProblemKind::Incompatible => false,

@@ -54,6 +54,8 @@ pub enum ProblemKind {
     Loop,
     /// It answers, but lacks what its domain requires: TLS with a valid certificate, or XCLIENT.
     Incompatible,
+    /// The host may not connect to its addresses, for example in a private network.
+    Forbidden,
 }
 
 impl ProblemKind {
@@ -66,7 +68,13 @@ impl ProblemKind {
             Self::Slow => "slow",
             Self::Loop => "loop",
             Self::Incompatible => "incompatible",
+            Self::Forbidden => "forbidden",
         }
+    }
+
+    /// Whether the host gets no dialog with the server, so that a greeting disproves the problem.
+    pub fn is_unreachable(self) -> bool {
+        matches!(self, Self::Down | Self::Forbidden)
     }
 }
 

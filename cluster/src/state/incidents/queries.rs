@@ -97,7 +97,7 @@ impl<'a> IncidentsView<'a> {
     pub fn is_down(self, domain: &str, now: AgreedTime) -> bool {
         self.state.incidents.domains.get(domain).is_some_and(|row| {
             let mut problems = self.current(row, now).filter_map(|(_, one)| one.problem());
-            problems.any(|problem| problem.kind == ProblemKind::Down)
+            problems.any(|problem| problem.kind.is_unreachable())
                 && !self.current(row, now).any(|(_, one)| one.works_since(row.since))
         })
     }
@@ -203,7 +203,7 @@ impl<'a> IncidentsView<'a> {
         for (domain, row) in self.state.incidents.domains.iter() {
             let Some(server) = self.server_of(domain) else { continue };
             let is_relevant = |problem: &ServerProblem| {
-                matches!(problem.kind, ProblemKind::Down | ProblemKind::RejectsRelay)
+                problem.kind.is_unreachable() || problem.kind == ProblemKind::RejectsRelay
             };
             let works_elsewhere = self.current(row, now).any(|(_, r)| r.works_since(row.since));
             for (host, reported) in self.current(row, now) {

@@ -12,13 +12,14 @@ use super::variables::{
 const WHEN: Time = Time(UnixTime::from_ms(1_906_416_000_000));
 /// No customer page opens with it.
 const LINK: &str = "https://status.relay.example/customer/EXAMPLE";
-const PROBLEMS: [ProblemKind; 6] = [
+const PROBLEMS: [ProblemKind; 7] = [
     ProblemKind::Down,
     ProblemKind::RejectsRelay,
     ProblemKind::RejectsRecipients,
     ProblemKind::Slow,
     ProblemKind::Loop,
     ProblemKind::Incompatible,
+    ProblemKind::Forbidden,
 ];
 
 /// How much an example has, so that together they reach the branches of a template.

@@ -175,7 +175,7 @@ declare! {
 
     // The blacklist.
     callouts_total: counters(&["result"]),
-        "Recipients to be verified by callout, by result: valid, unknown, unclear, cached; without \
+        "Recipients to be checked by callout, by result: valid, unknown, unclear, cached; without \
          a reply timeout, unreachable, busy; and random, a made-up recipient";
     blacklist_events_total: counters(&["kind"]),
         "Replies of customers' servers that count for the blacklist: rejected, accepted";
@@ -197,7 +197,7 @@ declare! {
         "Recipients not listed in spite of their rejections, because they accepted mail recently. \
          The same on every node";
     blacklist_rechecks_total: counters(&["result"]),
-        "Listed recipients verified again by callout, by result: valid, unknown, unclear; without \
+        "Listed recipients checked again by callout, by result: valid, unknown, unclear; without \
          a reply timeout, unreachable, busy";
     blacklist_corrections_total: counter(),
         "Recipients removed from the blacklist because a callout found them valid. The same on \

@@ -28,13 +28,14 @@ pub(super) const ZONE: &str = "relay.test";
 /// The MX names of the first hosts. The demo customer uses the first two.
 pub(super) const NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
 /// What takes hours or days in a real fleet takes seconds here.
-const SETTINGS: [(&str, &str); 8] = [
+const SETTINGS: [(&str, &str); 9] = [
     ("mx.zone", ZONE),
     ("mx.ttl_during_move", "1s"),
     ("mx.ttl", "2s"),
     ("mx.survey_interval", "5s"),
     ("mx.unused_after", "10s"),
     ("mx.failover_after", "30s"),
+    ("incident.after", "10s"),
     ("delivery.address_notice", "0s"),
     ("service.address", "support@example.net"),
 ];

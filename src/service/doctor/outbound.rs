@@ -7,7 +7,7 @@ use std::pin::pin;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::authentication::{Client, signing};
-use mxfleet_base::smtp::Destination;
+use mxfleet_base::smtp::{Address, Destination};
 use mxfleet_cluster::{Domain, Proof, Route, State, domain_of, settings};
 use mxfleet_delivery::route::RouteFailure;
 use tokio::time::sleep;
@@ -58,10 +58,12 @@ async fn addresses(parts: &Parts, state: &State) -> Vec<Problem> {
     join_all(all.into_iter().map(check)).await.into_iter().flatten().flatten().collect()
 }
 
-/// With a smarthost, notifications come from its addresses.
+/// Generated mail has no envelope sender, so receivers check the hostname (RFC 7208 section 2.4).
+/// With a smarthost, it comes from the addresses of that.
 async fn spf(parts: &Parts, state: &State, ip: IpAddr) -> Option<Problem> {
     let is_direct = state.settings().get(settings::delivery::SMARTHOST).is_none();
-    let sender = parts.mailer.sender(state).ok().filter(|_| is_direct && !is_private(ip))?;
+    let sender = Address::parse(&format!("postmaster@{}", parts.mailer.hostname), true);
+    let sender = sender.ok().filter(|_| is_direct && !is_private(ip))?;
     if parts.authenticator.confirms(Client { ip, helo: &parts.mailer.hostname }, &sender).await {
         return None;
     }

@@ -16,7 +16,8 @@ Each host has its own file, usually `/etc/mxfleet/mxfleet.toml`. What the whole 
 in it: see [Settings](settings.md). The section `[limits]` has [a page of its own](limits.md).
 
 `mxfleet check-config FILE` prints all problems of a file. `systemctl reload mxfleet` applies
-changes of `[[smtp.certificates]]` and `[dns] servers`; all others need a restart.
+changes of `[[smtp.certificates]]`, `dns.servers`, `dns.command` and `log.deliveries`. Others need a
+restart, and the log names them.
 
 Options behind a `#` show their default, or an example if the comment names the default.
 ";

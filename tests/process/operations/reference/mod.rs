@@ -53,6 +53,10 @@ fn row(cells: &[&str]) -> String {
 
 /// Plain text as Markdown. Only `code` keeps its meaning, and sample addresses become no links.
 fn prose(text: &str) -> String {
+    // A single backtick is a character, not the start of code.
+    if text.matches('`').count() == 1 {
+        return prose(&text.replace('`', "&#96;"));
+    }
     let word = |word: &str| {
         let name = word.trim_end_matches([',', '.', ';', ':']);
         if name.contains("://") || name.contains('@') {

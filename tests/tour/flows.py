@@ -63,6 +63,18 @@ def mail_arrives(world, name, server):
         raise Failure(f"the mail for {name} did not go to {server.name}")
 
 
+def admit_a_new_colleague(browser, world, local):
+    """The page names the recipient list as the reason, and one click corrects it."""
+    browser.go(world.lab.console)
+    browser.follow("Blacklist")
+    browser.follow("Check a recipient")
+    browser.fill("Address", f"{local}@{ACME}")
+    browser.follow("Check", "button")
+    expect(browser, "is rejected", "not on the recipient list")
+    browser.follow("Add to the recipient list")
+    expect(browser, "is accepted")
+
+
 def see_that_mail_was_held(browser, world):
     """Acme's outage is over. Bolt's is not."""
     browser.go(world.lab.customer_link("acme"))
@@ -101,11 +113,10 @@ def copy_a_record(browser, world, has_scripts):
 def read_hostile_text(browser, world, inspector):
     """A name, a reply and a sender are shown as they are."""
     lab = world.lab
-    for place, first, link in [("console", lab.console, f"{ODD}: "),
-                               ("site", lab.customer_link("odd"), ODD)]:
+    for place, first in [("console", lab.console), ("site", lab.customer_link("odd"))]:
         browser.go(first)
         inspector.inspect(f"{place}-hostile-first")
-        browser.follow(link)
+        browser.follow(ODD)
         expect(browser, f"421 4.3.0 {HOSTILE}")
         inspector.inspect(f"{place}-hostile-domain")
         browser.follow("Mail", "header a")

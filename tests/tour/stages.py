@@ -79,6 +79,9 @@ class Tour:
             f"{lab.console}/mail?to=@{BOLT}", lab.console, lab.site, f"{acme}/domains/{SHOP}", acme)
         inspector.visit("console-domain-after-outage", f"{lab.console}/domains/{ACME}")
         inspector.visit("site-customer-domain-after-outage", f"{acme}/domains/{ACME}")
+        inspector.visit("console-last-hour", f"{lab.console}/?period=hour")
+        inspector.visit("console-host-checked", f"{lab.console}/hosts/mx1?doctor=all")
+        inspector.visit("console-not-listed", f"{lab.console}/recipients?address=new@{ACME}")
         inspector.visit("site-customer-incident", bolt)
         inspector.visit("site-customer-domain-incident", f"{bolt}/domains/{BOLT}")
         inspector.visit("site-customer-many-domains", lab.customer_link("agency00"))
@@ -102,6 +105,7 @@ class Tour:
         browser.allow_scripts(has_scripts)
         flows.find_the_failing_customer(browser, world)
         flows.add_a_customer_and_change_its_route(browser, world, customer)
+        flows.admit_a_new_colleague(browser, world, customer)
         flows.see_that_mail_was_held(browser, world)
         flows.copy_a_record(browser, world, has_scripts)
         browser.allow_scripts(True)
@@ -147,4 +151,5 @@ class Tour:
         eventually("mx3 to be down", lambda: any(
             host["state"] == "down" for host in lab.ask("cluster", "status")["members"]))
         inspector.visit("console-hosts", f"{lab.console}/hosts")
+        inspector.visit("console-host", f"{lab.console}/hosts/mx3")
         inspector.visit("site-home", lab.site)

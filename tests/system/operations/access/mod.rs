@@ -1,5 +1,6 @@
 //! Who may use the console, the HTTP API and customer links, and how much. The client is curl.
 
+mod answers;
 mod limits;
 mod logins;
 mod outages;

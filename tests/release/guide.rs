@@ -1,5 +1,6 @@
 //! Runs every command of the installation and of the how-to guides verbatim.
 
+use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,8 @@ use crate::support::hosts::Hosts;
 
 use crate::support::process::{Process, attempt_with, output};
 use crate::support::{SOON, eventually, scratch};
+
+const QUEUED: &str = "<-  250 2.0.0";
 
 fn root(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
@@ -55,8 +58,8 @@ pub fn blocks(page: &str) -> Vec<Block> {
         } else if inside {
             let script = &mut blocks.last_mut().unwrap().script;
             script.push_str(line);
-            if line == "mxfleet doctor" {
-                script.push_str(" || [ $? = 3 ]"); // the hosts lack records in public DNS
+            if line == "mxfleet doctor" && page != INSTALL {
+                script.push_str(" || [ $? = 3 ]"); // these run before DNS has all records
             }
             script.push('\n');
         }
@@ -98,15 +101,19 @@ impl Site {
         }
     }
 
-    /// Send a message through a host and wait until the customer's server has it.
-    fn mail_passes(&mut self, address: &str) {
+    /// Send a message from outside through a host, and return the dialog.
+    fn send(&self, address: &str, to: &str, body: &str) -> String {
         let mut words = self.hosts.outside();
         let swaks = ["swaks", "--server", address, "--from", "me@sender.test"];
         words.extend(swaks.map(str::to_owned));
-        words.extend(["--to", "somebody@acme.test", "--helo", "sender.test"].map(str::to_owned));
-        let done = attempt_with(&words, "");
-        let out = String::from_utf8_lossy(&done.stdout).into_owned();
-        assert!(done.status.success(), "{out}");
+        words.extend(["--to", to, "--helo", "sender.test", "--body", body].map(str::to_owned));
+        String::from_utf8_lossy(&attempt_with(&words, "").stdout).into_owned()
+    }
+
+    /// Send a message through a host and wait until the customer's server has it.
+    fn mail_passes(&mut self, address: &str) {
+        let out = self.send(address, "somebody@acme.test", "hello");
+        assert!(out.contains(QUEUED), "{out}");
         self.sent += 1;
         eventually("mail at the customer's server", SOON, || self.arrived() >= self.sent);
     }
@@ -171,6 +178,8 @@ pub const FROM_POSTFIX: &str = "guides/move-from-postfix.md";
 const INSTALL: &str = "install.md";
 const CUSTOMER: &str = "guides/add-customer.md";
 const OPERATORS: &str = "guides/notifications.md#Receive mail to postmaster and support";
+const DKIM: &str = "guides/notifications.md#Make sure that they arrive";
+const RECIPIENTS: &str = "guides/recipients.md";
 const UPGRADE: &str = "guides/upgrade.md";
 const BACKUP: &str = "guides/backup.md";
 const NAMES: &str = "guides/mx-names.md";
@@ -202,7 +211,6 @@ fn every_command_of_the_guide_works() {
     site.follow(CUSTOMER, 0..1);
     site.follow(OPERATORS, 0..1);
     site.await_voters("mx3", 3);
-    site.follow(INSTALL, 6..7);
     let found = site.hosts.run("mx2", "mxfleet doctor || [ $? = 3 ]");
     assert!(found.contains("mx1, mx2, mx3: STARTTLS is not offered"), "{found}");
     assert!(!found.contains("FAILING") && !found.contains("SMTP port"), "{found}");
@@ -224,8 +232,11 @@ fn every_command_of_the_guide_works() {
     site.mail_passes("192.0.2.3");
 
     follow_names(&site);
-    follow_filters(&site);
     follow_certificates(&site);
+    publish_the_remaining_records(&site);
+    site.follow(INSTALL, 6..7);
+    free_a_recipient(&site);
+    follow_filters(&site);
     follow_moves(&site);
     follow_a_migration(&site);
 
@@ -251,7 +262,7 @@ fn every_command_of_the_guide_works() {
     site.follow(LOST_QUORUM, 0..1);
     site.hosts.run("mx1", "mxfleet customer add third --contact a@b.test");
     site.mail_passes("192.0.2.1");
-    assert_eq!(site.blocks.len(), 44, "every block of the guide was run");
+    assert_eq!(site.blocks.len(), 46, "every block of the guide was run");
 }
 
 /// The link that the installation prints leads to the overview.
@@ -300,12 +311,7 @@ fn follow_filters(site: &Site) {
     site.hosts.run("mx1", start);
     site.follow(FILTERS, 0..1);
     site.follow(RESULTS, 0..1);
-    let mut words = site.hosts.outside();
-    let swaks = ["swaks", "--server", "192.0.2.1", "--from", "me@sender.test", "--to"];
-    words.extend(swaks.map(str::to_owned));
-    words.extend(["somebody@acme.test", "--body", GTUBE].map(str::to_owned));
-    let done = attempt_with(&words, "");
-    let out = String::from_utf8_lossy(&done.stdout);
+    let out = site.send("192.0.2.1", "somebody@acme.test", GTUBE);
     assert!(out.contains("<** 550 5.7.1"), "{out}");
 }
 
@@ -326,6 +332,45 @@ fn follow_certificates(site: &Site) {
     site.hosts.run("mx1", "mxfleet settings set mx.tlsa remove");
 }
 
+/// The last of the installation's next steps, and the mail server of the operators.
+fn publish_the_remaining_records(site: &Site) {
+    let block = site.blocks.iter().find(|block| block.place == DKIM).unwrap();
+    let mut records = site.hosts.run("mx1", &block.script);
+    let mut pointers = String::new();
+    for n in 1..=3 {
+        writeln!(records, "mx{n}.relay.example. A 192.0.2.{n}\n TXT \"v=spf1 a -all\"").unwrap();
+        writeln!(pointers, "{n} PTR mx{n}.relay.example.").unwrap();
+    }
+    let file = "/var/lib/bind/relay.example.zone";
+    let script = format!("rndc freeze\ncat >> {file} <<'END'\n{records}END\nrndc thaw");
+    site.hosts.run("ns1", &script);
+    set_zone(site, "2.0.192.in-addr.arpa", &pointers);
+    set_zone(site, "example.net", "@ A 192.0.43.8"); // it must be public; nothing is sent to it
+    // The hosts remember for a while that a record was missing.
+    eventually("a clean doctor", 3 * SOON, || {
+        let done = site.hosts.try_run("mx2", "mxfleet doctor");
+        println!("{}", String::from_utf8_lossy(&done.stdout));
+        done.status.success()
+    });
+}
+
+/// One host learns that a recipient does not exist, another rejects it, and the third frees it.
+fn free_a_recipient(site: &Site) {
+    let mut words = site.hosts.outside();
+    let reject = ["smtp-sink", "-u", "nobody", "-f", "RCPT", "-B", "550 5.1.1 User unknown"];
+    words.extend(reject.into_iter().chain(["192.0.2.99:26", "100"]).map(str::to_owned));
+    let _server = Process::start(&words, &site.mail.path().join("rejections"));
+    site.hosts.run("mx1", "mxfleet domain set acme.test --route 192.0.2.99:26");
+    let send = |address| site.send(address, "jane@acme.test", "hello");
+    for _ in 0..10 {
+        assert!(send("192.0.2.1").contains(QUEUED));
+    }
+    eventually("the blacklist", SOON, || send("192.0.2.2").contains("too many failures"));
+    site.follow(RECIPIENTS, 0..1);
+    eventually("the end of the entry", SOON, || send("192.0.2.2").contains(QUEUED));
+    site.hosts.run("mx1", "mxfleet domain set acme.test --route 192.0.2.99:25");
+}
+
 fn follow_moves(site: &Site) {
     let name = "mx-c.relay.example";
     site.follow(MOVE, 0..2);
@@ -344,22 +389,23 @@ fn follow_moves(site: &Site) {
     site.await_voters("mx1", 3);
 }
 
-/// Add the customer's MX records to the zone that the hosts use.
-fn customer_has(site: &Site, names: [&str; 2]) {
-    let zone = format!(
-        "$TTL 1\n@ SOA ns1.relay.example. host.relay.example. 1 1h 10m 30d 1\n\
-         @ NS ns1.relay.example.\n@ MX 10 {}.relay.example.\n@ MX 20 {}.relay.example.",
-        names[0], names[1]
-    );
+/// Create or replace a zone on the name server that the hosts use.
+fn set_zone(site: &Site, zone: &str, records: &str) {
     let script = format!(
-        "printf '%b\n' '{}' > /var/lib/bind/acme.test.zone\n\
-         grep -q acme.test /etc/bind/named.conf.local || \
-         echo 'zone \"acme.test\" {{ type primary; file \"/var/lib/bind/acme.test.zone\"; }};' \
+        "cat > /var/lib/bind/{zone}.zone <<'END'\n\
+         $TTL 1\n@ SOA ns1.relay.example. host.relay.example. 1 1h 10m 30d 1\n\
+         @ NS ns1.relay.example.\n{records}\nEND\n\
+         grep -q {zone} /etc/bind/named.conf.local || \
+         echo 'zone \"{zone}\" {{ type primary; file \"/var/lib/bind/{zone}.zone\"; }};' \
          >> /etc/bind/named.conf.local\n\
-         systemctl restart named",
-        zone.replace('\n', "\\n")
+         systemctl reset-failed named\nsystemctl restart named"
     );
     site.hosts.run("ns1", &script);
+}
+
+fn customer_has(site: &Site, [first, second]: [&str; 2]) {
+    let records = format!("@ MX 10 {first}.relay.example.\n@ MX 20 {second}.relay.example.");
+    set_zone(site, "acme.test", &records);
 }
 
 fn follow_a_migration(site: &Site) {

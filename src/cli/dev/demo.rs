@@ -14,6 +14,7 @@ use mxfleet_admin::own::Own;
 use mxfleet_admin::protocol::{ApiError, CallOptions, Changed, ErrorKind};
 use mxfleet_admin::settings::SettingsCall;
 use mxfleet_cluster::NameStatus;
+use mxfleet_delivery::route::interface_addresses;
 use mxfleet_service::mx::records::preferences;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +28,8 @@ pub(super) const DEMO_DOMAIN: &str = "example.test";
 pub(super) const ZONE: &str = "relay.test";
 /// The MX names of the first hosts. The demo customer uses the first two.
 pub(super) const NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
+/// The networks for documentation (RFC 5737).
+const NETWORKS: [[u8; 3]; 3] = [[192, 0, 2], [198, 51, 100], [203, 0, 113]];
 /// What takes hours or days in a real fleet takes seconds here.
 const SETTINGS: [(&str, &str); 9] = [
     ("mx.zone", ZONE),
@@ -97,8 +100,13 @@ async fn names(admin: &AdminClient) -> Result<Vec<NameRow>, ClientError> {
 /// on this machine would greet in place of a killed host, which then would not count as lost.
 async fn add_addresses(admin: &AdminClient) -> anyhow::Result<()> {
     let hosts: Vec<HostRow> = admin.call_async(&Call::Host(HostCall::List)).await?;
+    // Some virtual machines have such an address. The host with it would probe port 25, and fail.
+    let own = interface_addresses();
+    let is_unused =
+        |&[a, b, c]: &[u8; 3]| (0..=u8::MAX).all(|d| !own.contains(&[a, b, c, d].into()));
+    let [a, b, c] = NETWORKS.into_iter().find(is_unused).unwrap_or(NETWORKS[0]);
     for host in hosts.into_iter().filter(|host| host.addresses.is_empty()) {
-        let addresses = vec![Ipv4Addr::new(192, 0, 2, u8::try_from(host.id)?).into()];
+        let addresses = vec![Ipv4Addr::new(a, b, c, u8::try_from(host.id)?).into()];
         let set = HostCall::Set { name: host.name, addresses, outbound: Vec::new(), zone: None };
         change(admin, Call::Host(set)).await?;
     }

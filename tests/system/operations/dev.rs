@@ -46,6 +46,14 @@ impl Dev {
         serde_json::from_str(&text).unwrap()
     }
 
+    fn address(&self, host: &str) -> String {
+        let node = self.node(0);
+        let words =
+            ["--admin", node["admin"].as_str().unwrap(), "--output", "json", "host", "show", host];
+        let row: Value = serde_json::from_str(&output(PROGRAM, &words)).unwrap();
+        row["addresses"][0].as_str().unwrap().to_owned()
+    }
+
     fn node(&self, index: usize) -> Value {
         self.file()["nodes"][index].clone()
     }
@@ -233,7 +241,8 @@ fn every_command_of_the_cheat_sheet_works() {
     let (address, port) = file["dns"]["address"].as_str().unwrap().split_once(':').unwrap();
     let dig =
         |name, kind| output("dig", &["+short", &format!("@{address}"), "-p", port, name, kind]);
-    eventually("the name is back at mx1", UP, || dig("mx-a.relay.test", "A").trim() == "192.0.2.1");
+    let first = dev.address("mx1");
+    eventually("the name is back at mx1", UP, || dig("mx-a.relay.test", "A").trim() == first);
     assert!(dig("example.test", "MX").contains("10 mx-c.relay.test."));
     dev.stop();
 }
@@ -252,10 +261,13 @@ fn mx_records_that_cannot_follow_a_move_are_reported() {
         http_get(site, &format!("/help/mx?domain={domain}")).unwrap().1
     };
     let zone = file["dns"]["customers_file"].as_str().unwrap();
-    let records = "tied.test. MX 10 mail.tied.test.\nmail.tied.test. A 192.0.2.3\n\
+    let third = dev.address("mx3");
+    let records = format!(
+        "tied.test. MX 10 mail.tied.test.\nmail.tied.test. A {third}\n\
         gone.test. MX 10 mx-c.relay.test.\n*.wild.test. MX 10 mx-b.relay.test.\n\
-        shop.wild.test. MX 10 mx-a.relay.test.\n";
-    std::fs::write(zone, std::fs::read_to_string(zone).unwrap() + records).unwrap();
+        shop.wild.test. MX 10 mx-a.relay.test.\n"
+    );
+    std::fs::write(zone, std::fs::read_to_string(zone).unwrap() + &records).unwrap();
     for domain in ["tied.test", "gone.test", "*.wild.test"] {
         run(&format!("domain add {domain} --customer demo --route 127.0.0.1:9"));
     }

@@ -7,7 +7,7 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::doctor::{Diagnosis, DoctorFinding};
 use mxfleet_service::health::Severity;
 
-use super::output::{clean, counted, write_json, write_out};
+use super::output::{clean, counted, labeled, write_json, write_out};
 use super::{EXIT_DIFFERS, Output};
 
 pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<ExitCode> {
@@ -27,11 +27,8 @@ fn text(Diagnosis { hosts, findings, omissions }: &Diagnosis) -> String {
             Severity::Degraded => "warning",
         };
         let place = if hosts.is_empty() { "fleet".to_owned() } else { hosts.join(", ") };
-        format!(
-            "{level}  {place}: {}\n         {}\n",
-            clean(&problem.cause),
-            clean(&problem.remedy)
-        )
+        labeled(level, level.len() + 2, &format!("{place}: {}\n{}", problem.cause, problem.remedy))
+            + "\n"
     };
     let omitted = omissions.iter().map(|what| format!("Not checked: {}\n", clean(what)));
     let result = match findings.len() {

@@ -217,13 +217,25 @@ fn paragraphs(rows: &[Vec<String>], columns: usize) -> String {
     let indent = header.iter().map(|name| name.chars().count()).max().unwrap_or(0) + 2;
     let paragraph = |row: &Vec<String>| {
         let cells = header.iter().zip(row).filter(|(_, cell)| !cell.is_empty());
-        let lines = cells.map(|(name, cell)| {
-            let next = format!("\n{:indent$}", "");
-            format!("{name:indent$}{}", wrapped(cell, columns.saturating_sub(indent)).join(&next))
-        });
+        let lines = cells.map(|(name, cell)| hanging(name, indent, cell, columns));
         lines.collect::<Vec<_>>().join("\n")
     };
     rows.iter().map(paragraph).collect::<Vec<_>>().join("\n\n")
+}
+
+/// A text behind a label of this width, wrapped to the terminal.
+pub(super) fn labeled(label: &str, indent: usize, text: &str) -> String {
+    hanging(
+        label,
+        indent,
+        &clean(text),
+        columns(&std::io::stdout()).map_or(usize::MAX, usize::from),
+    )
+}
+
+fn hanging(label: &str, indent: usize, text: &str, columns: usize) -> String {
+    let next = format!("\n{:indent$}", "");
+    format!("{label:indent$}{}", wrapped(text, columns.saturating_sub(indent)).join(&next))
 }
 
 /// Lines of at most this many characters. Longer words are not split.

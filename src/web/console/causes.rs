@@ -23,8 +23,8 @@ const ALL: &str = "/domains?status=problem";
 enum Shared<'a> {
     /// These hosts of ours fail with many servers.
     Hosts(Vec<&'a str>),
-    /// A route, or the name of a domain that is routed by its own MX records.
-    Server(String),
+    /// A route, or the name of a domain that is routed by its own MX records, and its problem.
+    Server(String, Health),
 }
 
 /// One row for each cause.
@@ -33,10 +33,15 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
     let healths = Healths::new(state, now, queues.deferred());
     let mut groups = BTreeMap::<_, Vec<&Domain>>::new();
     for domain in healths.with_problems() {
+        let health = healths.of(domain);
         let shared = match (healths.incident(domain), &domain.route) {
             (Some(one), _) if one.cause == Cause::Host => Shared::Hosts(one.failing.clone()),
-            (_, Route::Mx) => Shared::Server(domain.name.clone()),
-            (_, route) => Shared::Server(route.to_string()),
+            // What the server lacks depends on the options of the domain.
+            (Some(one), _) if one.kind == ProblemKind::Incompatible => {
+                Shared::Server(domain.name.clone(), health)
+            }
+            (_, Route::Mx) => Shared::Server(domain.name.clone(), health),
+            (_, route) => Shared::Server(route.to_string(), health),
         };
         groups.entry(shared).or_default().push(domain);
     }
@@ -47,7 +52,7 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
     // No group is empty, and its first domain is its worst.
     groups.sort_by_cached_key(|(shared, domains)| {
         let is_minor = healths.of(domains[0]) == Health::Deferred;
-        (matches!(shared, Shared::Server(_)), is_minor, Reverse(messages(signals, domains)))
+        (matches!(shared, Shared::Server(..)), is_minor, Reverse(messages(signals, domains)))
     });
     let more = groups.split_off(groups.len().min(CAUSES_MAX));
     let rest = more.first().map(|(_, worst)| {
@@ -78,11 +83,11 @@ fn row(
         (Shared::Hosts(hosts), _) => {
             (format!("{} cannot deliver to many servers", hosts.join(", ")), ALL.to_owned())
         }
-        (Shared::Server(_), [one]) => {
+        (Shared::Server(..), [one]) => {
             (format!("{}: {}", one.name, health.words()), domain_path(&one.name))
         }
-        (Shared::Server(route), _) => {
-            let href = format!("{ALL}&find={}", query_value(first_server(&worst.route)));
+        (Shared::Server(route, _), _) => {
+            let href = format!("{ALL}&find={}", query_value(&first_server(&worst.route)));
             (format!("{route}: {}", health.words()), href)
         }
     };
@@ -101,16 +106,19 @@ fn row(
             ", only on " (one.failing.join(", "))
         }
         @if let Some(reply) = incident.map(|one| one.reply).or(last_reply) { ": " (reply) }
+        @if health == Health::Failing(ProblemKind::Forbidden) {
+            ". " code { "mxfleet doctor" } " names the option that allows it."
+        }
     };
     Problem { level: health.level(), side, title, href, detail }
 }
 
 /// What finds the domains with this route in their list.
-fn first_server(route: &Route) -> &str {
+fn first_server(route: &Route) -> String {
     match route {
-        Route::Servers(servers) => servers.first().map_or("", |server| &server.host),
-        Route::MxOf { name, .. } | Route::Alias(name) => name,
-        Route::Mx => "",
+        Route::Servers(servers) => servers.first().map(ToString::to_string).unwrap_or_default(),
+        Route::MxOf { name, .. } | Route::Alias(name) => name.clone(),
+        Route::Mx => String::new(),
     }
 }
 

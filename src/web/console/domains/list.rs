@@ -78,6 +78,7 @@ fn render(
 
 fn matches(domain: &Domain, needle: &str) -> bool {
     let is_in_route = || match &domain.route {
+        Route::Servers(_) if needle.contains(':') => domain.route.to_string().contains(needle),
         Route::Servers(servers) => servers.iter().any(|server| server.host.contains(needle)),
         Route::MxOf { name, .. } | Route::Alias(name) => name.contains(needle),
         Route::Mx => false,

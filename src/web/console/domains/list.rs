@@ -1,5 +1,7 @@
 //! The table of domains.
 
+use std::cell::OnceCell;
+
 use axum::extract::Query;
 use maud::{Markup, html};
 use mxfleet_admin::domain_name;
@@ -17,16 +19,30 @@ use super::unicode;
 use crate::components::health::{Health, Healths};
 use crate::components::{Listing, Table, heading};
 
-/// A domain in a table.
+/// A domain in a table. Its status is looked up only if it is shown, filtered or sorted.
 pub(in super::super) struct Row<'a> {
     pub(in super::super) domain: &'a Domain,
-    pub(in super::super) health: Health,
-    pub(in super::super) queued: u64,
+    of: &'a Standing,
+    healths: &'a Healths<'a>,
+    health: OnceCell<Health>,
+    queued: OnceCell<u64>,
 }
 
 impl<'a> Row<'a> {
-    pub(in super::super) fn new(of: &Standing, healths: &Healths<'_>, domain: &'a Domain) -> Self {
-        Self { domain, health: healths.of(domain), queued: of.queues.messages(&domain.name) }
+    pub(in super::super) fn new(
+        of: &'a Standing,
+        healths: &'a Healths<'a>,
+        domain: &'a Domain,
+    ) -> Self {
+        Self { domain, of, healths, health: OnceCell::new(), queued: OnceCell::new() }
+    }
+
+    pub(in super::super) fn health(&self) -> Health {
+        *self.health.get_or_init(|| self.healths.of(self.domain))
+    }
+
+    pub(in super::super) fn queued(&self) -> u64 {
+        *self.queued.get_or_init(|| self.of.queues.messages(&self.domain.name))
     }
 }
 
@@ -59,8 +75,10 @@ fn render(
         exact.is_some_and(|exact| exact.name == domain.name) || matches(domain, &needle)
     });
     let rows = rows.map(|domain| Row::new(standing, healths, domain));
-    let rows = rows
-        .filter(|row| chosen.admits(row.health, || standing.is_suspended(&row.domain.customer)));
+    let rows = rows.filter(|row| {
+        !chosen.is_filtered()
+            || chosen.admits(row.health(), || standing.is_suspended(&row.domain.customer))
+    });
     let is_all = needle.is_empty() && !chosen.is_filtered();
     let table = table(if is_all { "There are no domains yet." } else { "No domain matches." })
         .column("Customer", |row| customer_link(&row.domain.customer))
@@ -99,9 +117,9 @@ pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, Row<'a>> {
             }
         })
         .sorted(|a, b| a.domain.name.cmp(&b.domain.name))
-        .column("Status", |row| row.health.status())
-        .sorted(|a, b| a.health.cmp(&b.health).then(b.queued.cmp(&a.queued)))
-        .count("Queued", |row| row.queued)
+        .column("Status", |row| row.health().status())
+        .sorted(|a, b| a.health().cmp(&b.health()).then(b.queued().cmp(&a.queued())))
+        .count("Queued", |row| row.queued())
         .text("Route", |row| route(&row.domain.route))
 }
 

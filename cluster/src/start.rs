@@ -29,7 +29,7 @@ use crate::raft::version_file::{VersionFile, VersionWriter};
 use crate::raft::{self, Peer, Raft};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
-use crate::transport::{Credentials, EndpointConfig, EndpointError, Expulsion, QuicEndpoint};
+use crate::transport::{Credentials, EndpointConfig, EndpointError, Expulsion, Port, QuicEndpoint};
 use crate::{codec, housekeeping};
 
 /// Why a node did not start.
@@ -106,6 +106,13 @@ struct Files {
     machine: Machine,
 }
 
+/// What a simulation has in place of the log's files and of the UDP socket.
+#[derive(Default)]
+pub(crate) struct Substitutes {
+    pub(crate) disk: Option<Arc<dyn LogDisk>>,
+    pub(crate) port: Option<Arc<dyn Port>>,
+}
+
 impl Cluster {
     /// Check that this program is new enough for the folder in `config`. Changes nothing.
     pub fn check_folder(config: &ClusterConfig) -> Result<(), StartError> {
@@ -115,9 +122,16 @@ impl Cluster {
     /// Start the node whose folder is in `config`. The last applied state is available at once,
     /// also without a quorum.
     pub async fn start(config: ClusterConfig) -> Result<Self, StartError> {
+        Self::start_with(config, Substitutes::default()).await
+    }
+
+    pub(crate) async fn start_with(
+        config: ClusterConfig,
+        Substitutes { disk, port }: Substitutes,
+    ) -> Result<Self, StartError> {
         let versions = VersionWriter::new(&config.dir, config.program(), &read_version(&config)?);
         let data_dir = DataDir::new(config.dir.clone());
-        let files = tokio::task::spawn_blocking(move || open(data_dir))
+        let files = tokio::task::spawn_blocking(move || open(data_dir, disk))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
         let Files { data_dir, stored, joined, keyring, log, machine } = files;
@@ -128,7 +142,7 @@ impl Cluster {
         let machine =
             machine.waits_for(Arc::clone(&space)).stamped(versions).on_failure(config.on_failure);
         let admission = Admission::new(Arc::clone(&view), joined);
-        let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission))?;
+        let (credentials, endpoint) = open_port(&config, stored, Arc::clone(&admission), port)?;
         let transport = Arc::clone(&endpoint) as Arc<dyn crate::transport::Transport>;
         let network = Network::new(fleet, identity.node, transport, Arc::clone(&view), admission);
         let raft = start_raft(&config, &identity, network.clone(), log, machine).await?;
@@ -227,10 +241,14 @@ fn open_port(
     config: &ClusterConfig,
     stored: StoredIdentity,
     roster: Arc<Admission>,
-) -> Result<(Arc<Credentials>, Arc<QuicEndpoint>), StartError> {
+    substitute: Option<Arc<dyn Port>>,
+) -> Result<(Arc<Credentials>, Arc<dyn Port>), StartError> {
     let reset_secret = authority::hash(stored.key.secret_der());
     let credentials = Credentials::new(stored.authority, stored.certificate, stored.key)
         .map_err(|error| StartError::Network(error.to_string()))?;
+    if let Some(port) = substitute {
+        return Ok((credentials, port));
+    }
     let config = EndpointConfig {
         node: stored.identity.node,
         listen: config.listen,
@@ -327,7 +345,7 @@ async fn first_start(
         .map_err(|source| StartError::Io { path: data_dir.dir().to_owned(), source })
 }
 
-fn open(data_dir: DataDir) -> Result<Files, StartError> {
+fn open(data_dir: DataDir, substitute: Option<Arc<dyn LogDisk>>) -> Result<Files, StartError> {
     let dir = data_dir.dir().to_owned();
     if data_dir.has_unfinished_recovery() {
         return Err(StartError::Unfinished(dir));
@@ -346,11 +364,15 @@ fn open(data_dir: DataDir) -> Result<Files, StartError> {
             "{what}: a newer mxfleet wrote it, install the version that ran here or on other hosts"
         ))
     };
-    let disk = FileDisk::open(&data_dir.log()).map_err(|error| match error {
-        log::OpenError::Busy(path) => StartError::Busy(path),
-        log::OpenError::Io { path, source } => StartError::Io { path, source },
-        error @ log::OpenError::Damaged { .. } => damaged(error.to_string()),
-    })?;
+    let has_files = substitute.is_none();
+    let disk = match substitute {
+        Some(disk) => disk,
+        None => Arc::new(FileDisk::open(&data_dir.log()).map_err(|error| match error {
+            log::OpenError::Busy(path) => StartError::Busy(path),
+            log::OpenError::Io { path, source } => StartError::Io { path, source },
+            error @ log::OpenError::Damaged { .. } => damaged(error.to_string()),
+        })?),
+    };
     let of_log = |source: io::Error| match source.kind() {
         _ if codec::is_newer(&source) => {
             newer(&format!("the Raft log in {}, {source}", data_dir.log().display()))
@@ -360,13 +382,12 @@ fn open(data_dir: DataDir) -> Result<Files, StartError> {
         }
         _ => StartError::Io { path: data_dir.log(), source },
     };
-    let claim = log::claim(&disk, stored.fleet, stored.identity.node).map_err(of_log)?;
+    let claim = log::claim(&*disk, stored.fleet, stored.identity.node).map_err(of_log)?;
     if claim == Claim::New && stored.identity.begun {
         return Err(damaged(format!("the Raft log in {} is gone", data_dir.log().display())));
     }
-    let disk: Arc<dyn LogDisk> = Arc::new(disk);
-    let guard = Guard::open(&data_dir.guard()).map_err(of_log)?;
-    let log = LogStore::open(disk, Some(guard)).map_err(of_log)?;
+    let guard = has_files.then(|| Guard::open(&data_dir.guard())).transpose().map_err(of_log)?;
+    let log = LogStore::open(disk, guard).map_err(of_log)?;
     let of_snapshot = |source: io::Error| match source.kind() {
         _ if codec::is_newer(&source) => {
             newer(&format!("the newest snapshot in {}, {source}", data_dir.snapshots().display()))

@@ -16,6 +16,7 @@ use crate::node::ClusterConfig;
 use crate::random::{random_id, random_secret};
 use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MAX};
 use crate::transport;
+use crate::transport::wire::JoinResponse;
 
 /// Why a node cannot create or join a fleet.
 #[derive(Debug, thiserror::Error)]
@@ -117,6 +118,21 @@ impl Cluster {
         peer: SocketAddr,
         token: &Token,
     ) -> Result<(), JoinError> {
+        let ask = |host, csr: Vec<u8>| async move {
+            transport::join(peer, token.fingerprint, &token.secret, &host, &csr).await
+        };
+        Self::join_with(config, name, token, ask).await
+    }
+
+    /// `ask` brings the new host and its certificate request to the fleet.
+    pub(crate) async fn join_with<
+        F: Future<Output = Result<JoinResponse, transport::JoinError>>,
+    >(
+        config: &ClusterConfig,
+        name: &str,
+        token: &Token,
+        ask: impl FnOnce(NewHost, Vec<u8>) -> F,
+    ) -> Result<(), JoinError> {
         let data_dir = DataDir::new(config.dir.clone());
         if data_dir.is_member() || data_dir.has_unfinished_recovery() {
             return Err(JoinError::AlreadyInFleet(config.dir.clone()));
@@ -143,12 +159,10 @@ impl Cluster {
             key: authority::key_hash(&csr)?,
             protocol_version: config.protocol_version,
         };
-        let joined = transport::join(peer, token.fingerprint, &token.secret, &host, &csr)
-            .await
-            .map_err(|error| match error {
-                transport::JoinError::Refused(why) => JoinError::Refused(why),
-                error => JoinError::Unreachable(error.to_string()),
-            })?;
+        let joined = ask(host, csr.clone()).await.map_err(|error| match error {
+            transport::JoinError::Refused(why) => JoinError::Refused(why),
+            error => JoinError::Unreachable(error.to_string()),
+        })?;
         if authority::hash(&joined.authority) != token.fingerprint {
             return Err(JoinError::Refused(
                 "its certificate authority is not that of the token".into(),

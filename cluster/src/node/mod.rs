@@ -37,7 +37,7 @@ use crate::raft::time::Clock;
 use crate::raft::version_file::VersionFile;
 use crate::raft::{Metrics, Raft};
 use crate::state::{HostId, NodeAddress};
-use crate::transport::{Credentials, QuicEndpoint, Resolver};
+use crate::transport::{Credentials, Port, Resolver};
 
 /// How a node takes part in its fleet.
 #[derive(Clone)]
@@ -82,7 +82,7 @@ pub(crate) struct Node {
     pub(crate) data_dir: DataDir,
     pub(crate) identity: Identity,
     pub(crate) raft: Raft,
-    pub(crate) endpoint: Arc<QuicEndpoint>,
+    pub(crate) endpoint: Arc<dyn Port>,
     pub(crate) forwarder: Forwarder,
     pub(crate) config: ClusterConfig,
     pub(crate) stop: CancellationToken,

@@ -15,7 +15,7 @@ use super::refusals::Refusals;
 use super::serve::Server;
 use super::tls::{Credentials, TlsError};
 use super::wire::Answer;
-use super::{BoxFuture, CallError, Handler, Roster, Tail, Transport};
+use super::{BoxFuture, CallError, Handler, Port, Roster, Tail, Transport};
 use crate::state::{HostId, NodeAddress};
 
 /// Memory for packets that have arrived, as far as `net.core.rmem_max` permits. Copies of mail
@@ -90,64 +90,56 @@ impl QuicEndpoint {
         let links = Links::new(dialer, Arc::clone(&greeter));
         Ok(Self { endpoint, bound, advertised, links, roster, greeter })
     }
+}
 
-    /// The address that was bound.
-    pub(crate) fn local_address(&self) -> SocketAddr {
+impl Port for QuicEndpoint {
+    fn local_address(&self) -> SocketAddr {
         self.bound
     }
 
-    /// The address at which other nodes reach this one.
-    pub(crate) fn advertised(&self) -> &NodeAddress {
+    fn advertised(&self) -> &NodeAddress {
         &self.advertised
     }
 
-    /// Answer calls until the endpoint is closed.
-    pub(crate) async fn serve(&self, fleet: u128, handler: Arc<dyn Handler>) {
+    fn serve(&self, fleet: u128, handler: Arc<dyn Handler>) -> BoxFuture<'_, ()> {
         let (roster, greeter) = (Arc::clone(&self.roster), Arc::clone(&self.greeter));
-        Server::new(fleet, handler, roster, greeter).run(self.endpoint.clone()).await;
+        Box::pin(Server::new(fleet, handler, roster, greeter).run(self.endpoint.clone()))
     }
 
-    /// The refused peers.
-    pub(crate) fn refusals(&self) -> &Refusals {
+    fn refusals(&self) -> &Refusals {
         &self.greeter.refusals
     }
 
-    /// Connect to a host, which admits this process or refuses it.
-    pub(crate) async fn greet(&self, to: HostId, address: &str) -> Result<(), CallError> {
-        self.links.greet(to, address).await
+    fn greet<'a>(&'a self, to: HostId, address: &'a str) -> BoxFuture<'a, Result<(), CallError>> {
+        Box::pin(self.links.greet(to, address))
     }
 
-    /// The hosts with which there is a connection, in either direction.
-    pub(crate) fn connected(&self) -> Vec<HostId> {
+    fn connected(&self) -> Vec<HostId> {
         self.greeter.processes.connected()
     }
 
-    /// Why a host has refused this process for good, if one has.
-    pub(crate) fn expulsion(&self) -> Option<&Expulsion> {
+    fn expulsion(&self) -> Option<&Expulsion> {
         self.greeter.expulsion.get()
     }
 
-    /// Waits until a host refuses this process for good.
-    pub(crate) async fn expelled(&self) -> &Expulsion {
-        self.greeter.expulsion.wait().await
+    fn expelled(&self) -> BoxFuture<'_, &Expulsion> {
+        Box::pin(self.greeter.expulsion.wait())
     }
 
-    /// The round-trip time to a peer, if there is a connection.
-    pub(crate) fn round_trip(&self, node: HostId) -> Option<Duration> {
+    fn round_trip(&self, node: HostId) -> Option<Duration> {
         self.links.round_trip(node)
     }
 
-    /// Waits until a peer with a connection is probably down, which takes half as long as the
-    /// timeout of the connection.
-    pub(crate) async fn wait_for_silence(&self, node: HostId) {
-        self.links.wait_for_silence(node).await;
+    fn wait_for_silence(&self, node: HostId) -> BoxFuture<'_, ()> {
+        Box::pin(self.links.wait_for_silence(node))
     }
 
-    /// Close all connections, and wait until the peers know.
-    pub(crate) async fn close(&self) {
-        self.endpoint.close(VarInt::from_u32(0), b"closed");
-        // Peers that do not know yet will time out.
-        let _ = tokio::time::timeout(IDLE, self.endpoint.wait_idle()).await;
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.endpoint.close(VarInt::from_u32(0), b"closed");
+            // Peers that do not know yet will time out.
+            let _ = tokio::time::timeout(IDLE, self.endpoint.wait_idle()).await;
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! `wire` has the messages, `dial` connects, `tls` authenticates, `greeting` refuses clones, `link`
 //! calls and `serve` answers. The rest of the crate
-//! only uses [`Transport`] and [`Handler`], so that simulations can replace the network.
+//! only uses [`Port`] and [`Handler`], so that simulations can replace the network.
 
 mod addresses;
 mod dial;
@@ -22,22 +22,24 @@ pub(crate) mod wire;
 
 use std::future::Future;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::dial::{Resolver, no_resolver};
 pub(crate) use self::endpoint::{EndpointConfig, EndpointError, QuicEndpoint};
 pub(crate) use self::greeting::Expulsion;
 pub(crate) use self::join::{JoinError, join};
+pub(crate) use self::refusals::Refusals;
 pub(crate) use self::serve::Rest;
 pub(crate) use self::tls::Credentials;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use self::wire::{Answer, Call, JoinRequest};
-use crate::state::{Hash, HostId, Standing};
+use crate::state::{Hash, HostId, NodeAddress, Standing};
 
 /// The future of a trait method.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -77,6 +79,33 @@ pub(crate) trait Transport: Send + Sync + 'static {
 
     /// Milliseconds since the node last answered; `None` if it never did.
     fn silence(&self, node: HostId) -> Option<Duration>;
+}
+
+/// This node's end of all connections.
+pub(crate) trait Port: Transport {
+    /// The address that was bound.
+    fn local_address(&self) -> SocketAddr;
+    /// The address at which other nodes reach this one.
+    fn advertised(&self) -> &NodeAddress;
+    /// Answer calls until the port is closed.
+    fn serve(&self, fleet: u128, handler: Arc<dyn Handler>) -> BoxFuture<'_, ()>;
+    /// The refused peers.
+    fn refusals(&self) -> &Refusals;
+    /// Connect to a host, which admits this process or refuses it.
+    fn greet<'a>(&'a self, to: HostId, address: &'a str) -> BoxFuture<'a, Result<(), CallError>>;
+    /// The hosts with which there is a connection, in either direction.
+    fn connected(&self) -> Vec<HostId>;
+    /// Why a host has refused this process for good, if one has.
+    fn expulsion(&self) -> Option<&Expulsion>;
+    /// Waits until a host refuses this process for good.
+    fn expelled(&self) -> BoxFuture<'_, &Expulsion>;
+    /// The round-trip time to a peer, if there is a connection.
+    fn round_trip(&self, node: HostId) -> Option<Duration>;
+    /// Waits until a peer with a connection is probably down, which takes half as long as the
+    /// timeout of the connection.
+    fn wait_for_silence(&self, node: HostId) -> BoxFuture<'_, ()>;
+    /// Close all connections, and wait until the peers know.
+    fn close(&self) -> BoxFuture<'_, ()>;
 }
 
 /// Recognizes the hosts of the fleet by their keys.

@@ -40,8 +40,8 @@ mod port;
 mod raft;
 mod random;
 mod recovery;
-#[cfg(test)]
-mod simulation;
+#[cfg(any(test, feature = "testing"))]
+pub mod simulation;
 mod since;
 mod start;
 mod state;
@@ -105,6 +105,6 @@ pub use state::{
 pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait, is_host_name};
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use state::{Tenure, TraceLogCommand, TraceLogView};
-pub use tasks::{block_in_place, results_of};
+pub use tasks::{block_in_place, results_of, spawn_blocking};
 pub use transport::wire::Topic;
 pub use transport::{Resolver, no_resolver};

@@ -29,6 +29,7 @@ use crate::raft::version_file::{VersionFile, VersionWriter};
 use crate::raft::{self, Peer, Raft};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
+use crate::tasks::spawn_blocking;
 use crate::transport::{Credentials, EndpointConfig, EndpointError, Expulsion, Port, QuicEndpoint};
 use crate::{codec, housekeeping};
 
@@ -131,7 +132,7 @@ impl Cluster {
     ) -> Result<Self, StartError> {
         let versions = VersionWriter::new(&config.dir, config.program(), &read_version(&config)?);
         let data_dir = DataDir::new(config.dir.clone());
-        let files = tokio::task::spawn_blocking(move || open(data_dir, disk))
+        let files = spawn_blocking(move || open(data_dir, disk))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
         let Files { data_dir, stored, joined, keyring, log, machine } = files;

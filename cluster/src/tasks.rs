@@ -1,7 +1,7 @@
 //! Tasks that work at the same time.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 /// Run work that may take long, while another thread runs the other tasks. Unlike tokio's function,
 /// this also works on a runtime with one thread, as in simulations.
@@ -10,6 +10,21 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         Ok(_) | Err(_) => work(),
     }
+}
+
+/// Run work that blocks on another thread. In a simulation it is a task instead, so that the order
+/// of events does not depend on the system.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    #[cfg(feature = "testing")]
+    if let Some(machine) = crate::simulation::machine() {
+        return tokio::spawn(async move {
+            machine.access_disk().await;
+            work()
+        });
+    }
+    tokio::task::spawn_blocking(work)
 }
 
 /// Wait for all tasks, and return their results. When the process ends, tasks are cancelled and

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::micros;
 use mxfleet_base::system::queue_clock::DIFFERENCE_MAX;
+use mxfleet_cluster::spawn_blocking;
 use tokio::sync::oneshot;
 
 use super::error::SpoolError;
@@ -150,7 +151,7 @@ impl Draft {
             return Err(SpoolError::Incomplete); // the disk has failed
         }
         let (shared, id) = (Arc::clone(&self.shared), self.id);
-        let opened = tokio::task::spawn_blocking(move || TextReader::in_parts(&shared, id, parts));
+        let opened = spawn_blocking(move || TextReader::in_parts(&shared, id, parts));
         let opened = opened.await.map_err(|_| SpoolError::Closed)?;
         opened.map_err(|error| SpoolError::Disk(error.to_string()))
     }

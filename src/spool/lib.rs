@@ -56,7 +56,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use mxfleet_cluster::HostId;
+use mxfleet_cluster::{HostId, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -253,7 +253,7 @@ impl Spool {
         let threads = &self.handle.threads;
         let threads = std::mem::take(&mut *threads.lock());
         let join = move || threads.into_iter().for_each(|thread| drop(thread.join()));
-        let _ = tokio::task::spawn_blocking(join).await;
+        let _ = spawn_blocking(join).await;
         drop(shared.lock.lock().take());
         closed
     }

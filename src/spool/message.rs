@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
+use mxfleet_cluster::spawn_blocking;
 
 use super::error::ReadError;
 use super::format::CHUNK_BYTES;
@@ -110,7 +111,7 @@ impl TextReader {
             },
         };
         let (id, shared) = (self.id, Arc::clone(&self.shared));
-        let read = tokio::task::spawn_blocking(move || match segment.chunk(id, part) {
+        let read = spawn_blocking(move || match segment.chunk(id, part) {
             Ok(text) => Ok(text),
             Err(fault) => Err(report(&shared, id, fault)),
         });

@@ -14,7 +14,7 @@ pub struct Token {
     /// SHA-256 of the certificate of the fleet's CA: identifies the fleet to the new host.
     pub(super) fingerprint: Hash,
     /// Identifies the new host to the fleet.
-    pub(super) secret: [u8; 32],
+    pub(crate) secret: [u8; 32],
 }
 
 /// The text is not a token.

@@ -18,6 +18,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::handle::{Cluster, Shared, contact, freshness};
 use crate::membership::reconcile;
 use crate::panics;
+use crate::tasks::spawn_blocking;
 
 /// Commands that the fleet issues itself have this actor in the audit log.
 const ACTOR: &str = "fleet";
@@ -81,7 +82,7 @@ async fn save_time(cluster: &Cluster) {
         return;
     }
     let (data_dir, now) = (node.data_dir.clone(), cluster.shared.view.time.now().time());
-    let saved = tokio::task::spawn_blocking(move || data_dir.save_time(now)).await;
+    let saved = spawn_blocking(move || data_dir.save_time(now)).await;
     if let Ok(Err(error)) = saved {
         tracing::debug!(%error, "the time was not saved; an older one serves as well");
     }

@@ -23,6 +23,7 @@ use crate::raft::view::View;
 use crate::raft::{Raft, SnapshotMeta, Vote};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, Hash, HostId, Request, Standing};
+use crate::tasks::spawn_blocking;
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
 use crate::transport::{BoxFuture, CallError, Handler, Rest, Roster as _, Tail, save};
 
@@ -204,7 +205,7 @@ impl Service {
             failed => failed,
         };
         if let Err(error) = received {
-            let _ = tokio::fs::remove_file(&path).await; // there may be none
+            let _ = spawn_blocking(|| std::fs::remove_file(path)).await; // there may be none
             let why = error.to_string();
             // The leader sends the snapshot again as soon as it has this answer.
             let _ = self.proposer.space.wait_for_snapshot(error).await;
@@ -214,7 +215,7 @@ impl Service {
         match self.raft.install_full_snapshot(vote, snapshot).await {
             Ok(response) => {
                 // An installed snapshot has another name by now.
-                let _ = tokio::fs::remove_file(&path).await;
+                let _ = spawn_blocking(|| std::fs::remove_file(path)).await;
                 Answer::Snapshot(response)
             }
             // Raft stopped. The file stays, because the log may depend on it already;
@@ -235,7 +236,7 @@ impl Service {
 
     async fn keep_key(&self, pem: String) -> Answer {
         let keyring = Arc::clone(&self.keyring);
-        match tokio::task::spawn_blocking(move || keyring.add(&[pem])).await {
+        match spawn_blocking(move || keyring.add(&[pem])).await {
             Ok(Ok(())) => Answer::Done,
             Ok(Err(error)) => refused(error),
             Err(error) => refused(error),

@@ -22,7 +22,7 @@ use crate::raft::{
     Entry, LogId, Membership, Outcomes, SnapshotMeta, StorageError, StorageIOError, Types,
 };
 use crate::state::State;
-use crate::tasks::block_in_place;
+use crate::tasks::{block_in_place, spawn_blocking};
 use crate::{codec, panics};
 
 /// The replicated state machine.
@@ -234,7 +234,7 @@ async fn blocking<T: Send + 'static>(
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return work();
     }
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|e| Err(std::io::Error::other(e)))
+    spawn_blocking(work).await.unwrap_or_else(|e| Err(std::io::Error::other(e)))
 }
 
 #[cfg(test)]

@@ -24,9 +24,9 @@ impl AsyncRuntime for Runtime {
     type Instant = TokioInstant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    #[cfg(not(test))]
+    #[cfg(not(any(test, feature = "testing")))]
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     type ThreadLocalRng = crate::simulation::SeededRng;
     type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
     type OneshotReceiver<T: OptionalSend> = tokio::sync::oneshot::Receiver<T>;

@@ -17,6 +17,7 @@ use crate::raft::saved::Saved;
 use crate::raft::snapshot;
 use crate::raft::time::FleetTime;
 use crate::state::{Hash, State};
+use crate::tasks::spawn_blocking;
 
 /// The digest of the state at a log index.
 #[derive(Debug, Clone, Copy)]
@@ -116,7 +117,7 @@ impl View {
                 panics::contain(|| snapshot::digest(&state)).map_err(std::io::Error::other)??;
             std::io::Result::Ok(Digest { index, hash, took: begun.elapsed() })
         };
-        let digest = tokio::task::spawn_blocking(compute).await??;
+        let digest = spawn_blocking(compute).await??;
         *cache() = Some(digest);
         Ok(digest)
     }

@@ -35,6 +35,7 @@ use crate::raft::version_file::VersionFile;
 use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
 use crate::random::random_id;
 use crate::state::{HostId, NewHost, State};
+use crate::tasks::spawn_blocking;
 
 const FORMAT: u32 = 1;
 /// How long a backup waits for a current state. An election takes two seconds.
@@ -140,7 +141,7 @@ impl Cluster {
             })
             .map_err(|error| cannot_write(&path, &error))
         };
-        tokio::task::spawn_blocking(work).await.map_err(io::Error::other)??;
+        spawn_blocking(work).await.map_err(io::Error::other)??;
         Ok(age)
     }
 

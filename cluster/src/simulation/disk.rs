@@ -46,8 +46,8 @@ impl Inner {
 }
 
 /// A simulated disk. Clones share it.
-#[derive(Debug, Clone)]
-pub(super) struct SimDisk {
+#[derive(Debug, Clone, Default)]
+pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
     bug: Option<Bug>,
 }
@@ -71,15 +71,16 @@ fn torn(mut entries: Entries) -> Entries {
 }
 
 impl SimDisk {
+    #[cfg(test)]
     pub(super) fn new(bug: Option<Bug>) -> Self {
         Self { inner: Arc::default(), bug }
     }
 
     /// Crash the machine. Returns a disk with what is left; the old one fails all calls.
-    pub(super) fn crash(&self) -> Self {
+    pub fn crash(&self) -> Self {
         let mut inner = self.inner.lock();
         inner.dead = true;
-        let kept = usize::try_from(below(inner.pending.len() as u64 + 1)).unwrap();
+        let kept = usize::try_from(below(inner.pending.len() as u64 + 1)).unwrap_or(0);
         let durable = std::mem::take(&mut inner.durable);
         for write in inner.pending.drain(..kept) {
             play(&write, &durable);
@@ -97,8 +98,16 @@ impl SimDisk {
         Self { inner: Arc::new(Mutex::new(inner)), bug: self.bug }
     }
 
+    /// Another disk with all that was written so far, as after the end of a process.
+    pub fn copy(&self) -> Self {
+        let Inner { seen, full, .. } = &*self.inner.lock();
+        let inner =
+            Inner { seen: seen.copy(), durable: seen.copy(), full: *full, ..Inner::default() };
+        Self { inner: Arc::new(Mutex::new(inner)), bug: self.bug }
+    }
+
     /// Fill the disk, or free its space.
-    pub(super) fn set_full(&self, full: bool) {
+    pub fn set_full(&self, full: bool) {
         self.inner.lock().full = full;
     }
 
@@ -181,7 +190,10 @@ impl LogDisk for SimDisk {
         }
         let disk = self.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(between(100, 4000)).await;
+            match super::machine() {
+                Some(machine) => machine.access_disk().await,
+                None => tokio::time::sleep(between(100, 4000)).await,
+            }
             let mut inner = disk.inner.lock();
             if inner.dead {
                 drop(inner);

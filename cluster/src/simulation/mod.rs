@@ -8,18 +8,31 @@
 //!
 //! A run with an odd seed is repeatable; `runtime.rs` has the reason. `SIM_SEEDS=20000 cargo test
 //! -p mxfleet-cluster simulation` runs more than the usual 200.
+//!
+//! The public items are for `tests/sim`, which runs whole nodes with their mail.
 
 mod disk;
+#[cfg(test)]
 mod fleet;
+mod machine;
+#[cfg(test)]
 mod network;
+mod node;
+mod port;
+#[cfg(test)]
 mod reports;
 mod runtime;
+#[cfg(test)]
 mod tests;
 
+pub use disk::SimDisk;
+pub use machine::{Machine, Stream, enter, machine};
+pub(crate) use port::save;
 pub(crate) use runtime::SeededRng;
 
 /// A bug that is injected to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(not(test), expect(dead_code, reason = "only the tests of this crate inject bugs"))]
 enum Bug {
     VoteNotSynced,
     /// An append is reported before it is synced.

@@ -14,10 +14,7 @@ use crate::clocks::UnixTime;
 use crate::raft::{Batch, Vote};
 use crate::state::{Command, HostId, Request};
 use crate::transport::wire::{Answer, Ask, Call};
-use crate::transport::{BoxFuture, CallError, Handler, Rest, Tail, Transport};
-
-/// As in `transport::link`.
-const IDLE: Duration = Duration::from_secs(3);
+use crate::transport::{BoxFuture, CallError, Handler, IDLE, Rest, Tail, Transport};
 
 /// The state that all nodes share.
 #[derive(Default)]
@@ -120,7 +117,7 @@ impl Transport for SimTransport {
             };
             let from = self.node;
             let file = match tail {
-                Tail::File(file) => Some(file),
+                Tail::File(file) => std::fs::read(file).ok().map(Into::into),
                 Tail::Nothing | Tail::Pieces(_) => None,
             };
             let mut call = Call::decode(&call).map_err(|e| CallError::Broken(e.to_string()))?;
@@ -134,9 +131,7 @@ impl Transport for SimTransport {
             }
             // The callee continues if the caller gives up, as over a real network.
             let work =
-                tokio::spawn(
-                    async move { handler.answer(from, call, Rest::Simulated(file)).await },
-                );
+                tokio::spawn(async move { handler.answer(from, call, Rest::Memory(file)).await });
             let answer = work.await.map_err(|e| CallError::Broken(e.to_string()))?;
             let agreed = match &answer {
                 Answer::Vote(response) => response.vote_granted,

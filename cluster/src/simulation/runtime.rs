@@ -1,6 +1,7 @@
 //! Seeded random numbers for openraft's timeouts and all simulated faults.
 
 use std::cell::Cell;
+use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use rand::{Error, RngCore};
@@ -8,11 +9,12 @@ use rand::{Error, RngCore};
 use crate::state::mix;
 
 thread_local! {
-    static STATE: Cell<u64> = const { Cell::new(1) };
+    static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0));
     static DISKS_FILL: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Start the sequence of a seed in this thread.
+#[cfg(test)]
 pub(super) fn seed(seed: u64) {
     STATE.set(mix(seed.wrapping_add(1)));
     DISKS_FILL.set(seed.is_multiple_of(2));

@@ -33,7 +33,7 @@ const FILE_PRIORITY: i32 = -1;
 pub(super) const ANSWER_BYTES_MAX: usize = BODY_BYTES_MAX + HEAD_BYTES;
 
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
-pub(super) const IDLE: Duration = Duration::from_secs(3);
+pub(crate) const IDLE: Duration = Duration::from_secs(3);
 /// A peer that sends nothing for this long is probably down. It acknowledges each packet within
 /// milliseconds, and [`KEEP_ALIVE`] causes some.
 const SILENCE: Duration = Duration::from_millis(1500);

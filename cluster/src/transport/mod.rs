@@ -32,6 +32,8 @@ pub use self::dial::{Resolver, no_resolver};
 pub(crate) use self::endpoint::{EndpointConfig, EndpointError, QuicEndpoint};
 pub(crate) use self::greeting::Expulsion;
 pub(crate) use self::join::{JoinError, join};
+#[cfg(any(test, feature = "testing"))]
+pub(crate) use self::link::IDLE;
 pub(crate) use self::refusals::Refusals;
 pub(crate) use self::serve::Rest;
 pub(crate) use self::tls::Credentials;

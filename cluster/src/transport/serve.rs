@@ -55,9 +55,9 @@ pub(crate) enum Rest {
     Stream(RecvStream),
     /// Data in memory.
     Memory(Option<Bytes>),
-    /// A file, in simulations.
-    #[cfg(test)]
-    Simulated(Option<std::path::PathBuf>),
+    /// Pieces from a simulated network.
+    #[cfg(any(test, feature = "testing"))]
+    Simulated(tokio::sync::mpsc::UnboundedReceiver<Bytes>),
 }
 
 impl Rest {
@@ -66,10 +66,8 @@ impl Rest {
         let mut stream = match self {
             Self::Stream(stream) => stream,
             Self::Memory(data) => return std::fs::write(path, data.unwrap_or_default()),
-            #[cfg(test)]
-            Self::Simulated(from) => {
-                return std::fs::copy(from.unwrap_or_default(), path).map(|_| ());
-            }
+            #[cfg(any(test, feature = "testing"))]
+            Self::Simulated(pieces) => return crate::simulation::save(pieces, path).await,
         };
         // Without a buffer, each packet would need a task on another thread.
         let file = tokio::fs::File::create(path).await?;
@@ -98,8 +96,8 @@ impl Rest {
                 Ok(stream.read_chunk(64 << 10, true).await?.map(|piece| piece.bytes))
             }
             Self::Memory(data) => Ok(data.take()),
-            #[cfg(test)]
-            Self::Simulated(_) => Ok(None),
+            #[cfg(any(test, feature = "testing"))]
+            Self::Simulated(pieces) => Ok(pieces.recv().await),
         }
     }
 
@@ -111,8 +109,8 @@ impl Rest {
                 Ok(Err(_)) | Err(_) => None,
             },
             Self::Memory(data) => Some(data.is_none()),
-            #[cfg(test)]
-            Self::Simulated(file) => Some(file.is_none()),
+            #[cfg(any(test, feature = "testing"))]
+            Self::Simulated(pieces) => Some(pieces.recv().await.is_none()),
         }
     }
 }

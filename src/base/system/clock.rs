@@ -12,6 +12,10 @@ pub fn wall_us() -> u64 {
     if let Some(simulated_us) = super::simulated::wall_us() {
         return simulated_us;
     }
+    #[cfg(feature = "testing")]
+    if let Some(machine) = mxfleet_cluster::simulation::machine() {
+        return machine.wall_us();
+    }
     #[expect(clippy::disallowed_methods, reason = "the one place that asks for wall time")]
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     micros(since_epoch)

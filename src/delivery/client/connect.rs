@@ -10,7 +10,6 @@ use mxfleet_base::system::source_address::{connect, source_for};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::Extension::{Ehlo, StartTls};
 use mxfleet_cluster::{Extensions, TlsPolicy};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::capabilities::Capabilities;
@@ -220,9 +219,9 @@ impl Client {
         client: Option<IpAddr>,
         observer: Observer<'_>,
     ) -> Result<Wire, Failure> {
-        let stream = self.dial(hop.address).await?;
+        let socket = self.dial(hop.address).await?;
         observer(Progress::Connected);
-        let mut wire = Wire::new(Socket::Plain(stream), &self.limits);
+        let mut wire = Wire::new(socket, &self.limits);
         if hop.smtp.proxy_protocol {
             let header = proxy_header(client, hop.address);
             let sent = wire.write(&header[..], self.limits.reply_timeout).await;
@@ -237,13 +236,17 @@ impl Client {
             .map_err(|fault| tls_required(hop, Enhanced(4, 7, 5), &fault.why))
     }
 
-    async fn dial(&self, address: SocketAddr) -> Result<TcpStream, Failure> {
+    async fn dial(&self, address: SocketAddr) -> Result<Socket, Failure> {
         let connecting = async {
+            #[cfg(feature = "testing")]
+            if let Some(machine) = mxfleet_cluster::simulation::machine() {
+                return machine.connect(address).await.map(Socket::Simulated);
+            }
             let from = self.sources.as_ref().and_then(|sources| source_for(&sources.0, address));
             let stream = connect(from, address).await?;
             // Batches of commands and texts are written as a whole.
             stream.set_nodelay(true)?;
-            Ok(stream)
+            Ok(Socket::Plain(stream))
         };
         let failure = |cause, why: String| Failure::broken(Stage::Connect, cause, why);
         match timeout(self.limits.connect_timeout, connecting).await {

@@ -191,6 +191,8 @@ impl Examination<'_> {
     fn examine_tls(&self, wire: &Wire) {
         let chain = match wire.socket() {
             Socket::Plain(_) => return,
+            #[cfg(feature = "testing")]
+            Socket::Simulated(_) => return,
             Socket::Tls(stream) => {
                 self.report(DialogStep::StartTls, Grade::Good, &version(wire));
                 stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()

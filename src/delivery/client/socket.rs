@@ -19,13 +19,31 @@ pub(crate) enum Socket {
     Tls(Box<TlsStream<TcpStream>>),
     /// Encrypted with an old version or cipher.
     OldTls(Box<SslStream<TcpStream>>),
+    #[cfg(feature = "testing")]
+    Simulated(Box<dyn mxfleet_cluster::simulation::Stream>),
 }
 
+trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
 impl Socket {
+    fn stream(&mut self) -> Pin<&mut dyn Duplex> {
+        Pin::new(match self {
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream,
+            Self::OldTls(stream) => stream,
+            #[cfg(feature = "testing")]
+            Self::Simulated(stream) => stream,
+        })
+    }
+
     /// The version of TLS; `None` without TLS.
     pub(crate) fn tls_version(&self) -> Option<&'static str> {
         match self {
             Self::Plain(_) => None,
+            #[cfg(feature = "testing")]
+            Self::Simulated(_) => None,
             Self::Tls(stream) => match stream.get_ref().1.protocol_version() {
                 Some(ProtocolVersion::TLSv1_3) => Some("1.3"),
                 _ => Some("1.2"),
@@ -44,6 +62,8 @@ impl Socket {
             Self::Plain(stream) => stream,
             Self::Tls(stream) => stream.get_ref().0,
             Self::OldTls(stream) => stream.get_ref(),
+            #[cfg(feature = "testing")]
+            Self::Simulated(_) => return,
         };
         // An error only means that the server waits.
         let _ = stream.set_quickack(true);
@@ -56,11 +76,7 @@ impl AsyncRead for Socket {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::OldTls(stream) => Pin::new(stream).poll_read(cx, buf),
-        }
+        self.get_mut().stream().poll_read(cx, buf)
     }
 }
 
@@ -70,27 +86,15 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::OldTls(stream) => Pin::new(stream).poll_write(cx, buf),
-        }
+        self.get_mut().stream().poll_write(cx, buf)
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
-            Self::OldTls(stream) => Pin::new(stream).poll_flush(cx),
-        }
+        self.get_mut().stream().poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::OldTls(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
+        self.get_mut().stream().poll_shutdown(cx)
     }
 
     fn poll_write_vectored(
@@ -98,11 +102,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-            Self::OldTls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-        }
+        self.get_mut().stream().poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -110,6 +110,8 @@ impl AsyncWrite for Socket {
             Self::Plain(stream) => stream.is_write_vectored(),
             Self::Tls(stream) => stream.is_write_vectored(),
             Self::OldTls(stream) => stream.is_write_vectored(),
+            #[cfg(feature = "testing")]
+            Self::Simulated(_) => false,
         }
     }
 }

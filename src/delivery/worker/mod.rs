@@ -44,7 +44,7 @@ use mxfleet_base::telemetry::delivery_log::{
     self, Acceptance, Delays, DeliveryLog, DuplicateCause, Status,
 };
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, State, settings};
+use mxfleet_cluster::{Cluster, State, settings, spawn_blocking};
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
@@ -219,7 +219,7 @@ impl QueueManager {
 
     async fn save_clock(&self) {
         let clock = Arc::clone(&self.engine.parts.clock);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || clock.save()).await {
+        if let Ok(Err(error)) = spawn_blocking(move || clock.save()).await {
             tracing::warn!(%error, "cannot save the time of the queue");
         }
     }
@@ -456,7 +456,7 @@ impl Engine {
 
     async fn read(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         let spool = self.parts.spool.clone();
-        let read = tokio::task::spawn_blocking(move || spool.load(id)).await;
+        let read = spawn_blocking(move || spool.load(id)).await;
         read.unwrap_or_else(|error| Err(ReadError::Io { id, source: error.into() }))
     }
 

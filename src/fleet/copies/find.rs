@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::HostId;
+use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_spool::{EntryId, Hold};
 
 use super::Inner;
@@ -134,7 +134,7 @@ pub(super) async fn in_record(inner: &Arc<Inner>, ids: Vec<EntryId>) -> Vec<(Ent
     }
     inner.collect_ends();
     let inner = Arc::clone(inner);
-    let search = tokio::task::spawn_blocking(move || {
+    let search = spawn_blocking(move || {
         let (ended, forgotten_us) = inner.ended.find(&ids);
         let found = |id: EntryId| match ended.contains(&id) {
             true => Some((id, Found::End)),

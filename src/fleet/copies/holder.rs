@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, PeerHandler, PeerTail};
+use mxfleet_cluster::{HostId, PeerHandler, PeerTail, spawn_blocking};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{Draft, EntryId, Hold, Spool};
 use parking_lot::Mutex;
@@ -148,7 +148,7 @@ impl Holder {
             Call::HasEnded { period_us } => {
                 let search =
                     move || CallAnswer::Answer { yes: inner.ended.has_any(owner, &period_us) };
-                tokio::task::spawn_blocking(search).await.map_err(|error| error.to_string())
+                spawn_blocking(search).await.map_err(|error| error.to_string())
             }
             Call::Status => Ok(CallAnswer::Status(inner.status())),
             Call::Exposure => Ok(CallAnswer::Count { messages: status::exposure(&inner).await }),

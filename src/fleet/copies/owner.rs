@@ -6,9 +6,9 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::HostId;
 use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{self, CopyRule};
+use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_spool::{EntryId, Queued, Replica, SpoolError, TextStream};
 use tokio::sync::mpsc;
 
@@ -103,7 +103,7 @@ impl Inner {
     /// store it.
     pub(super) async fn copy_stored(self: &Arc<Self>, id: EntryId) -> bool {
         let spool = self.spool.clone();
-        match tokio::task::spawn_blocking(move || spool.load(id)).await {
+        match spawn_blocking(move || spool.load(id)).await {
             Ok(Ok(Some(message))) if message.hold.is_ours() => {
                 let rule = rule_for(&self.cluster.view(), &message.envelope);
                 if rule == CopyRule::Off {

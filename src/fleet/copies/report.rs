@@ -15,8 +15,8 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::HostId;
 use mxfleet_cluster::settings::CopyRule;
+use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Spool};
 use tokio::time::{sleep, sleep_until, timeout};
@@ -235,7 +235,7 @@ pub(super) async fn read_states(spool: &Spool, ids: Vec<EntryId>) -> Vec<Waiting
         return Vec::new();
     }
     let spool = spool.clone();
-    let read = tokio::task::spawn_blocking(move || {
+    let read = spawn_blocking(move || {
         let load = |id| spool.load(id).ok().flatten(); // the next delivery reports an error
         let waiting = ids.into_iter().filter_map(load).map(|message| Waiting {
             id: message.id,

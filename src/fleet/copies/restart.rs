@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::spawn_blocking;
 use mxfleet_delivery::schedule::JobState;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Message};
@@ -150,7 +151,7 @@ pub(super) async fn record_unreachable(inner: &Inner, is_forced: bool) {
         recorded.extend(sending.unreachable.iter().cloned());
         sending.unreachable.clone()
     };
-    let _ = tokio::task::spawn_blocking(restart.write(&unreachable)).await; // or the node stops
+    let _ = spawn_blocking(restart.write(&unreachable)).await; // or the node stops
     *restart.recorded.lock() = unreachable;
 }
 
@@ -184,7 +185,7 @@ pub(super) async fn finish(inner: &Arc<Inner>, queue: &QueueManager) {
 pub(super) async fn write_ends(inner: &Arc<Inner>, is_logged: bool) -> bool {
     inner.collect_ends();
     let inner = Arc::clone(inner);
-    let written = tokio::task::spawn_blocking(move || inner.ended.write()).await;
+    let written = spawn_blocking(move || inner.ended.write()).await;
     if let (Ok(Err(error)), true) = (&written, is_logged) {
         tracing::warn!(%error, "cannot write the record of ended messages yet");
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, Presence};
+use mxfleet_cluster::{HostId, Presence, spawn_blocking};
 use mxfleet_spool::{EntryId, Hold, ReadError, SpoolError};
 use tokio::time::{sleep, timeout};
 
@@ -247,7 +247,7 @@ impl Holder {
         events.with_label_values(&["possible_duplicate"]).inc_by(possible_duplicates);
         events.with_label_values(&["taken_over"]).inc_by(messages);
         let records = self.inner.records.clone();
-        let written = tokio::task::spawn_blocking(move || records.write_takeovers(&takeovers));
+        let written = spawn_blocking(move || records.write_takeovers(&takeovers));
         if let Ok(Err(error)) = written.await {
             tracing::warn!(%error, "cannot store the list of recent takeovers");
         }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
-use mxfleet_cluster::HostId;
+use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Hold};
-use tokio::task::spawn_blocking;
 
 use super::evidence::{self, Activity, Own, Survivor};
 use super::find::Findings;

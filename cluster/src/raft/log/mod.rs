@@ -7,7 +7,7 @@
 mod disk;
 mod file;
 mod guard;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod memory;
 mod newest;
 mod segment;
@@ -29,12 +29,12 @@ use openraft::{OptionalSend, RaftLogReader};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) use self::disk::{Done, Entries};
 pub(crate) use self::disk::{LogDisk, MetaKey};
 pub(crate) use self::file::FileDisk;
 pub(crate) use self::guard::Guard;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) use self::memory::MemoryDisk;
 use self::newest::Newest;
 pub(crate) use self::segments::OpenError;

@@ -42,6 +42,8 @@ mod segments;
 mod shared;
 mod sidecar;
 pub mod sim_fs;
+#[cfg(feature = "testing")]
+mod simulated;
 mod space;
 mod state;
 mod totals;
@@ -126,6 +128,16 @@ impl Spool {
         config: SpoolConfig,
         fs: Arc<dyn SpoolFs>,
     ) -> Result<(Self, Recovered), OpenError> {
+        let (spool, recovered, writer) = Self::open_stopped(config, fs)?;
+        spool.start("spool-writer", move || writer.run())?;
+        Ok((spool, recovered))
+    }
+
+    /// Open without any thread.
+    fn open_stopped(
+        config: SpoolConfig,
+        fs: Arc<dyn SpoolFs>,
+    ) -> Result<(Self, Recovered, Writer), OpenError> {
         let dir = config.dir.clone();
         let quarantine = dir.join("quarantine");
         make_dir(fs.as_ref(), &dir)?;
@@ -148,9 +160,8 @@ impl Spool {
         writer.reopen();
         let handle = Handle { shared, threads: Mutex::default() };
         let spool = Self { handle: Arc::new(handle) };
-        spool.start("spool-writer", move || writer.run())?;
         housekeeping::publish(&spool.handle.shared);
-        Ok((spool, entries))
+        Ok((spool, entries, writer))
     }
 
     fn start(&self, name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), OpenError> {

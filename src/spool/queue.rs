@@ -139,6 +139,9 @@ pub(super) enum CopyOf {
 pub(super) struct Queue {
     state: Mutex<State>,
     wake: Condvar,
+    /// Wakes a simulated writer.
+    #[cfg(feature = "testing")]
+    pub(super) pushed: tokio::sync::Notify,
     /// Messages being received.
     drafts: AtomicUsize,
     room: Arc<Semaphore>,
@@ -172,6 +175,8 @@ impl Queue {
         Self {
             state: Mutex::default(),
             wake: Condvar::new(),
+            #[cfg(feature = "testing")]
+            pushed: tokio::sync::Notify::new(),
             drafts: AtomicUsize::new(0),
             room: Arc::new(Semaphore::new(room_max as usize)),
             room_max,
@@ -195,6 +200,8 @@ impl Queue {
             return;
         }
         state.requests.push(request);
+        #[cfg(feature = "testing")]
+        self.pushed.notify_one();
         state.commits += usize::from(commit);
         // Any request ends a normal sleep, but only enough commits end a wait for more.
         let wake = match state.wake_at {

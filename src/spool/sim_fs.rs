@@ -130,8 +130,13 @@ impl SimFs {
 
     /// The process is killed: this handle stops, the kernel keeps everything, for now.
     pub fn kill(&self) -> Self {
-        let mut disk = self.0.lock();
-        disk.stopped = true;
+        self.0.lock().stopped = true;
+        self.copy()
+    }
+
+    /// Another file system with the same content, synced or not.
+    pub fn copy(&self) -> Self {
+        let disk = self.0.lock();
         Self(Arc::new(Mutex::new(Disk {
             files: disk.files.clone(),
             names: disk.names.clone(),
@@ -193,6 +198,13 @@ impl SimFs {
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
         let disk = self.0.lock();
         Some(disk.files.get(disk.names.get(path)?)?.now.clone())
+    }
+
+    /// Whether a file would have these bytes after any crash.
+    pub fn is_durable(&self, bytes: &[u8]) -> bool {
+        let disk = self.0.lock();
+        let mut files = disk.durable_names.values().filter_map(|number| disk.files.get(number));
+        files.any(|file| memchr::memmem::find(&file.durable, bytes).is_some())
     }
 
     /// Change the content of a file durably, without a call.

@@ -81,6 +81,7 @@ pub(super) enum Unsynced {
     Flush(oneshot::Sender<Result<(), SpoolError>>),
 }
 
+type CloseSender = oneshot::Sender<Result<(), SpoolError>>;
 pub(super) type ReceiptSender = oneshot::Sender<Result<Receipt, SpoolError>>;
 
 /// A change to be written after a segment failed.
@@ -112,37 +113,49 @@ impl Writer {
     pub(super) fn run(mut self) {
         let (mut requests, mut rate) = (Vec::new(), CommitRate::new());
         loop {
-            let deadline = [self.sync_due, self.retry_at].into_iter().flatten().min();
-            self.shared.queue.take(&mut requests, &mut rate, deadline);
-            *self.shared.busy_since.lock() = Some(Instant::now());
-            let mut close = None;
-            for request in requests.drain(..) {
-                match request {
-                    Request::Close(answer) => close = Some(answer),
-                    request => self.accept(request),
-                }
-            }
+            self.shared.queue.take(&mut requests, &mut rate, self.deadline());
+            let close = self.begin_round(&mut requests);
             self.finish_round(close.is_some());
-            *self.shared.busy_since.lock() = None;
             if let Some(answer) = close {
-                self.shared.set_writable(false);
-                self.shared.queue.close();
-                if let Some(active) = self.active.take() {
-                    active.seal(&self.shared, false);
-                }
-                let outcome = if self.unsynced.is_empty() && self.redo.is_empty() {
-                    Ok(())
-                } else {
-                    Err(SpoolError::Disk("updates could not be written".into()))
-                };
-                let _ = answer.send(outcome);
-                return;
+                return self.close(answer);
             }
         }
     }
 
+    /// When a round is due even without requests.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        [self.sync_due, self.retry_at].into_iter().flatten().min()
+    }
+
+    /// Put the records of the requests into the buffer. Returns the answer to [`Request::Close`].
+    pub(super) fn begin_round(&mut self, requests: &mut Vec<Request>) -> Option<CloseSender> {
+        *self.shared.busy_since.lock() = Some(Instant::now());
+        let mut close = None;
+        for request in requests.drain(..) {
+            match request {
+                Request::Close(answer) => close = Some(answer),
+                request => self.accept(request),
+            }
+        }
+        close
+    }
+
+    pub(super) fn close(mut self, answer: CloseSender) {
+        self.shared.set_writable(false);
+        self.shared.queue.close();
+        if let Some(active) = self.active.take() {
+            active.seal(&self.shared, false);
+        }
+        let outcome = if self.unsynced.is_empty() && self.redo.is_empty() {
+            Ok(())
+        } else {
+            Err(SpoolError::Disk("updates could not be written".into()))
+        };
+        let _ = answer.send(outcome);
+    }
+
     /// Write the buffer. Sync if there is a message, or if changes have waited long enough.
-    fn finish_round(&mut self, closing: bool) {
+    pub(super) fn finish_round(&mut self, closing: bool) {
         let now = Instant::now();
         if self.retry_at.is_some_and(|at| now >= at) || (closing && self.active.is_none()) {
             self.reopen();
@@ -159,6 +172,7 @@ impl Writer {
         } else if self.sync_due.is_none() {
             self.sync_due = Some(now + SYNC_AFTER);
         }
+        *self.shared.busy_since.lock() = None;
     }
 
     /// Add the record of a request to the buffer.
@@ -338,7 +352,7 @@ impl Writer {
     }
 
     /// Write the buffer. Returns `false` on failure.
-    fn write(&mut self) -> bool {
+    pub(super) fn write(&mut self) -> bool {
         let Some(active) = self.active.as_mut() else { return true };
         if active.buffered() == 0 {
             return true;

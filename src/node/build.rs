@@ -54,6 +54,9 @@ use super::last_exit;
 use super::reload::{ConfigFile, load_certificates};
 use super::stores::{Stores, stats};
 
+/// See random(4).
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
 /// A node whose stages are built but not started.
 pub(super) struct Node {
     pub(super) cluster: Cluster,
@@ -111,7 +114,8 @@ impl Node {
             spool: spool.clone(),
             node: node_id,
             dir: config.node.data_dir.join("copies"),
-            trace: trace.clone(),
+            trace: Some(trace.clone()),
+            boot_id: std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned(),
             ended_bytes_max: limits.ended_bytes_max,
         };
         let copies = Copies::new(parts, &recovered);

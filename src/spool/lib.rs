@@ -73,6 +73,7 @@ pub use reader::{SegmentContent, read_segment};
 pub use recover::RecoveryReport;
 pub use recovered::Recovered;
 pub use replica::{Replica, TextStream};
+pub use shared::{read_file, write_file};
 pub use state::{
     MessageCopy, Outcome, Queued, RecipientState, RecoveredDestination, RecoveredEntry, Stats,
     StatusUpdate,
@@ -210,6 +211,11 @@ impl Spool {
                 .queue
                 .push(Request::Change { id, change: EntryChange::Update(update) });
         }
+    }
+
+    /// The file system that it is on.
+    pub fn fs(&self) -> Arc<dyn SpoolFs> {
+        Arc::clone(&self.handle.shared.fs)
     }
 
     /// Statistics of the spool.

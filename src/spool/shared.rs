@@ -171,7 +171,7 @@ pub(super) fn sidecar_path(dir: &Path, segment: u32) -> PathBuf {
 }
 
 /// Write a file atomically.
-pub(super) fn write_file(fs: &dyn SpoolFs, path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_file(fs: &dyn SpoolFs, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     match fs.remove(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -185,7 +185,7 @@ pub(super) fn write_file(fs: &dyn SpoolFs, path: &Path, bytes: &[u8]) -> io::Res
 }
 
 /// Read a whole file.
-pub(super) fn read_file(fs: &dyn SpoolFs, path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_file(fs: &dyn SpoolFs, path: &Path) -> io::Result<Vec<u8>> {
     let file = fs.open(path)?;
     let size = usize::try_from(file.bytes()?).map_err(io::Error::other)?;
     let mut bytes = vec![0; size];

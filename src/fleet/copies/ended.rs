@@ -5,11 +5,9 @@
 //! is short or damaged lacks evidence: that causes marked duplicates, but no loss.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::OpenOptions;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
@@ -17,6 +15,7 @@ use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
 use super::entries::{self, BYTES, IdSlot};
+use super::folder::Folder;
 
 /// The record has this number of files, so that the oldest part can be deleted.
 const FILES_MAX: usize = 32;
@@ -26,7 +25,7 @@ const UNWRITTEN_MAX: usize = 1 << 20;
 /// The record of one host.
 #[derive(Debug)]
 pub(super) struct Ended {
-    dir: PathBuf,
+    dir: Folder,
     /// The ID of this host.
     writer: HostId,
     file_bytes_max: u64,
@@ -52,7 +51,7 @@ struct Summary {
 
 impl Ended {
     /// The record in `dir`, which is read at its first use.
-    pub(super) fn new(dir: PathBuf, writer: HostId, bytes_max: u64) -> Self {
+    pub(super) fn new(dir: Folder, writer: HostId, bytes_max: u64) -> Self {
         let file_bytes_max = bytes_max / FILES_MAX as u64;
         Self { dir, writer, file_bytes_max, unwritten: Mutex::default(), files: Mutex::default() }
     }
@@ -123,7 +122,7 @@ impl Ended {
                 if is_done {
                     break;
                 }
-                let bytes = read(&self.path(*number)).unwrap_or_else(|| {
+                let bytes = self.read(*number).unwrap_or_else(|| {
                     files.forgotten_us = files.forgotten_us.max(file.newest_us);
                     Vec::new()
                 });
@@ -143,12 +142,12 @@ impl Ended {
 
     /// Read all files, and report what is invalid.
     fn check(&self) -> Files {
-        let names = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let numbers = names.filter_map(|file| file.file_name().to_str()?.parse::<u32>().ok());
+        let names = self.dir.list().into_iter().flatten();
+        let numbers = names.filter_map(|name| name.parse::<u32>().ok());
         let mut files = Files::default();
         for number in numbers.map(u64::from) {
             let path = self.path(number);
-            let bytes = read(&path).unwrap_or_default();
+            let bytes = self.read(number).unwrap_or_default();
             let (mut newest_us, mut foreign, mut invalid) = (0, 0, 0);
             for entry in bytes.as_chunks().0 {
                 match entries::decode(entry, self.writer) {
@@ -187,13 +186,9 @@ impl Ended {
             Some((number, _)) => (number + 1, Summary::default()),
             None => (0, Summary::default()),
         };
-        if summary.bytes == 0 {
-            std::fs::create_dir_all(&self.dir)?;
-        }
-        let file = OpenOptions::new().write(true).create(true).truncate(false).clone();
-        let file = file.open(self.path(number))?;
+        let file = self.dir.open(&name(number))?;
         let bytes: Vec<u8> = ids.iter().flat_map(|id| entries::encode(*id, self.writer)).collect();
-        file.write_all_at(&bytes, summary.bytes)?;
+        file.write_at(summary.bytes, &bytes)?;
         file.sync_data()?;
         summary.bytes += bytes.len() as u64;
         summary.newest_us = ids.iter().map(|id| id.micros()).fold(summary.newest_us, u64::max);
@@ -202,23 +197,28 @@ impl Ended {
             && let Some((number, oldest)) = files.all.pop_first()
         {
             files.forgotten_us = files.forgotten_us.max(oldest.newest_us);
-            std::fs::remove_file(self.path(number))?;
+            self.dir.remove(&name(number))?;
         }
         Ok(())
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.dir.join(format!("{number:08}"))
+        self.dir.path.join(name(number))
     }
-}
 
-/// The content of a file. One that cannot be read is reported, and is no evidence.
-fn read(path: &Path) -> Option<Vec<u8>> {
-    let read = std::fs::read(path).inspect_err(|error| {
+    /// The content of a file. One that cannot be read is reported, and is no evidence.
+    fn read(&self, number: u64) -> Option<Vec<u8>> {
+        let read = self.dir.read(&name(number)).inspect_err(|error| {
+let path = self.path(number);
         tracing::error!(%error, "cannot read {}; its messages may arrive twice", path.display());
         METRICS.ended_records_damaged_total.inc();
     });
-    read.ok()
+        read.ok()
+    }
+}
+
+fn name(number: u64) -> String {
+    format!("{number:08}")
 }
 
 #[cfg(test)]
@@ -229,8 +229,8 @@ mod tests {
         micros.map(|micros| EntryId::new(micros, 3).unwrap()).collect()
     }
 
-    fn open(dir: &Path, writer: HostId) -> Ended {
-        Ended::new(dir.to_owned(), writer, (FILES_MAX * 10 * BYTES) as u64)
+    fn open(dir: &std::path::Path, writer: HostId) -> Ended {
+        Ended::new(Folder::real(dir), writer, (FILES_MAX * 10 * BYTES) as u64)
     }
 
     #[test]

@@ -113,8 +113,8 @@ impl Holder {
             }
             Call::Active { ids } => self.activate(owner, ids),
             Call::Release { ids, ended, results } => {
-                if let Some(results) = results {
-                    inner.trace.witness(owner, results);
+                if let (Some(trace), Some(results)) = (&inner.trace, results) {
+                    trace.witness(owner, results);
                 }
                 self.release_all(owner, ids, ended).await
             }

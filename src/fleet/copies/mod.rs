@@ -21,6 +21,7 @@ mod entries;
 mod evidence;
 mod find;
 mod fitness;
+mod folder;
 mod holder;
 mod isolation;
 mod ledger;
@@ -65,6 +66,7 @@ use self::choice::Avoided;
 use self::ended::Ended;
 use self::evidence::Activity;
 use self::fitness::Fitness;
+use self::folder::Folder;
 use self::holder::Holder;
 use self::ledger::Ledger;
 use self::listing::Listing;
@@ -109,8 +111,10 @@ pub struct Parts {
     pub node: HostId,
     /// For the records that must survive a restart.
     pub dir: PathBuf,
-    /// Has the results of ended messages, and witnesses those of others.
-    pub trace: Trace,
+    /// Has the results of ended messages, and witnesses those of others. Simulated hosts have none.
+    pub trace: Option<Trace>,
+    /// Changes when the machine starts; empty if it is unknown.
+    pub boot_id: String,
     /// The limit `ended_bytes_max`.
     pub ended_bytes_max: u64,
 }
@@ -127,7 +131,7 @@ struct Inner {
     process: AtomicU64,
     /// Grows when this host has copies of which their owner does not know.
     version: AtomicU64,
-    trace: Trace,
+    trace: Option<Trace>,
     records: Records,
     restart: Restart,
     ended: Ended,
@@ -182,7 +186,8 @@ impl Copies {
 
     /// `newest_us`: the time of the newest message on the disk. `writers`: the hosts that wrote it.
     pub(crate) fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<HostId>) -> Self {
-        let Parts { cluster, spool, node, dir, trace, ended_bytes_max } = parts;
+        let Parts { cluster, spool, node, dir, trace, boot_id, ended_bytes_max } = parts;
+        let dir = Folder { fs: spool.fs(), path: dir };
         // An alert needs the value before the first increase.
         METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
         let records = Records { dir: dir.clone() };
@@ -192,7 +197,7 @@ impl Copies {
         });
         let (sending, interrupted) = Sending::open(&dir, node);
         let gap_us = newest_us..spool.newest_id_time().us + 1;
-        let restart = Restart::new(records.clone(), interrupted, gap_us);
+        let restart = Restart::new(records.clone(), boot_id, interrupted, gap_us);
         let (ended, last_ends) =
             (Ended::new(dir.join("ended"), node, ended_bytes_max), spool.take_ended());
         if !restart.was_clean() {

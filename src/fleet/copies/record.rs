@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
 
-use mxfleet_base::system::private;
 use mxfleet_cluster::{HostId, UnixTime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use super::folder::Folder;
 
 /// The file with the hosts that had this disk before.
 const FORMER: &str = "former-hosts.json";
@@ -20,7 +20,7 @@ const TAKEOVERS: &str = "takeovers.json";
 /// The directory of the files.
 #[derive(Debug, Clone)]
 pub(super) struct Records {
-    pub(super) dir: PathBuf,
+    pub(super) dir: Folder,
 }
 
 /// A host has begun to deliver another host's messages.
@@ -49,48 +49,47 @@ pub(super) struct Running {
 impl Records {
     /// The latest takeovers, the newest first.
     pub(super) fn takeovers(&self) -> io::Result<Vec<Takeover>> {
-        Ok(read(&self.dir.join(TAKEOVERS))?.unwrap_or_default())
+        Ok(read(&self.dir, TAKEOVERS)?.unwrap_or_default())
     }
 
     pub(super) fn write_takeovers(&self, takeovers: &[Takeover]) -> io::Result<()> {
-        self.replace(&self.dir.join(TAKEOVERS), &takeovers)
+        self.replace(TAKEOVERS, &takeovers)
     }
 
     /// The hosts that had this disk before.
     pub(super) fn former(&self) -> io::Result<BTreeSet<HostId>> {
-        Ok(read(&self.dir.join(FORMER))?.unwrap_or_default())
+        Ok(read(&self.dir, FORMER)?.unwrap_or_default())
     }
 
     pub(super) fn write_former(&self, hosts: &BTreeSet<HostId>) -> io::Result<()> {
-        self.replace(&self.dir.join(FORMER), hosts)
+        self.replace(FORMER, hosts)
     }
 
     /// The last process, unless it has stopped cleanly.
     pub(super) fn running(&self) -> io::Result<Option<Running>> {
-        read(&self.dir.join(RUNNING))
+        read(&self.dir, RUNNING)
     }
 
     pub(super) fn write_running(&self, running: &Running) -> io::Result<()> {
-        self.replace(&self.dir.join(RUNNING), running)
+        self.replace(RUNNING, running)
     }
 
     pub(super) fn remove_running(&self) -> io::Result<()> {
-        match std::fs::remove_file(self.dir.join(RUNNING)) {
+        match self.dir.remove(RUNNING) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 
     /// Replace a file. It survives a power loss.
-    fn replace(&self, path: &Path, content: &impl Serialize) -> io::Result<()> {
-        std::fs::create_dir_all(&self.dir)?;
-        private::write_json(path, content)
+    fn replace(&self, name: &str, content: &impl Serialize) -> io::Result<()> {
+        self.dir.replace(name, &serde_json::to_vec(content)?)
     }
 }
 
 /// The content of a file; `None` if there is none.
-fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    match std::fs::read(path) {
+fn read<T: DeserializeOwned>(dir: &Folder, name: &str) -> io::Result<Option<T>> {
+    match dir.read(name) {
         Ok(json) => Ok(Some(serde_json::from_slice(&json)?)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
@@ -104,7 +103,7 @@ mod tests {
     #[test]
     fn records_are_read_back() {
         let dir = tempfile::tempdir().unwrap();
-        let records = Records { dir: dir.path().join("copies") };
+        let records = Records { dir: Folder::real(dir.path()).join("copies") };
         assert_eq!((records.former().unwrap(), records.running().unwrap()), ([].into(), None));
         records.write_former(&[2, 5].into()).unwrap();
         assert_eq!(records.former().unwrap(), [2, 5].into());

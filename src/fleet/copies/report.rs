@@ -207,7 +207,7 @@ impl Reporter<'_> {
             self.inner.list_again(holder); // their copies may be the only ones now
         }
         if !ids.is_empty() || !ended.is_empty() {
-            let results = self.inner.trace.final_results(&ended);
+            let results = self.inner.trace.as_ref().and_then(|to| to.final_results(&ended));
             let call = Call::Release { ids: ids.clone(), ended: ended.clone(), results };
             self.inner.ask(holder, &call).await?;
             let mut ledger = self.inner.ledger.lock();

@@ -23,8 +23,6 @@ const EVERY: Duration = Duration::from_secs(1);
 /// A message that began this close to the last one on the disk may have been on its way there when
 /// the process was killed. Its client has received no 250.
 const STORING_US: u64 = 1_000_000;
-/// Changes when the machine starts (random(4)).
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// What this process knows about the last one.
 #[derive(Debug)]
@@ -46,8 +44,12 @@ pub(super) struct Restart {
 }
 
 impl Restart {
-    pub(super) fn new(records: Records, interrupted: HashSet<EntryId>, gap_us: Range<u64>) -> Self {
-        let boot = std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
+    pub(super) fn new(
+        records: Records,
+        boot: String,
+        interrupted: HashSet<EntryId>,
+        gap_us: Range<u64>,
+    ) -> Self {
         let last = records.running().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read how the last process ended; assuming a crash");
             Some(Running::default())

@@ -6,17 +6,16 @@
 //! is a synced list of unreachable destinations, whose messages were certainly not being sent.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, SpoolFile};
 
 use super::entries::{self, BYTES, IdSlot};
+use super::folder::Folder;
 
 /// Reserved in each of the two files, so that they can be written on a full disk.
 const RESERVED_BYTES: u64 = 256 * 1024;
@@ -29,7 +28,6 @@ const SENT_JUST_NOW: Duration = Duration::from_secs(3);
 const UNREACHABLE_MAX: usize = 2000;
 
 /// The journal, in two files that take turns.
-#[derive(Debug)]
 pub(super) struct Sending {
     /// The ID of this host.
     writer: HostId,
@@ -43,10 +41,10 @@ pub(super) struct Sending {
     is_failing: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Part {
     /// `None` if it cannot be created.
-    file: Option<File>,
+    file: Option<Arc<dyn SpoolFile>>,
     /// The end of its entries.
     bytes: u64,
     messages: HashSet<(EntryId, Destination)>,
@@ -54,9 +52,8 @@ struct Part {
 
 impl Part {
     /// Returns the messages that the last process has left in it.
-    fn open(&mut self, path: &Path, writer: HostId) -> io::Result<Vec<EntryId>> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
-        let bytes = std::fs::read(path)?;
+    fn open(&mut self, dir: &Folder, name: &str, writer: HostId) -> io::Result<Vec<EntryId>> {
+        let (file, bytes) = (dir.open(name)?, dir.read(name)?);
         let mut ids = Vec::new();
         for (end, entry) in (1..).zip(bytes.as_chunks().0) {
             if let IdSlot::Valid(id) = entries::decode(entry, writer) {
@@ -65,24 +62,23 @@ impl Part {
             }
         }
         // A file system without this call only lacks the reserve.
-        let _ =
-            rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, RESERVED_BYTES);
+        let _ = file.preallocate(RESERVED_BYTES);
         self.file = Some(file);
         Ok(ids)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file.as_ref().ok_or(io::ErrorKind::NotFound)?.write_all_at(bytes, offset)
+        self.file.as_ref().ok_or(io::ErrorKind::NotFound)?.write_at(offset, bytes)
     }
 }
 
 impl Sending {
     /// The journal in `dir`, and the messages that the last process may have been sending. They
     /// stay in it until [`Sending::erase_older`] was called twice.
-    pub(super) fn open(dir: &Path, writer: HostId) -> (Self, HashSet<EntryId>) {
+    pub(super) fn open(dir: &Folder, writer: HostId) -> (Self, HashSet<EntryId>) {
         let (mut parts, mut interrupted) = (<[Part; 2]>::default(), HashSet::new());
         for (part, name) in parts.iter_mut().zip(["sending.0", "sending.1"]) {
-            match std::fs::create_dir_all(dir).and_then(|()| part.open(&dir.join(name), writer)) {
+            match part.open(dir, name, writer) {
                 Ok(ids) => interrupted.extend(ids),
                 Err(error) => tracing::warn!(%error, "cannot open the journal of deliveries"),
             }
@@ -160,23 +156,25 @@ mod tests {
     fn the_next_process_finds_the_messages_that_were_not_erased() {
         let (dir, now) = (tempfile::tempdir().unwrap(), Instant::now());
         let [one, two] = [1, 2].map(|micros| EntryId::new(micros, 1).unwrap());
-        let (mut sending, to) = (Sending::open(dir.path(), 1).0, Destination::from("acme.test"));
+        let (mut sending, to) =
+            (Sending::open(&Folder::real(dir.path()), 1).0, Destination::from("acme.test"));
         sending.add(one, &to, now);
         sending.erase_older(now);
         sending.add(two, &to, now);
-        assert_eq!(Sending::open(dir.path(), 1).1, [one, two].into());
+        assert_eq!(Sending::open(&Folder::real(dir.path()), 1).1, [one, two].into());
         assert_eq!(sending.older(), [(one, to)]);
         sending.erase_older(now);
-        let (mut next, interrupted) = Sending::open(dir.path(), 1);
+        let (mut next, interrupted) = Sending::open(&Folder::real(dir.path()), 1);
         assert_eq!(interrupted, [two].into());
         (0..2).for_each(|_| next.erase_older(now));
-        assert!(next.is_empty() && Sending::open(dir.path(), 1).1.is_empty());
+        assert!(next.is_empty() && Sending::open(&Folder::real(dir.path()), 1).1.is_empty());
     }
 
     #[test]
     fn a_destination_works_from_a_message_until_no_server_accepts_a_connection() {
         let (dir, now) = (tempfile::tempdir().unwrap(), Instant::now());
-        let (mut sending, to) = (Sending::open(dir.path(), 1).0, Destination::from("acme.test"));
+        let (mut sending, to) =
+            (Sending::open(&Folder::real(dir.path()), 1).0, Destination::from("acme.test"));
         assert!(!sending.works(&to));
         sending.add(EntryId::new(1, 1).unwrap(), &to, now);
         sending.add_unreachable(&to, now);

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{HostId, Member, MemberState};
 use mxfleet_spool::Hold;
@@ -102,7 +101,7 @@ pub(super) async fn exposure(inner: &Inner) -> u64 {
 impl Inner {
     /// The status of this host.
     pub(super) fn status(&self) -> Status {
-        let without_copy = u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0);
+        let without_copy = self.ledger.lock().uncopied().len() as u64;
         let mut takeovers = self.takeovers.lock().clone();
         takeovers.retain(|takeover| wall_time() - takeover.at < SHOWN_FOR);
         let (process, room_bytes) = (self.process.load(Ordering::Relaxed), self.spool.room_bytes());

@@ -214,7 +214,7 @@ pub(super) async fn mark_survivors(
 
 /// Wait until the trace has written the marks. The delivery log has them even if this fails.
 async fn write_marks(inner: &Inner) {
-    let trace = inner.trace.clone();
+    let Some(trace) = inner.trace.clone() else { return };
     if !matches!(spawn_blocking(move || trace.flush(TIMEOUT)).await, Ok(true)) {
         tracing::warn!("the trace may lack marks of possible duplicates; see the delivery log");
     }

@@ -282,7 +282,8 @@ impl Node {
         let (cluster, fleet) = (self.cluster.clone(), self.cluster.clone());
         let is_leaving = move || !serving.is_serving() && !fleet.view().hosts().is_standby();
         let (moves, wanted) = tokio::sync::mpsc::channel(Mover::REQUESTS_MAX);
-        let mover = Mover::new(cluster, queue.clone(), self.admin.health.clone(), moves);
+        let health = self.admin.health.clone();
+        let mover = Mover::new(cluster, queue.clone(), move || health.receivers(), moves);
         spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
         spawn(Box::pin(self.copies.clone().run(queue, is_leaving, wanted, stop.clone())));
     }

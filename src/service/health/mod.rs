@@ -99,6 +99,13 @@ impl Monitor {
         all
     }
 
+    /// The hosts that may get mail which this one cannot deliver. None while it is paused.
+    pub fn receivers(&self) -> Vec<String> {
+        let is_paused = self.own().problems.iter().any(|it| it.severity == Severity::Paused);
+        let relaying = self.fleet().into_iter().filter(|(_, health)| health.relays() && !is_paused);
+        relaying.map(|(name, _)| name).collect()
+    }
+
     /// Run until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let is_reported = |check| {

@@ -19,7 +19,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::timing;
-use crate::health::{Monitor, Severity};
 
 /// Checks for which this host tries by itself first. The server may just have come back.
 const GRACE_CHECKS: u32 = 3;
@@ -37,7 +36,7 @@ const MOVED_MAX: usize = 100_000;
 pub struct Mover {
     cluster: Cluster,
     queue: QueueManager,
-    health: Monitor,
+    receivers: Box<dyn Fn() -> Vec<String> + Send + Sync>,
     transfers: mpsc::Sender<Move>,
     /// By domain.
     waits: HashMap<String, Wait>,
@@ -56,15 +55,16 @@ impl Mover {
     /// The capacity for the channel to the transfers, which read it twice a second.
     pub const REQUESTS_MAX: usize = 256;
 
-    /// `transfers` carries out the moves.
+    /// `receivers` returns the names of the hosts that may get mail now. `transfers` carries out the
+    /// moves.
     pub fn new(
         cluster: Cluster,
         queue: QueueManager,
-        health: Monitor,
+        receivers: impl Fn() -> Vec<String> + Send + Sync + 'static,
         transfers: mpsc::Sender<Move>,
     ) -> Self {
-        let (waits, moved) = (HashMap::new(), HashSet::new());
-        Self { cluster, queue, health, transfers, waits, moved, moved_since: Instant::now() }
+        let (receivers, waits, moved) = (Box::new(receivers), HashMap::new(), HashSet::new());
+        Self { cluster, queue, receivers, transfers, waits, moved, moved_since: Instant::now() }
     }
 
     /// Run until this future is dropped.
@@ -129,15 +129,9 @@ impl Mover {
         let has_hosts = |detour: &Detour<'_>| detour.proven.len() + detour.untried.len() > 0;
         let mut detours = state.incidents().detours(own, self.cluster.clock(wall_time()).agreed());
         detours.retain(has_hosts);
-        let is_paused = self.health.own().problems.iter().any(|it| it.severity == Severity::Paused);
-        if detours.is_empty() || is_paused {
-            return Vec::new();
-        }
-        let healths = self.health.fleet();
-        let relays = |id: &HostId| {
-            let health = state.hosts().get(*id).and_then(|host| healths.get(&host.name));
-            health.is_some_and(|health| health.relays())
-        };
+        let receivers = if detours.is_empty() { Vec::new() } else { (self.receivers)() };
+        let relays =
+            |id: &HostId| state.hosts().get(*id).is_some_and(|host| receivers.contains(&host.name));
         for detour in &mut detours {
             detour.proven.retain(relays);
             detour.untried.retain(relays);

@@ -1,0 +1,34 @@
+//! The random choices of a run.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use mxfleet_spool::sim_fs::Random;
+use parking_lot::Mutex;
+
+static RANDOM: Mutex<Random> = Mutex::new(Random(0));
+
+pub(crate) fn seed(seed: u64) {
+    *RANDOM.lock() = Random(seed);
+}
+
+pub(crate) fn number(range: Range<u64>) -> u64 {
+    range.start + RANDOM.lock().next_u64() % (range.end - range.start)
+}
+
+/// True with this probability.
+pub(crate) fn percent(percent: u64) -> bool {
+    number(0..100) < percent
+}
+
+pub(crate) fn one_of<T: Clone>(choices: &[T]) -> T {
+    choices[RANDOM.lock().below(choices.len())].clone()
+}
+
+/// Wait for a random number of milliseconds.
+pub(crate) async fn wait(range_ms: Range<u64>) {
+    match number(range_ms) {
+        0 => tokio::task::yield_now().await,
+        ms => tokio::time::sleep(Duration::from_millis(ms)).await,
+    }
+}

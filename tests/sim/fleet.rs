@@ -1,0 +1,159 @@
+//! What an operator does with the fleet.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{
+    Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
+    DomainCommand, MemberRole, SettingCommand, State,
+};
+
+use crate::chance::{one_of, wait};
+use crate::history::{self, Situation};
+use crate::host::{Disk, HOSTS, Host};
+use crate::node::cluster_config;
+use crate::oracle;
+use crate::servers::SERVERS;
+
+pub(crate) async fn create() {
+    let first = &HOSTS[0];
+    Cluster::init(&cluster_config(first), &first.name).unwrap();
+    first.start();
+    for (name, value) in [
+        ("delivery.address_notice", "0s"),
+        ("service.notifications", "off"),
+        ("queue.retry_min", "3s"),
+        ("queue.retry_max", "10s"),
+        ("incident.after", "6s"),
+        ("host.lost_after", "10s"),
+        ("spool.isolation_wait", one_of(&["1h", "1h", "15s"])),
+        ("spool.copies", one_of(&["prefer", "prefer", "require"])),
+    ] {
+        if name.starts_with("spool.") {
+            history::note(None, format!("{name} is {value}"));
+        }
+        let set = SettingCommand::Set { name: name.to_owned(), value: Some(value.to_owned()) };
+        assert!(try_change(set.into()).await, "{name}");
+    }
+    for server in SERVERS.iter() {
+        let (id, name, status) =
+            (server.customer.to_owned(), String::new(), CustomerStatus::Active);
+        let customer = CustomerCommand::Add(Customer { id, name, contacts: Vec::new(), status });
+        let route = server.address.to_string().parse().unwrap();
+        let domain = DomainCommand::Add(Domain::new(&server.domain(), server.customer, route));
+        assert!(try_change(customer.into()).await && try_change(domain.into()).await);
+    }
+    for host in first.others() {
+        join(host).await;
+    }
+    await_recovery().await;
+}
+
+async fn running_host() -> &'static Host {
+    loop {
+        let host = Host::any();
+        if host.node().is_some() {
+            return host;
+        }
+        wait(10..20).await;
+    }
+}
+
+/// The newest state of any host.
+pub(crate) fn state() -> Option<Arc<State>> {
+    let states = HOSTS.iter().filter_map(|host| Some(host.node()?.cluster.view()));
+    states.max_by_key(|state| state.applied_index())
+}
+
+async fn try_change(command: Command) -> bool {
+    let host = running_host().await;
+    let done =
+        host.run(|node| async move { node.cluster.change("op", wall_time(), command).await });
+    matches!(done.await, Some(Ok(Ok(_))))
+}
+
+/// Repeat a command until the state shows its effect.
+pub(crate) async fn change(command: impl Into<Command>, is_done: impl Fn(&State) -> bool) {
+    let command = command.into();
+    while !state().is_some_and(|state| is_done(&state)) {
+        try_change(command.clone()).await;
+        wait(100..500).await;
+    }
+}
+
+pub(crate) async fn await_state(is_reached: impl Fn(&State) -> bool) {
+    while !state().is_some_and(|state| is_reached(&state)) {
+        wait(100..200).await;
+    }
+}
+
+async fn remove(host: &Host, force: bool) {
+    let remove = ClusterCommand::Remove { name: host.name.clone(), force };
+    change(remove, |state| state.hosts().named(&host.name).is_none()).await;
+}
+
+/// Remove a host that is off, and let it join again with this disk.
+pub(crate) async fn replace(host: &'static Host, force: bool, disk: Disk) {
+    host.state.lock().disk = disk;
+    remove(host, force).await;
+    host.note("is removed");
+    wait(0..5000).await;
+    join(host).await;
+}
+
+async fn join(host: &'static Host) {
+    loop {
+        let (config, sponsor) = (cluster_config(host), running_host().await);
+        let admit =
+            sponsor.run(|node| async move { node.cluster.admit(&config, &host.name).await });
+        if matches!(admit.await, Some(Ok(()))) {
+            return host.start();
+        }
+        wait(100..500).await;
+        remove(host, true).await; // only the answer may have been lost
+    }
+}
+
+/// Wait until all hosts run and agree that none is lost, and three of them vote.
+pub(crate) async fn await_recovery() {
+    for host in HOSTS.iter() {
+        let is_ready = || {
+            host.run(|node| async move {
+                let (state, status) = (node.cluster.view(), node.cluster.status().await.unwrap());
+                let voters =
+                    status.members.iter().filter(|member| member.role == MemberRole::Voter);
+                node.cluster.is_current() && lost(&state).is_empty() && voters.count() >= 3
+            })
+        };
+        while is_ready().await != Some(true) {
+            wait(200..300).await;
+        }
+    }
+}
+
+fn lost(state: &State) -> BTreeSet<u16> {
+    state
+        .hosts()
+        .iter()
+        .map(|host| host.id)
+        .filter(|id| state.losses().epoch(*id).is_some())
+        .collect()
+}
+
+/// Count the hosts that are declared lost, and those that return.
+pub(crate) async fn watch_losses() {
+    let mut before = BTreeSet::new();
+    loop {
+        wait(50..51).await;
+        let Some(state) = state() else { continue };
+        let now = lost(&state);
+        for _ in now.difference(&before) {
+            history::reach(Situation::HostLost);
+            oracle::allow_duplicates();
+        }
+        let returned = before.difference(&now).filter(|id| state.hosts().get(**id).is_some());
+        returned.for_each(|_| history::reach(Situation::HostReturned));
+        before = now;
+    }
+}

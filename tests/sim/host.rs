@@ -1,0 +1,210 @@
+//! A simulated machine: its power switch, its disk and its clock.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock, Weak};
+
+use futures_util::future::BoxFuture;
+use mxfleet_base::system::clock::micros;
+use mxfleet_cluster::simulation::{Machine, SimDisk, Stream};
+use mxfleet_spool::sim_fs::SimFs;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use crate::chance::{number, one_of, wait};
+use crate::node::Node;
+use crate::{history, network, run};
+
+/// The date at the start of every run.
+const EPOCH_US: u64 = 1_800_000_000_000_000;
+
+pub(crate) static HOSTS: LazyLock<Vec<Host>> =
+    LazyLock::new(|| (1..=one_of(&[3, 3, 3, 3, 4, 5])).map(Host::new).collect());
+
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) ip: IpAddr,
+    pub(crate) state: Mutex<HostState>,
+    /// Only one fault at a time switches the host off and on.
+    pub(crate) power: tokio::sync::Mutex<()>,
+    /// It has just accepted, received, marked or delivered a message: a bad moment for a fault.
+    pub(crate) activity: Notify,
+}
+
+#[derive(Default)]
+pub(crate) struct HostState {
+    pub(crate) disk: Disk,
+    /// Changes when the machine loses power.
+    pub(crate) boot: u64,
+    pub(crate) clock_offset_us: i64,
+    /// The faults that stall the disk.
+    pub(crate) stalls: u32,
+    /// Added to the longest time of an access to the disk.
+    pub(crate) disk_delay_ms: u64,
+    pub(crate) is_on: bool,
+    /// Asks the process to stop.
+    pub(crate) stop: CancellationToken,
+    pub(crate) has_stopped: bool,
+    pub(crate) node: Weak<Node>,
+    is_full: bool,
+    switch: Option<Switch>,
+}
+
+/// What the simulation must do with the process before its next turn.
+pub(crate) enum Switch {
+    On,
+    Off,
+}
+
+/// Clones are handles to the same disk.
+#[derive(Clone)]
+pub(crate) struct Disk {
+    pub(crate) files: SimFs,
+    pub(crate) raft_log: SimDisk,
+    /// The real folder with the identity of the host.
+    pub(crate) folder: PathBuf,
+}
+
+impl Default for Disk {
+    fn default() -> Self {
+        let folder = run::FILES.join(number(0..u64::MAX).to_string());
+        Self { files: SimFs::new(), raft_log: SimDisk::default(), folder }
+    }
+}
+
+impl Disk {
+    /// What would be left if the machine lost power now.
+    pub(crate) fn snapshot(&self) -> Self {
+        let files = self.files.copy().crash(number(0..u64::MAX));
+        Self { files, raft_log: self.raft_log.copy(), ..self.clone() }
+    }
+}
+
+impl Host {
+    fn new(number: u8) -> Self {
+        let (state, power, activity) = Default::default();
+        Self {
+            name: format!("mx{number}"),
+            ip: [192, 168, 0, number].into(),
+            state,
+            power,
+            activity,
+        }
+    }
+
+    pub(crate) fn any() -> &'static Self {
+        one_of(&Vec::from_iter(HOSTS.iter()))
+    }
+
+    pub(crate) fn at(ip: IpAddr) -> Option<&'static Self> {
+        HOSTS.iter().find(|host| host.ip == ip)
+    }
+
+    pub(crate) fn others(&self) -> Vec<&'static Self> {
+        HOSTS.iter().filter(|host| host.ip != self.ip).collect()
+    }
+
+    pub(crate) fn note(&self, what: &str) {
+        history::note(None, format!("{} {what}", self.name));
+    }
+
+    pub(crate) fn disk(&self) -> Disk {
+        self.state.lock().disk.clone()
+    }
+
+    /// Its node, if that has started.
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+        self.state.lock().node.upgrade()
+    }
+
+    /// Do work in its process; `None` if that does not run, or ends meanwhile.
+    pub(crate) async fn run<F>(&self, work: impl FnOnce(Arc<Node>) -> F) -> Option<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let task = self.node().map(|node| node.runtime.clone().spawn(work(node)));
+        task?.await.ok()
+    }
+
+    pub(crate) fn take_switch(&self) -> Option<Switch> {
+        self.state.lock().switch.take()
+    }
+
+    pub(crate) fn start(&self) {
+        self.note("starts");
+        let state = &mut *self.state.lock();
+        (state.is_on, state.has_stopped) = (true, false);
+        (state.stop, state.switch) = (CancellationToken::new(), Some(Switch::On));
+        state.limit_disk();
+    }
+
+    /// End the process as SIGTERM does.
+    pub(crate) async fn stop(&self) {
+        self.note("is asked to stop");
+        self.state.lock().stop.cancel();
+        while !self.state.lock().has_stopped {
+            wait(10..11).await;
+        }
+        self.note("has stopped");
+        self.state.lock().end_process();
+    }
+
+    pub(crate) fn kill(&self) {
+        self.note("is killed");
+        self.state.lock().end_process();
+    }
+
+    pub(crate) fn cut_power(&self) {
+        self.note("loses power");
+        let state = &mut *self.state.lock();
+        state.disk.files = state.disk.files.crash(number(0..u64::MAX));
+        state.disk.raft_log = state.disk.raft_log.crash();
+        state.boot += 1;
+        state.end_process();
+    }
+
+    pub(crate) fn set_full(&self, is_full: bool) {
+        let mut state = self.state.lock();
+        state.is_full = is_full;
+        state.limit_disk();
+    }
+}
+
+impl HostState {
+    /// The process keeps handles to the old disk, so that its destructors change nothing.
+    fn end_process(&mut self) {
+        (self.disk.files, self.disk.raft_log) = (self.disk.files.kill(), self.disk.raft_log.copy());
+        (self.is_on, self.node, self.switch) = (false, Weak::new(), Some(Switch::Off));
+    }
+
+    fn limit_disk(&self) {
+        self.disk.files.set_capacity(self.is_full.then_some(0));
+        self.disk.raft_log.set_full(self.is_full);
+    }
+}
+
+impl Machine for &'static Host {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn wall_us(&self) -> u64 {
+        (EPOCH_US + micros(history::now())).saturating_add_signed(self.state.lock().clock_offset_us)
+    }
+
+    fn access_disk(&self) -> BoxFuture<'_, ()> {
+        let delay_ms = self.state.lock().disk_delay_ms;
+        Box::pin(async move {
+            wait(0..4 + delay_ms).await;
+            while self.state.lock().stalls > 0 {
+                wait(1..200).await;
+            }
+        })
+    }
+
+    fn connect(&self, to: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        Box::pin(network::connect(self, to))
+    }
+}

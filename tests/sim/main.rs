@@ -1,0 +1,132 @@
+//! Runs the real Raft, spool, copies and deliveries of three to five hosts on one thread, with
+//! simulated time, disks and networks. A seed decides everything, so each failure can be repeated.
+//! `ops/docs/design/simulator.md` describes it.
+//!
+//! This file runs each seed in a new process: hash tables, tokio and the metrics have global state.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test that panics has failed")]
+
+mod chance;
+mod faults;
+mod fleet;
+mod history;
+mod host;
+mod network;
+mod node;
+mod oracle;
+mod run;
+mod servers;
+mod stand_ins;
+mod traffic;
+
+use std::collections::BTreeMap;
+use std::process::{Command, ExitCode};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+
+use clap::Parser;
+use parking_lot::Mutex;
+
+/// The name under which `cargo test` selects the fixed seeds.
+const TEST: &str = "sim::fixed_seeds";
+const FIXED_SEEDS: u64 = 12;
+/// With this number of seeds, every named situation must occur.
+const SEEDS_FOR_COVERAGE: u64 = 200;
+
+/// Simulate fleets with faults. The exit code is 0 if no promise is broken.
+#[derive(Parser)]
+#[command(bin_name = "tests/run sim")]
+struct Options {
+    /// The first seed
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The number of seeds [default: 1 with --seed, otherwise those of `cargo test`]
+    #[arg(long, value_name = "COUNT")]
+    seeds: Option<u64>,
+    /// Run each seed twice, and compare the histories
+    #[arg(long)]
+    twice: bool,
+    /// Print the whole history of one seed
+    #[arg(long, requires = "seed", conflicts_with_all = ["seeds", "twice"])]
+    history: bool,
+    /// Run the seed in this process
+    #[arg(long, hide = true)]
+    child: bool,
+}
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let has = |word: &str| arguments.iter().any(|argument| argument == word);
+    let mut names = arguments.iter().filter(|word| !word.starts_with('-')).peekable();
+    let has_passed = if arguments.first().is_some_and(|first| first == "--simulate") {
+        simulate(&Options::parse_from(&arguments))
+    } else if has("--ignored") || names.peek().is_some() && !names.any(|name| TEST.contains(name)) {
+        true // `cargo test` has selected other tests
+    } else if has("--list") {
+        println!("{TEST}: test");
+        true
+    } else {
+        run_all(1, FIXED_SEEDS, |seed| seed <= 2)
+    };
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn simulate(options: &Options) -> bool {
+    let first = options.seed.unwrap_or(1);
+    if options.child || options.history {
+        return run::seed(first, options.history);
+    }
+    let count = options.seeds.unwrap_or(options.seed.map_or(FIXED_SEEDS, |_| 1));
+    run_all(first, count, |_| options.twice)
+}
+
+/// Run seeds on all cores, and print the failures and the sums of the counts.
+fn run_all(first: u64, count: u64, is_repeated: impl Fn(u64) -> bool + Sync) -> bool {
+    let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
+    let counts = Mutex::new(BTreeMap::<String, u64>::new());
+    let work = || {
+        let offsets = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in offsets.take_while(|at| *at < count).map(|at| first.wrapping_add(at)) {
+            match run_one(seed, is_repeated(seed)) {
+                Ok(summary) => {
+                    for (count, name) in summary.lines().filter_map(|line| line.split_once('\t')) {
+                        *counts.lock().entry(name.into()).or_default() +=
+                            count.parse::<u64>().unwrap();
+                    }
+                }
+                Err(report) => {
+                    println!(
+                        "{report}\nSeed {seed} FAILED: tests/run sim --seed {seed} --history\n"
+                    );
+                    failed.lock().push(seed);
+                }
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    let (counts, failed) = (counts.into_inner(), failed.into_inner());
+    counts.iter().for_each(|(name, count)| println!("{count:9} {name}"));
+    let missing = counts.iter().filter(|(_, times)| **times == 0 && count >= SEEDS_FOR_COVERAGE);
+    let missing = missing.inspect(|(name, _)| println!("FAILED: this never occurred: {name}"));
+    let is_covered = missing.count() == 0;
+    println!("{count} seeds from {first} on; {} failed: {failed:?}", failed.len());
+    failed.is_empty() && is_covered
+}
+
+/// The summary of a seed, which has a digest of its history, or the report of its failure.
+fn run_one(seed: u64, is_repeated: bool) -> Result<String, String> {
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    let done = child.args(["--simulate", "--child", "--seed", &seed.to_string()]).output().unwrap();
+    let printed = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    match done.status.success() {
+        true if is_repeated && run_one(seed, false)? != printed => {
+            Err("Two runs have different histories.".to_owned())
+        }
+        true => Ok(printed),
+        false => Err(printed),
+    }
+}

@@ -1,0 +1,195 @@
+//! The process of a host: the parts of `src/node` that carry mail, connected in the same way.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_base::config::Limits;
+use mxfleet_base::resolver::Dns;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_base::system::queue_clock::QueueClock;
+use mxfleet_base::telemetry::delivery_log::{DeliveryLog, Format, Target};
+use mxfleet_cluster::simulation::{self, Machine as _, Stream};
+use mxfleet_cluster::{
+    AgreedTime, CLUSTER_VERSION, Cluster, ClusterConfig, HostId, OnFailure, UnixTime, no_resolver,
+};
+use mxfleet_delivery::client::{Client, Roots};
+use mxfleet_delivery::route::{HostIdentity, Router};
+use mxfleet_delivery::worker::testing::Absent;
+use mxfleet_delivery::worker::{self, Crashes, Exit, QueueManager};
+use mxfleet_fleet::copies::{self, Copies};
+use mxfleet_service::customers::mail::Mailer;
+use mxfleet_service::incidents::{self, Incidents, Mover};
+use mxfleet_spool::{Spool, SpoolConfig};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use turmoil::net::TcpListener;
+
+use crate::host::Host;
+use crate::stand_ins::{self, Log, NoReports};
+
+const CLUSTER_PORT: u16 = 4190;
+
+pub(crate) struct Node {
+    pub(crate) id: HostId,
+    pub(crate) runtime: Handle,
+    pub(crate) cluster: Cluster,
+    pub(crate) spool: Spool,
+    pub(crate) queue: QueueManager,
+    pub(crate) copies: Copies,
+    pub(crate) stop: CancellationToken,
+    /// A stop waits for these.
+    pub(crate) tasks: TaskTracker,
+    incidents: Incidents,
+}
+
+pub(crate) fn cluster_config(host: &'static Host) -> ClusterConfig {
+    ClusterConfig {
+        dir: host.disk().folder,
+        listen: (host.ip, CLUSTER_PORT).into(),
+        advertise: None,
+        resolver: no_resolver(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        protocol_version: CLUSTER_VERSION,
+        clock: Arc::new(move || UnixTime::from_us(host.wall_us())),
+        observer: Arc::new(|_| ()),
+        segmentation_offload: false,
+        on_failure: OnFailure::Halt,
+    }
+}
+
+/// Sizes and times are small enough that a run of minutes reaches them.
+fn limits() -> Limits {
+    let timeout = Duration::from_secs(15);
+    Limits {
+        segment_bytes: 128 << 10,
+        inline_message_bytes_max: 4 << 10,
+        connect_timeout: timeout,
+        reply_timeout: timeout,
+        data_reply_timeout: timeout,
+        data_block_timeout: timeout,
+        final_reply_timeout: timeout,
+        probe_pause_min: Duration::from_secs(2),
+        probe_pause_max: Duration::from_secs(8),
+        ..Limits::default()
+    }
+}
+
+/// Run the node until it is asked to stop.
+pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
+    simulation::enter(Arc::new(host));
+    let (config, log) = (cluster_config(host), host.disk().raft_log);
+    let cluster = Cluster::start_simulated(config, &log, listen().await?).await?;
+    cluster.wait_until_joined().await;
+    cluster.catch_up(limits().catch_up_timeout).await;
+    host.access_disk().await;
+    let node = Arc::new(Node::build(host, cluster)?);
+    host.state.lock().node = Arc::downgrade(&node);
+    node.start();
+    node.stop.cancelled().await;
+    node.tasks.close();
+    node.tasks.wait().await;
+    node.copies.finish(&node.queue).await;
+    if let Err(error) = node.spool.close().await {
+        host.note(&format!("cannot close its spool: {error}"));
+    }
+    node.cluster.shutdown().await;
+    host.state.lock().has_stopped = true;
+    std::future::pending().await
+}
+
+async fn listen() -> io::Result<mpsc::UnboundedReceiver<Box<dyn Stream>>> {
+    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, CLUSTER_PORT)).await?;
+    let (accepted, incoming) = mpsc::unbounded_channel::<Box<dyn Stream>>();
+    tokio::spawn(async move {
+        while accepted.send(Box::new(listener.accept().await.unwrap().0)).is_ok() {}
+    });
+    Ok(incoming)
+}
+
+impl Node {
+    fn build(host: &'static Host, cluster: Cluster) -> turmoil::Result<Self> {
+        let (id, disk, limits) = (cluster.node_id().unwrap(), host.disk(), Arc::new(limits()));
+        let config = SpoolConfig { dir: "/spool".into(), node_id: id, limits: Arc::clone(&limits) };
+        let (spool, recovered) =
+            Spool::open_simulated(config, Arc::new(disk.files), Arc::new(host))?;
+        let clock = QueueClock::open(
+            &disk.folder.join("queue-time"),
+            spool.newest_id_time(),
+            cluster.clone(),
+        );
+        clock.catch_up(AgreedTime::new(cluster.settled_time(wall_time())));
+        spool.use_clock(Arc::clone(&clock));
+        let parts = copies::Parts {
+            cluster: cluster.clone(),
+            spool: spool.clone(),
+            node: id,
+            dir: "/copies".into(),
+            trace: None,
+            boot_id: host.state.lock().boot.to_string(),
+            ended_bytes_max: limits.ended_bytes_max,
+        };
+        let copies = Copies::new(parts, &recovered);
+        // All routes are addresses, so no name server is asked.
+        let dns = Dns::new(&[(Ipv4Addr::LOCALHOST, 1).into()], &limits);
+        let router = Router::new(cluster.clone(), dns, HostIdentity::default(), 25, &limits)
+            .with_default_route();
+        let hostname = format!("{}.relay.test", host.name);
+        let client = Client::new(hostname.clone(), Arc::clone(&limits), &Roots::unrelated())?;
+        let nowhere = Target::Stream(Box::new(io::sink()));
+        let log = DeliveryLog::start(Format::Json, &host.name, nowhere, limits.log_lines_max)?;
+        let queue = QueueManager::new(worker::Parts {
+            spool: spool.clone(),
+            router: router.clone(),
+            client: client.clone(),
+            cluster: cluster.clone(),
+            reporter: Arc::new(NoReports),
+            recovery: Arc::new(NoReports),
+            local: Arc::new(Absent),
+            return_paths: Arc::new(NoReports),
+            clock,
+            connections: Arc::new(NoReports),
+            holders: Arc::new(copies.clone()),
+            crashes: Crashes::open(Path::new("/dev/null"), Exit::Unexplained),
+            log: log.with_observer(Arc::new(Log(host))),
+            limits,
+        });
+        copies.recover(&queue, recovered);
+        let deliveries = queue.clone();
+        let mailer =
+            Mailer { cluster: cluster.clone(), spool: spool.clone(), deliveries, hostname };
+        let incidents =
+            Incidents::new(incidents::Parts { cluster: cluster.clone(), mailer, router, client });
+        let (runtime, stop, tasks) =
+            (Handle::current(), host.state.lock().stop.clone(), TaskTracker::new());
+        Ok(Self { id, runtime, cluster, spool, queue, copies, stop, tasks, incidents })
+    }
+
+    fn start(self: &Arc<Self>) {
+        let (node, stop, queue) = (Arc::clone(self), || self.stop.clone(), || self.queue.clone());
+        self.tasks.spawn(async move { node.queue.run(node.stop.clone()).await });
+        let (node, (moves, wanted)) = (Arc::clone(self), mpsc::channel(Mover::REQUESTS_MAX));
+        let is_leaving = move || !node.is_serving();
+        self.tasks.spawn(self.copies.clone().run(queue(), is_leaving, wanted, stop()));
+        let mover = Mover::new(self.cluster.clone(), queue(), stand_ins::running_hosts, moves);
+        self.tasks.spawn(stop().run_until_cancelled_owned(mover.run()));
+        self.tasks.spawn(self.incidents.clone().run(stop()));
+        self.tasks
+            .spawn(stop().run_until_cancelled_owned(stand_ins::report_drain(Arc::clone(self))));
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        self.cluster.view().accepts_mail(self.id, wall_time())
+    }
+
+    /// Its messages and copies. It has at least one until the holders know all results.
+    pub(crate) fn remaining(&self) -> u64 {
+        let stats = self.spool.stats();
+        let messages = stats.messages + stats.copies + self.spool.incoming() as u64;
+        messages.max(u64::from(!self.copies.is_settled()))
+    }
+}

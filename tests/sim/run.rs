@@ -1,0 +1,95 @@
+//! The course of one seed: a fleet is created, gets mail and faults, and heals.
+
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use tokio::time::{sleep, timeout};
+
+use crate::host::{HOSTS, Switch};
+use crate::{chance, faults, fleet, history, network, node, oracle, servers, traffic};
+
+/// The hosts take turns, each for this long. Shorter turns cost more time than the hosts' work.
+const TICK: Duration = Duration::from_millis(10);
+/// The queues and the copies must be empty this long after the last fault.
+const HEALING_MAX: Duration = Duration::from_mins(4);
+/// A run that takes longer is stuck.
+const DURATION_MAX: Duration = Duration::from_mins(15);
+
+/// The folder for the few real files: keys, snapshots and saved clocks.
+pub(crate) static FILES: LazyLock<PathBuf> = LazyLock::new(|| {
+    let prefix = format!("mxfleet-sim-{}-", std::process::id());
+    tempfile::TempDir::with_prefix(prefix).unwrap().keep()
+});
+
+pub(crate) fn remove_files() {
+    std::fs::remove_dir_all(&*FILES).unwrap();
+}
+
+/// Run a seed. A broken promise or a panic ends the process.
+pub(crate) fn seed(seed: u64, is_printed: bool) -> bool {
+    LazyLock::force(&FILES);
+    mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
+    chance::seed(seed);
+    std::panic::set_hook(Box::new(|panic| history::fail(None, panic)));
+    // A new thread draws new keys for its hash tables, and tokio derives its seeds from them.
+    let thread = std::thread::Builder::new().stack_size(64 << 20);
+    thread.spawn(move || simulate(seed, is_printed)).unwrap().join().is_ok()
+}
+
+fn simulate(seed: u64, is_printed: bool) {
+    let _clocks = mad_turmoil::time::SimClocksGuard::init();
+    history::start(is_printed);
+    let mut sim = turmoil::Builder::new()
+        .rng_seed(seed)
+        .tick_duration(TICK)
+        .max_message_latency(chance::one_of(&[1, 3, 6]) * TICK)
+        .simulation_duration(DURATION_MAX)
+        .tcp_capacity(4096)
+        .build();
+    for host in HOSTS.iter() {
+        sim.host(host.ip, || node::run(host));
+        sim.crash(host.ip);
+    }
+    // It has the last turn, so a host that it switches off does nothing more.
+    sim.client(network::OUTSIDE, script());
+    while !sim.step().unwrap_or_else(|error| oracle::fail_stuck(error)) {
+        history::set_time(sim.elapsed());
+        for host in HOSTS.iter() {
+            match host.take_switch() {
+                Some(Switch::On) => sim.bounce(host.ip),
+                Some(Switch::Off) => sim.crash(host.ip),
+                None => {}
+            }
+        }
+    }
+    history::print_summary();
+    remove_files();
+    std::mem::forget(sim); // the end of the process is faster
+}
+
+async fn script() -> turmoil::Result {
+    servers::start().await?;
+    fleet::create().await;
+    tokio::spawn(fleet::watch_losses());
+    tokio::select! {
+        () = faults::episodes() => {}
+        () = traffic::send() => {}
+        () = traffic::operate() => {}
+        () = servers::misbehave() => {}
+    }
+    servers::repair();
+    history::note(None, "all faults have ended");
+    let heal = async {
+        while !traffic::release_all().await {
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    if timeout(HEALING_MAX, heal).await.is_err() {
+        oracle::fail_stuck("the queues and the copies do not become empty");
+    }
+    oracle::check_all();
+    Ok(())
+}

@@ -131,9 +131,11 @@ impl Reporter<'_> {
     }
 
     /// Whether holders may rely on the states of messages. Others may be taking them over already,
-    /// and while the disk fails, the spool lacks results.
+    /// and while the disk fails, the spool lacks results. Until the messages of the last process
+    /// are marked, the holders must remember which of them were active.
     fn has_valid_states(self) -> bool {
-        self.inner.is_sole_owner() && self.inner.spool.is_writable()
+        let is_checked = self.inner.ledger.lock().is_checked;
+        is_checked && self.inner.is_sole_owner() && self.inner.spool.is_writable()
     }
 
     /// Send a host the next part of what it has yet to learn.

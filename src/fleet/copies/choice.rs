@@ -133,6 +133,7 @@ async fn test(inner: Arc<Inner>, holder: HostId) {
     };
     let Some(fault) = fault else {
         inner.avoided.lock().remove(&holder);
+        inner.list_again(holder); // a copy that timed out may have arrived after its release
         inner.review.notify_one();
         return tracing::info!("host {} can store copies again", inner.name_of(holder));
     };

@@ -25,6 +25,7 @@ pub(crate) async fn create() {
         ("service.notifications", "off"),
         ("queue.retry_min", "3s"),
         ("queue.retry_max", "10s"),
+        ("queue.lifetime", "1h"),
         ("incident.after", "6s"),
         ("host.lost_after", "10s"),
         ("spool.isolation_wait", one_of(&["1h", "1h", "15s"])),

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::duration::DAY;
-use mxfleet_cluster::{Cluster, Detour, HostId, State};
+use mxfleet_cluster::{Cluster, Detour, HostId, State, settings};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::Move;
 use mxfleet_spool::EntryId;
@@ -31,6 +30,9 @@ const MOVE_MAX: usize = 5000;
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 /// Messages whose move is remembered, some 3 MB.
 const MOVED_MAX: usize = 100_000;
+/// They are forgotten this often within `queue.lifetime`, by default every hour. A takeover or a
+/// drain may bring a message back, and it must not expire here.
+const PERIODS: u32 = 120;
 
 /// Decides which messages move.
 pub struct Mover {
@@ -40,7 +42,7 @@ pub struct Mover {
     transfers: mpsc::Sender<Move>,
     /// By domain.
     waits: HashMap<String, Wait>,
-    /// A message leaves this host once a day at most, so it cannot go back and forth.
+    /// A message leaves this host once in a period at most, so it cannot go back and forth.
     moved: HashSet<EntryId>,
     moved_since: Instant,
 }
@@ -73,7 +75,8 @@ impl Mover {
         loop {
             let (_, interval) = timing(&self.cluster.view());
             sleep(if has_busy { BUSY_PAUSE } else { interval }).await;
-            if self.moved.len() >= MOVED_MAX || self.moved_since.elapsed() >= DAY {
+            let period = self.cluster.view().settings().get(settings::queue::LIFETIME) / PERIODS;
+            if self.moved.len() >= MOVED_MAX || self.moved_since.elapsed() >= period {
                 (self.moved, self.moved_since) = (HashSet::new(), Instant::now());
             }
             has_busy = self.check(&self.cluster.view(), interval * GRACE_CHECKS).await;

@@ -94,7 +94,7 @@ mod tests {
     use crate::port::Port;
     use crate::state::{Command, Request, SettingCommand, settings};
     use crate::transport::wire::{Answer, Ask, Call};
-    use crate::transport::{CallError, Credentials, Tail, Transport as _};
+    use crate::transport::{CallError, Credentials, Tail};
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -44,6 +44,7 @@ mod route;
 mod secrets;
 mod senders;
 pub mod settings;
+mod size;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -73,7 +74,7 @@ pub use dkim::DkimKey;
 pub use domains::{
     Claim, Domain, DomainChange, DomainCommand, DomainOptions, Domains, Extension, Extensions,
     MtaStsMode, NoExtension, OptionValue, OutageRecipients, Proof, ReturnPath, Score, SenderRules,
-    Size, SmtpOptions, Verify, address_of_key, parse_size, recipient_key, wildcard_parent,
+    SmtpOptions, Verify, address_of_key, recipient_key, wildcard_parent,
 };
 pub use error::{CommandError, Outcome};
 pub use failover::{FailoverCommand, FailoverWait, FailoversView, Health};
@@ -117,6 +118,7 @@ pub use secrets::SealedSecret;
 pub use senders::{PatternError, RuleTable, SenderCommand, SenderRule, Senders, sender_pattern};
 use settings::ConfiguredFilters;
 pub use settings::{SettingCommand, Settings};
+pub use size::{Size, parse_size};
 pub use text::{domain_of, is_host_name, some_of};
 pub use trace_log::{Tenure, TraceLogCommand, TraceLogView};
 

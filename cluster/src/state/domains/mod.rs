@@ -23,8 +23,7 @@ pub use change::DomainChange;
 pub use commands::DomainCommand;
 pub use lookup::{address_of_key, recipient_key};
 pub use options::{
-    DomainOptions, MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Size, Verify,
-    parse_size,
+    DomainOptions, MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Verify,
 };
 pub use overlap::Proof;
 pub use row::{Claim, Domain, wildcard_parent};

@@ -3,7 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::{OptionValue, Size};
+use super::OptionValue;
+use crate::state::Size;
 use crate::state::route::SERVERS_MAX;
 use crate::state::settings::Key;
 use crate::state::{CommandError, TlsPolicy, is_host_name};

@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub use value::{
-    MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Size, Verify, parse_size,
-};
+pub use value::{MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Verify};
 
 use self::limits::{connections, lifetime, like, message_size, pinned_names};
 use super::{Extensions, SmtpOptions};

@@ -7,7 +7,7 @@ use strum::{Display, VariantArray};
 
 use crate::duration::{parse_duration, render_duration};
 use crate::state::settings::{CopyRule, FilterFailure, FilterMode, Phrases};
-use crate::state::{Extensions, TlsPolicy};
+use crate::state::{Extensions, Size, TlsPolicy, parse_size};
 
 /// The type of an option.
 ///
@@ -84,29 +84,6 @@ impl Score {
     pub fn tenths(self) -> u32 {
         self.0
     }
-}
-
-/// A number of bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Size(pub u64);
-
-impl Size {
-    pub(in crate::state) fn text(self) -> String {
-        let fits = |(_, unit): &&(&str, u64)| self.0.is_multiple_of(*unit);
-        let (name, unit) = UNITS.iter().rfind(fits).unwrap_or(&UNITS[0]);
-        format!("{}{name}", self.0 / unit)
-    }
-}
-
-const UNITS: [(&str, u64); 5] =
-    [("B", 1), ("", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
-
-/// Read a size in bytes, such as `10240000` or `25MiB`.
-pub fn parse_size(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, name) = text.split_at(digits);
-    let (_, unit) = UNITS.iter().find(|(known, _)| *known == name)?;
-    number.parse::<u64>().ok()?.checked_mul(*unit)
 }
 
 fn is_not(text: &str, expected: &str) -> String {

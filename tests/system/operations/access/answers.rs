@@ -1,6 +1,7 @@
 //! Pages of the console that answer the next question: whose problem is it, and what helps?
 
 use super::{curl, customer_link, log_in, operator, page};
+use crate::support::dns::{NameServer, Software};
 use crate::support::fixtures::incidents::{hurry, incident, send, setup};
 use crate::support::fleet::Fleet;
 use crate::support::node::{Node, Setup};
@@ -10,7 +11,7 @@ use crate::support::{SOON, eventually, free_address};
 /// cookie of an admin.
 fn fail(node: &Node, domains: &[&str], route: &str) -> (String, String) {
     hurry(node);
-    node.admin(&["customer", "add", "acme"]);
+    node.admin(&["customer", "add", "acme", "--contact", "ops@desk.test"]);
     for domain in domains {
         node.admin(&["domain", "add", domain, "--customer", "acme", "--route", route]);
         send(node, &format!("jane@{domain}"));
@@ -29,16 +30,18 @@ fn a_server_of_many_domains_has_one_row_on_the_side_of_its_customer() {
     let overview = page(node, &cookie, "/").body;
     assert_eq!(overview.matches("Customer's side").count(), 1, "{overview}");
     assert!(overview.contains("4 messages") && overview.contains("1 more domain"), "{overview}");
-    let (before, _) = overview.split_once(&format!("\">{route}: server down")).unwrap();
+    let (before, _) = overview.split_once(&format!("\"><strong>{route}: server down")).unwrap();
     let link = before.rsplit('"').next().unwrap().replace("&amp;", "&");
     assert!(page(node, &cookie, &link).body.contains("d.test"), "{link}");
 }
 
 #[test]
 fn an_address_that_we_do_not_allow_is_on_our_side() {
-    let fleet = Fleet::with(&[Setup { production_routes: true, ..setup("mx1") }]);
+    let names = NameServer::start(Software::Bind, &[("acme.test", "mail A 10.11.12.13\n")]);
+    let dns = Some(names.address());
+    let fleet = Fleet::with(&[Setup { dns, production_routes: true, ..setup("mx1") }]);
     let node = &fleet.nodes[0];
-    let (customer, cookie) = fail(node, &["acme.test"], "localhost:2526");
+    let (customer, cookie) = fail(node, &["acme.test"], "mail.acme.test:25");
     assert!(customer.contains("no public address"), "{customer}");
     assert!(!customer.contains("allowed_networks"), "{customer}");
     let overview = page(node, &cookie, "/").body;

@@ -205,12 +205,16 @@ fn each_of_ten_faults_is_named_and_shown_as_senders_find_it() {
 fn junk_raises_no_alert(site: &Site) {
     let mut number = 0;
     eventually("blacklisted recipients, for several windows", 4 * SOON, || {
-        let codes = [0; 20].map(|_| {
-            let mut client = site.fleet.nodes[MX3].client();
-            number += 1;
-            let (from, to) =
-                (format!("s{number}@spam.test"), format!("junk{}@acme.test", number % 40));
-            client.deliver(&from, &[&to], b"Subject: x\r\n\r\nx\r\n").code
+        // In parallel, because each message waits for the milter.
+        let codes = std::thread::scope(|scope| {
+            let sessions = [0; 20].map(|_| {
+                let mut client = site.fleet.nodes[MX3].client();
+                number += 1;
+                let (from, to) =
+                    (format!("s{number}@spam.test"), format!("junk{}@acme.test", number % 40));
+                scope.spawn(move || client.deliver(&from, &[&to], b"Subject: x\r\n\r\nx\r\n").code)
+            });
+            sessions.map(|session| session.join().unwrap())
         });
         std::thread::sleep(Duration::from_millis(400)); // a moderate load
         codes == [550; 20] && number > 900
@@ -261,6 +265,7 @@ fn break_other_programs(site: &mut Site) {
     site.milters[MX3].kill();
     site.suffers("127.0.0.1:8891", true);
     site.milters[MX3] = site.milter(MX3);
+    eventually("the end of the milter's suspension", SOON, || site.accepts(MX3, "jane@acme.test"));
     site.await_health();
 
     site.resolvers[MX3].kill();

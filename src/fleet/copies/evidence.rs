@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// What the hosts that were asked know about a message, the weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Found {
+pub(crate) enum Found {
     /// Nobody has it, except as a copy at rest.
     #[default]
     Nothing,
@@ -26,7 +26,7 @@ pub(super) enum Found {
 
 /// What happens to a copy whose owner cannot deliver the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Orphan {
+pub(crate) enum Orphan {
     /// The holder deletes it.
     Release,
     /// The holder keeps it for this host.
@@ -38,7 +38,7 @@ pub(super) enum Orphan {
 }
 
 /// The copy of a host that is lost.
-pub(super) fn of_lost_owner(found: Found) -> Orphan {
+pub(crate) fn of_lost_owner(found: Found) -> Orphan {
     match found {
         Found::End => Orphan::Release,
         Found::Owner(host) => Orphan::Assign(host),
@@ -48,7 +48,7 @@ pub(super) fn of_lost_owner(found: Found) -> Orphan {
 }
 
 /// A copy at `holder` of a message that this host does not own. `here`: its entry in this spool.
-pub(super) fn of_this_host(found: Found, holder: HostId, here: Option<Hold>) -> Orphan {
+pub(crate) fn of_this_host(found: Found, holder: HostId, here: Option<Hold>) -> Orphan {
     match (found, here) {
         (Found::End, _) => Orphan::Release,
         (Found::Owner(host), _) | (_, Some(Hold::Outgoing { to: host, .. })) if host == holder => {
@@ -66,7 +66,7 @@ pub(super) fn of_this_host(found: Found, holder: HostId, here: Option<Hold>) -> 
 
 /// What happens to a message in this host's queue that others may know better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Own {
+pub(crate) enum Own {
     /// It is deleted.
     Delete,
     /// It becomes a copy for this host, which may have no other.
@@ -76,7 +76,7 @@ pub(super) enum Own {
 }
 
 /// A message of this host after its start or its return.
-pub(super) fn own(found: Found) -> Own {
+pub(crate) fn own(found: Found) -> Own {
     match found {
         Found::End => Own::Delete,
         Found::Owner(host) => Own::Yield(host),
@@ -88,7 +88,7 @@ pub(super) fn own(found: Found) -> Own {
 /// What a holder knows about the deliveries of a message, the least alarming first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Activity {
+pub(crate) enum Activity {
     /// The owner has not reported since the holder has started or was out of touch, or since the
     /// copy became its.
     Unreported,
@@ -100,21 +100,21 @@ pub(super) enum Activity {
 
 /// What a host knows about a message that was in its spool when it started.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Survivor {
+pub(crate) struct Survivor {
     /// It is in the journal of messages that were being sent.
-    pub(super) was_being_sent: bool,
+    pub(crate) was_being_sent: bool,
     /// The machine has crashed, so that journal may lack it, and its servers were reachable.
-    pub(super) is_journal_short: bool,
+    pub(crate) is_journal_short: bool,
     /// Other hosts know of something that this disk has lost.
-    pub(super) disk_went_back: bool,
+    pub(crate) disk_went_back: bool,
     /// What its holders know; `None` if there are none.
-    pub(super) activity: Option<Activity>,
+    pub(crate) activity: Option<Activity>,
     /// A holder has results that this host lacks.
-    pub(super) lacks_results: bool,
+    pub(crate) lacks_results: bool,
 }
 
 /// Why recipients may receive such a message twice.
-pub(super) fn doubt(survivor: Survivor) -> Option<DuplicateCause> {
+pub(crate) fn doubt(survivor: Survivor) -> Option<DuplicateCause> {
     let Survivor { was_being_sent, is_journal_short, disk_went_back, .. } = survivor;
     let is_possible = match survivor.activity {
         _ if was_being_sent || survivor.lacks_results => true,

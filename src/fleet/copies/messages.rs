@@ -9,17 +9,17 @@ use mxfleet_spool::{EntryId, RecipientState};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use super::disk::records::Takeover;
 use super::evidence::{Activity, Found};
-use super::record::Takeover;
 use crate::messages::SentMessage;
 
 /// Messages in one call that changes them, so that it is answered in time.
-pub(super) const IDS_MAX: usize = 1000;
+pub(crate) const IDS_MAX: usize = 1000;
 
 /// A call from the owner of messages to a host that has copies, or will have them.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "snake_case")]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// Store these copies. Their texts follow in this order, except those sent before.
     Store { messages: Vec<Copied> },
     /// The text of a large message follows while it arrives. `Store` comes later.
@@ -67,56 +67,56 @@ pub(super) enum Call {
 
 /// A message to copy.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Copied {
-    pub(super) message: SentMessage,
+pub(crate) struct Copied {
+    pub(crate) message: SentMessage,
     /// The text came with `Call::Text`.
-    pub(super) has_text: bool,
+    pub(crate) has_text: bool,
     /// Its delivery will be announced. Otherwise it may begin at once.
-    pub(super) is_at_rest: bool,
+    pub(crate) is_at_rest: bool,
 }
 
 /// The state of a message that is not being delivered.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Waiting {
-    pub(super) id: EntryId,
+pub(crate) struct Waiting {
+    pub(crate) id: EntryId,
     /// An operator holds it.
-    pub(super) held: bool,
-    pub(super) states: Vec<RecipientState>,
+    pub(crate) held: bool,
+    pub(crate) states: Vec<RecipientState>,
 }
 
 /// A copy in the answer to `Call::List`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Listed {
-    pub(super) id: EntryId,
-    pub(super) activity: Activity,
+pub(crate) struct Listed {
+    pub(crate) id: EntryId,
+    pub(crate) activity: Activity,
     /// Its recipients without an outcome.
-    pub(super) open: u64,
+    pub(crate) open: u64,
     /// The holder is about to hand the message over to the caller.
-    pub(super) is_outgoing: bool,
+    pub(crate) is_outgoing: bool,
 }
 
 /// The state of a host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Status {
+pub(crate) struct Status {
     /// A random number that changes with each start.
-    pub(super) process: u64,
+    pub(crate) process: u64,
     /// Changes when it has copies of which their owner does not know.
-    pub(super) version: u64,
+    pub(crate) version: u64,
     /// The hosts whose copies it has compared with its queue, with their `process` at that time.
-    pub(super) listed: Vec<(HostId, u64)>,
+    pub(crate) listed: Vec<(HostId, u64)>,
     /// Free space for mail.
-    pub(super) room_bytes: u64,
+    pub(crate) room_bytes: u64,
     /// The time in its newest queue ID.
-    pub(super) queue_time_us: u64,
+    pub(crate) queue_time_us: u64,
     /// The number of its messages that lack a copy.
-    pub(super) without_copy: u64,
-    pub(super) takeovers: Vec<Takeover>,
+    pub(crate) without_copy: u64,
+    pub(crate) takeovers: Vec<Takeover>,
 }
 
 /// The answer.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
-pub(super) enum CallAnswer {
+pub(crate) enum CallAnswer {
     /// The call was carried out.
     Done,
     /// The copies survive a power loss, except these, with the reason.
@@ -154,7 +154,7 @@ pub(super) enum CallAnswer {
 
 impl Call {
     /// Call a host, without a time limit. `texts` follow the call. A refusal is an error.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         cluster: &Cluster,
         host: HostId,
@@ -170,13 +170,13 @@ impl Call {
 }
 
 impl CallAnswer {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         // Serializing plain values does not fail; an empty body would be rejected.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
     /// The error if this is not the answer to the call.
-    pub(super) fn unexpected(&self) -> String {
+    pub(crate) fn unexpected(&self) -> String {
         tracing::debug!(reply = ?self, "unexpected reply");
         "the reply is of another kind".to_owned()
     }

@@ -12,40 +12,17 @@
 //! replicated state, or if the owner asks for it. An owner that is lost, or cut off from the
 //! holder, does not deliver the message, except after `spool.isolation_wait`.
 
-mod announce;
-mod batch;
-mod choice;
-mod detection;
-mod ended;
-mod entries;
+mod disk;
 mod evidence;
-mod find;
-mod fitness;
-mod folder;
 mod holder;
-mod isolation;
-mod ledger;
-mod listing;
 mod messages;
 #[cfg(test)]
 mod model;
-mod operated;
-mod orphans;
 mod owner;
-mod postponed;
 mod protocol;
-mod record;
-mod report;
-mod restart;
-mod review;
-mod sending;
-mod status;
-mod store;
-mod takeover;
+mod tasks;
 #[cfg(test)]
 mod tests;
-mod transfer;
-mod verify;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
@@ -61,32 +38,32 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::batch::Outgoing;
-use self::choice::Avoided;
-use self::ended::Ended;
+use self::disk::folder::Folder;
+use self::disk::intents::Sending;
+use self::disk::records::Records;
+pub use self::disk::records::Takeover;
+use self::disk::tombstones::Ended;
 use self::evidence::Activity;
-use self::fitness::Fitness;
-use self::folder::Folder;
-use self::holder::Holder;
-use self::ledger::Ledger;
-use self::listing::Listing;
 use self::messages::{Call, CallAnswer};
-use self::owner::Replicator;
-use self::record::Records;
-pub use self::record::Takeover;
-use self::report::Reporter;
-use self::restart::Restart;
-use self::review::Review;
-use self::sending::Sending;
-pub use self::status::CopyStatus;
+use self::owner::Ledger;
+use self::owner::placement::Fitness;
+use self::tasks::answer::Holder;
+use self::tasks::anti_entropy::Review;
+use self::tasks::batch::Outgoing;
+use self::tasks::checkpoint::Restart;
+use self::tasks::listing::Listing;
+use self::tasks::probe::Avoided;
+use self::tasks::replicate::Replicator;
+use self::tasks::report::Reporter;
+pub use self::tasks::status::CopyStatus;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Recovered, Replica, Spool};
 
-pub use self::transfer::Move;
-use self::transfer::Transfer;
+pub use self::tasks::transfer::Move;
+use self::tasks::transfer::Transfer;
 
 /// Large messages that are sent while they arrive. Others are sent when they are complete.
 const STREAMS_MAX: usize = 32;
@@ -119,7 +96,7 @@ pub struct Parts {
     pub ended_bytes_max: u64,
 }
 
-struct Inner {
+pub(crate) struct Inner {
     /// Sends the copies. On that of flooded sessions, every holder would seem to time out.
     runtime: Handle,
     cluster: Cluster,
@@ -301,9 +278,9 @@ impl Copies {
             tokio::join!(
                 Review::new(inner, &queue).run(),
                 Transfer::new(inner, &queue).run(is_leaving, moves),
-                choice::test_avoided(inner),
-                restart::keep_records(inner, &queue),
-                isolation::stay_in_touch(inner, &queue),
+                tasks::probe::test_avoided(inner),
+                tasks::checkpoint::keep_records(inner, &queue),
+                tasks::isolation::stay_in_touch(inner, &queue),
                 inner.watch_hosts(),
                 holder.watch_owners(),
             )
@@ -317,7 +294,7 @@ impl Copies {
     /// open.
     pub async fn finish(&self, queue: &QueueManager) {
         Reporter { inner: &self.inner, queue }.finish().await;
-        restart::finish(&self.inner, queue).await;
+        tasks::checkpoint::finish(&self.inner, queue).await;
     }
 }
 

@@ -12,7 +12,7 @@ const HOSTS_MIN: usize = 3;
 
 /// What a holder does with the copies of an owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Fate {
+pub(crate) enum Fate {
     /// The owner delivers the messages.
     Keep,
     /// The owner is lost in this epoch, or was removed. Deliver the messages, unless another host
@@ -25,7 +25,7 @@ pub(super) enum Fate {
 ///
 /// **Invariant:** a holder delivers nothing because the owner does not answer. Only the replicated
 /// state, or the owner itself, permits that.
-pub(super) fn fate(owner: Presence, loss: Option<u64>) -> Fate {
+pub(crate) fn fate(owner: Presence, loss: Option<u64>) -> Fate {
     match (owner, loss) {
         (Presence::RemovedEmpty, _) => Fate::TakeOver(0),
         (Presence::Member | Presence::RemovedLost, Some(epoch)) => Fate::TakeOver(epoch),
@@ -35,7 +35,7 @@ pub(super) fn fate(owner: Presence, loss: Option<u64>) -> Fate {
 
 /// What an owner does with its messages that have a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Duty {
+pub(crate) enum Duty {
     /// It delivers them.
     Deliver,
     /// It goes on as before.
@@ -49,32 +49,32 @@ pub(super) enum Duty {
 
 /// The loss of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Loss {
-    pub(super) host: HostId,
-    pub(super) epoch: u64,
+pub(crate) struct Loss {
+    pub(crate) host: HostId,
+    pub(crate) epoch: u64,
 }
 
 /// What an owner knows about the fleet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Contact {
+pub(crate) struct Contact {
     /// A quorum confirms its state.
-    pub(super) is_current: bool,
+    pub(crate) is_current: bool,
     /// The loss of itself, or of the removed host whose disk it has.
-    pub(super) loss: Option<Loss>,
+    pub(crate) loss: Option<Loss>,
     /// Hosts of the fleet.
-    pub(super) hosts: usize,
+    pub(crate) hosts: usize,
     /// Since it last delivered with a current state.
-    pub(super) silent: Duration,
+    pub(crate) silent: Duration,
     /// The part of that time in which it was running, and so trying to reach the others.
-    pub(super) waited: Duration,
+    pub(crate) waited: Duration,
     /// The setting `host.lost_after`.
-    pub(super) lost_after: Duration,
+    pub(crate) lost_after: Duration,
     /// The setting `spool.isolation_wait`.
-    pub(super) isolation_wait: Duration,
+    pub(crate) isolation_wait: Duration,
 }
 
 /// What an owner does with its messages that have a copy.
-pub(super) fn duty(contact: Contact) -> Duty {
+pub(crate) fn duty(contact: Contact) -> Duty {
     let Contact { is_current, loss, hosts, silent, waited, lost_after, isolation_wait } = contact;
     match loss {
         Some(loss) if is_current => Duty::Ask(loss),
@@ -86,6 +86,6 @@ pub(super) fn duty(contact: Contact) -> Duty {
 }
 
 /// Whether no other host can have taken over this host's messages.
-pub(super) fn is_sole_owner(is_current: bool, loss: Option<Loss>, hosts: usize) -> bool {
+pub(crate) fn is_sole_owner(is_current: bool, loss: Option<Loss>, hosts: usize) -> bool {
     loss.is_none() && (is_current || hosts < HOSTS_MIN)
 }

@@ -12,8 +12,8 @@ use mxfleet_spool::sim_fs::{EIO, SimFs};
 use serde_json::json;
 
 use super::evidence::Found;
-use super::ledger::Announcement;
 use super::messages::{Call, CallAnswer, Copied, Waiting};
+use super::owner::Announcement;
 use super::*;
 use crate::messages::{SentMessage, Texts};
 use crate::testing::World;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use mxfleet_cluster::Presence;
 use mxfleet_spool::Hold;
 
-use super::super::choice::is_test_due;
 use super::super::evidence::{self, Activity, Found, Orphan, Own, Survivor};
 use super::super::protocol::{self, Contact, Duty, Fate, Loss};
+use super::super::tasks::probe::is_test_due;
 use super::{Bug, HOSTS, Link, World};
 
 const LOST_AFTER: Duration = Duration::from_secs(30);

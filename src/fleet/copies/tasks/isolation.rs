@@ -18,10 +18,13 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::announce::PATIENCE;
-use super::messages::Call;
-use super::protocol::{self, Contact, Duty, Loss};
-use super::{Inner, find, has_left, verify};
+use super::find;
+use super::intent::PATIENCE;
+use super::verify;
+use crate::copies::Inner;
+use crate::copies::has_left;
+use crate::copies::messages::Call;
+use crate::copies::protocol::{self, Contact, Duty, Loss};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Messages that are taken out of the schedule at the same time.
@@ -31,7 +34,7 @@ const ACTOR: &str = "node";
 
 impl Inner {
     /// Whether no other host can have taken over messages of this one.
-    pub(super) fn is_sole_owner(&self) -> bool {
+    pub(crate) fn is_sole_owner(&self) -> bool {
         // In this order: a state that was read before may lack the loss of this host.
         let is_current = self.cluster.is_current();
         let state = self.cluster.view();
@@ -48,7 +51,7 @@ impl Inner {
 
     /// Why others may have taken over messages in this spool: this host is lost, or it has the disk
     /// of one that was removed.
-    pub(super) fn loss(&self, state: &State) -> Option<Loss> {
+    pub(crate) fn loss(&self, state: &State) -> Option<Loss> {
         let removed = self.former.iter().copied().filter(|host| state.hosts().get(*host).is_none());
         std::iter::once(self.node)
             .chain(removed)
@@ -57,7 +60,7 @@ impl Inner {
 }
 
 /// Decide which messages wait.
-pub(super) async fn stay_in_touch(inner: &Arc<Inner>, queue: &QueueManager) {
+pub(crate) async fn stay_in_touch(inner: &Arc<Inner>, queue: &QueueManager) {
     let waited = Mutex::new(Duration::ZERO);
     // In a frozen process no time passes here.
     let count = async {

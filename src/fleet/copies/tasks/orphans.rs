@@ -7,13 +7,14 @@ use std::sync::Arc;
 use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, Hold};
 
-use super::evidence::{self, Orphan};
-use super::ledger::Release;
-use super::messages::{Call, IDS_MAX};
-use super::{Inner, find};
+use super::find;
+use crate::copies::Inner;
+use crate::copies::evidence::{self, Orphan};
+use crate::copies::messages::{Call, IDS_MAX};
+use crate::copies::owner::Release;
 
 /// Decide about copies at `holder`. After an error, this must be repeated.
-pub(super) async fn resolve(
+pub(crate) async fn resolve(
     inner: &Arc<Inner>,
     holder: HostId,
     ids: &[EntryId],

@@ -17,7 +17,7 @@ const SAMPLES: usize = 30;
 
 /// What recent calls have shown about other hosts, by their ID.
 #[derive(Debug, Default)]
-pub(super) struct Fitness(HashMap<HostId, Measured>);
+pub(crate) struct Fitness(HashMap<HostId, Measured>);
 
 #[derive(Debug, Default)]
 struct Measured {
@@ -33,7 +33,7 @@ impl Measured {
 
 impl Fitness {
     /// A host has answered after `round_trip`, and has this much room for mail.
-    pub(super) fn record(&mut self, host: HostId, room_bytes: u64, round_trip: Duration) {
+    pub(crate) fn record(&mut self, host: HostId, room_bytes: u64, round_trip: Duration) {
         let measured = self.0.entry(host).or_default();
         measured.room_bytes = room_bytes;
         measured.round_trips.push_front(round_trip);
@@ -41,7 +41,7 @@ impl Fitness {
     }
 
     /// The best of `hosts`: not short of space, then not far, then the first one.
-    pub(super) fn best(&self, hosts: &[HostId]) -> Option<HostId> {
+    pub(crate) fn best(&self, hosts: &[HostId]) -> Option<HostId> {
         let room = |host: &HostId| Some(self.0.get(host)?.room_bytes);
         let latency = |host: &HostId| self.0.get(host)?.latency();
         let enough = hosts.iter().filter_map(room).max().unwrap_or(0) / ROOM_FACTOR;

@@ -8,38 +8,38 @@ use mxfleet_spool::{SpoolFile, SpoolFs, read_file, write_file};
 
 /// It is created with its first file.
 #[derive(Clone)]
-pub(super) struct Folder {
-    pub(super) fs: Arc<dyn SpoolFs>,
-    pub(super) path: PathBuf,
+pub(crate) struct Folder {
+    pub(crate) fs: Arc<dyn SpoolFs>,
+    pub(crate) path: PathBuf,
 }
 
 impl Folder {
     #[cfg(test)]
-    pub(super) fn real(path: &std::path::Path) -> Self {
+    pub(crate) fn real(path: &std::path::Path) -> Self {
         Self { fs: Arc::new(mxfleet_spool::OsFs), path: path.to_owned() }
     }
 
     /// A folder inside of this one.
-    pub(super) fn join(&self, name: &str) -> Self {
+    pub(crate) fn join(&self, name: &str) -> Self {
         Self { fs: Arc::clone(&self.fs), path: self.path.join(name) }
     }
 
-    pub(super) fn list(&self) -> io::Result<Vec<String>> {
+    pub(crate) fn list(&self) -> io::Result<Vec<String>> {
         self.fs.list(&self.path)
     }
 
-    pub(super) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+    pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         read_file(&*self.fs, &self.path.join(name))
     }
 
     /// Replace a file atomically and durably.
-    pub(super) fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         self.fs.create_dir(&self.path)?;
         write_file(&*self.fs, &self.path.join(name), bytes)
     }
 
     /// Open a file for writing. A missing one is created durably.
-    pub(super) fn open(&self, name: &str) -> io::Result<Arc<dyn SpoolFile>> {
+    pub(crate) fn open(&self, name: &str) -> io::Result<Arc<dyn SpoolFile>> {
         let path = self.path.join(name);
         match self.fs.open_write(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -50,7 +50,7 @@ impl Folder {
         }
     }
 
-    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
         self.fs.remove(&self.path.join(name))
     }
 }

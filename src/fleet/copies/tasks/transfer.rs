@@ -21,12 +21,12 @@ use mxfleet_spool::{EntryId, Hold, ReadError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::Inner;
+use super::answer::Holder;
 use super::batch::Source;
-use super::evidence::Activity;
-use super::holder::Holder;
-use super::messages::{Call, CallAnswer, Waiting};
 use super::report::{first_part, read_states};
+use crate::copies::Inner;
+use crate::copies::evidence::Activity;
+use crate::copies::messages::{Call, CallAnswer, Waiting};
 
 /// How often this host checks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -58,7 +58,7 @@ enum Purpose {
 }
 
 /// The transfers of a host.
-pub(super) struct Transfer<'a> {
+pub(crate) struct Transfer<'a> {
     inner: &'a Arc<Inner>,
     queue: &'a QueueManager,
     /// Messages in the queues of other hosts, as last reported, plus those chosen for them since.
@@ -67,13 +67,13 @@ pub(super) struct Transfer<'a> {
 }
 
 impl<'a> Transfer<'a> {
-    pub(super) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
+    pub(crate) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
         Self { inner, queue, queued: HashMap::new(), paused_until: HashMap::new() }
     }
 
     /// Transfer all messages while this host `is_leaving`, and those of `moves`. Complete
     /// interrupted transfers.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         mut self,
         is_leaving: impl Fn() -> bool,
         mut moves: mpsc::Receiver<Move>,
@@ -261,7 +261,7 @@ async fn read_text(queue: &QueueManager, id: EntryId) -> Result<(), ReadError> {
 
 impl Holder {
     /// Deliver the messages that `sender` hands over; at once if each `is_due`.
-    pub(super) async fn accept(
+    pub(crate) async fn accept(
         &self,
         sender: HostId,
         messages: Vec<Waiting>,

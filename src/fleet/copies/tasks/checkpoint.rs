@@ -15,8 +15,8 @@ use mxfleet_spool::{EntryId, Message};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::Inner;
-use super::record::{Records, Running};
+use crate::copies::Inner;
+use crate::copies::disk::records::{Records, Running};
 
 /// How often the journal of deliveries is shortened, and new ends are written.
 const EVERY: Duration = Duration::from_secs(1);
@@ -26,13 +26,13 @@ const STORING_US: u64 = 1_000_000;
 
 /// What this process knows about the last one.
 #[derive(Debug)]
-pub(super) struct Restart {
+pub(crate) struct Restart {
     records: Records,
     boot: String,
     /// What the last process has left if it did not stop cleanly.
     last: Option<Running>,
     /// The messages that it may have been sending.
-    pub(super) interrupted: HashSet<EntryId>,
+    pub(crate) interrupted: HashSet<EntryId>,
     /// From the newest message on the disk until the first one of this process: microseconds since
     /// 1970, UTC.
     gap_us: Range<u64>,
@@ -44,7 +44,7 @@ pub(super) struct Restart {
 }
 
 impl Restart {
-    pub(super) fn new(
+    pub(crate) fn new(
         records: Records,
         boot: String,
         interrupted: HashSet<EntryId>,
@@ -74,17 +74,17 @@ impl Restart {
     }
 
     /// Whether the last process has recorded all its results.
-    pub(super) fn was_clean(&self) -> bool {
+    pub(crate) fn was_clean(&self) -> bool {
         self.last.is_none()
     }
 
     /// Whether the machine has crashed, so that writes without a sync are lost.
-    pub(super) fn has_machine_crashed(&self) -> bool {
+    pub(crate) fn has_machine_crashed(&self) -> bool {
         self.last.as_ref().is_some_and(|last| last.boot.is_empty() || last.boot != self.boot)
     }
 
     /// Whether the last process certainly sent nothing to the servers of a message when it ended.
-    pub(super) fn was_unreachable(&self, message: &Message) -> bool {
+    pub(crate) fn was_unreachable(&self, message: &Message) -> bool {
         let is_listed = |to: &Destination| {
             self.last.as_ref().is_some_and(|last| last.unreachable.contains(&to.to_string()))
         };
@@ -92,27 +92,27 @@ impl Restart {
     }
 
     /// Whether a message is older than this process.
-    pub(super) fn is_older(&self, id: EntryId) -> bool {
+    pub(crate) fn is_older(&self, id: EntryId) -> bool {
         id.micros() < self.gap_us.end
     }
 
     /// Whether a crash explains that a message has a copy, but is not on this disk.
-    pub(super) fn may_have_been_storing(&self, id: EntryId) -> bool {
+    pub(crate) fn may_have_been_storing(&self, id: EntryId) -> bool {
         !self.was_clean() && id.micros().abs_diff(self.gap_us.start) <= STORING_US
     }
 
     /// The period in which this host has acknowledged no message, unless its disk has lost that.
-    pub(super) fn gap_us(&self) -> Range<u64> {
+    pub(crate) fn gap_us(&self) -> Range<u64> {
         self.gap_us.start + STORING_US..self.gap_us.end
     }
 
     /// Whether other hosts know of something that this disk has lost.
-    pub(super) fn went_back(&self) -> bool {
+    pub(crate) fn went_back(&self) -> bool {
         self.went_back.load(Ordering::Relaxed)
     }
 
     /// Report that the disk has lost data, and how that is known.
-    pub(super) fn note_rollback(&self, evidence: &str) {
+    pub(crate) fn note_rollback(&self, evidence: &str) {
         self.went_back.store(true, Ordering::Relaxed);
         METRICS.disk_rollbacks_total.inc();
         tracing::error!(
@@ -122,7 +122,7 @@ impl Restart {
     }
 
     /// Whether the next process would take a destination for unreachable.
-    pub(super) fn is_recorded(&self, to: &Destination) -> bool {
+    pub(crate) fn is_recorded(&self, to: &Destination) -> bool {
         self.recorded.lock().contains(to)
     }
 
@@ -141,7 +141,7 @@ impl Restart {
 }
 
 /// Bring the list of unreachable destinations on the disk up to date.
-pub(super) async fn record_unreachable(inner: &Inner, is_forced: bool) {
+pub(crate) async fn record_unreachable(inner: &Inner, is_forced: bool) {
     let restart = &inner.restart;
     let _turn = restart.recording.lock().await;
     let unreachable = {
@@ -158,7 +158,7 @@ pub(super) async fn record_unreachable(inner: &Inner, is_forced: bool) {
 }
 
 /// Keep the journal of deliveries and the record of ended messages on the disk up to date.
-pub(super) async fn keep_records(inner: &Arc<Inner>, queue: &QueueManager) {
+pub(crate) async fn keep_records(inner: &Arc<Inner>, queue: &QueueManager) {
     let (mut is_first, mut was_written) = (true, true);
     loop {
         sleep(EVERY).await;
@@ -171,7 +171,7 @@ pub(super) async fn keep_records(inner: &Arc<Inner>, queue: &QueueManager) {
 }
 
 /// Record that this process has stopped cleanly. Deliveries that were aborted stay in the journal.
-pub(super) async fn finish(inner: &Arc<Inner>, queue: &QueueManager) {
+pub(crate) async fn finish(inner: &Arc<Inner>, queue: &QueueManager) {
     let is_checked = inner.ledger.lock().is_checked;
     if write_ends(inner, true).await
         && is_checked
@@ -184,7 +184,7 @@ pub(super) async fn finish(inner: &Arc<Inner>, queue: &QueueManager) {
 }
 
 /// Returns whether the ends are on stable storage. `is_logged`: whether a failure is.
-pub(super) async fn write_ends(inner: &Arc<Inner>, is_logged: bool) -> bool {
+pub(crate) async fn write_ends(inner: &Arc<Inner>, is_logged: bool) -> bool {
     inner.collect_ends();
     let inner = Arc::clone(inner);
     let written = spawn_blocking(move || inner.ended.write()).await;

@@ -14,13 +14,16 @@ use mxfleet_delivery::worker::{DeliveryPermit, Holders};
 use mxfleet_spool::EntryId;
 use tokio::time::timeout;
 
-use super::ledger::Announcement;
-use super::messages::Call;
-use super::{Copies, Inner, detection, restart};
+use super::checkpoint;
+use super::detection;
+use crate::copies::Copies;
+use crate::copies::Inner;
+use crate::copies::messages::Call;
+use crate::copies::owner::Announcement;
 
 /// How long a delivery waits for a holder; if that does not answer, later ones do not wait. A host
 /// that is cut off from the fleet notices it within this time.
-pub(super) const PATIENCE: Duration = Duration::from_secs(4);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(4);
 
 impl Holders for Copies {
     fn declare_intent<'a>(
@@ -46,7 +49,7 @@ impl Holders for Copies {
             if clearance != DeliveryPermit::Wait {
                 inner.sending.lock().add(id, to, Instant::now());
                 if inner.restart.is_recorded(to) {
-                    restart::record_unreachable(inner, false).await;
+                    checkpoint::record_unreachable(inner, false).await;
                 }
             }
             clearance

@@ -21,10 +21,10 @@ use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Spool};
 use tokio::time::{sleep, sleep_until, timeout};
 
-use super::Inner;
-use super::announce::PATIENCE;
-use super::ledger::{Release, SETTLED_AFTER};
-use super::messages::{Call, CallAnswer, IDS_MAX, Waiting};
+use super::intent::PATIENCE;
+use crate::copies::Inner;
+use crate::copies::messages::{Call, CallAnswer, IDS_MAX, Waiting};
+use crate::copies::owner::{Release, SETTLED_AFTER};
 
 /// How often the ledger is compared with the deliveries.
 const EVERY: Duration = Duration::from_millis(50);
@@ -44,13 +44,13 @@ const RECIPIENTS_MAX: usize = 4000;
 
 /// Sends the reports of a host.
 #[derive(Clone, Copy)]
-pub(super) struct Reporter<'a> {
-    pub(super) inner: &'a Inner,
-    pub(super) queue: &'a QueueManager,
+pub(crate) struct Reporter<'a> {
+    pub(crate) inner: &'a Inner,
+    pub(crate) queue: &'a QueueManager,
 }
 
 impl Reporter<'_> {
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let inner = self.inner;
         let (mut reports, mut busy) = (FuturesUnordered::new(), HashSet::new());
         let (mut compared, mut with_states) = (Instant::now(), false);
@@ -86,7 +86,7 @@ impl Reporter<'_> {
 
     /// Report the last results before this host stops, unless the holders are slow. Without them,
     /// others would deliver these messages again if this host did not return.
-    pub(super) async fn finish(self) {
+    pub(crate) async fn finish(self) {
         let report = async {
             // The spool contains the last results only after it has written them.
             self.inner.spool.flush().await.map_err(|error| error.to_string())?;
@@ -232,7 +232,7 @@ impl Reporter<'_> {
 }
 
 /// The states of those messages that can be read now.
-pub(super) async fn read_states(spool: &Spool, ids: Vec<EntryId>) -> Vec<Waiting> {
+pub(crate) async fn read_states(spool: &Spool, ids: Vec<EntryId>) -> Vec<Waiting> {
     if ids.is_empty() {
         return Vec::new();
     }
@@ -250,7 +250,7 @@ pub(super) async fn read_states(spool: &Spool, ids: Vec<EntryId>) -> Vec<Waiting
 }
 
 /// The first messages whose states fit into one call.
-pub(super) fn first_part(messages: &mut Vec<Waiting>) -> Vec<Waiting> {
+pub(crate) fn first_part(messages: &mut Vec<Waiting>) -> Vec<Waiting> {
     let mut recipients = 0;
     let fitting = messages.iter().take_while(|message| {
         let is_first = recipients == 0;

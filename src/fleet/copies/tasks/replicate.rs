@@ -12,17 +12,17 @@ use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_spool::{EntryId, Queued, Replica, SpoolError, TextStream};
 use tokio::sync::mpsc;
 
-use super::Inner;
 use super::batch::{NotStored, Source, timeout_of};
-use super::choice::{Fault, SLOW};
-use super::messages::Call;
+use super::probe::{Fault, SLOW};
+use crate::copies::Inner;
+use crate::copies::messages::Call;
 use crate::messages::{PIECES, SentMessage};
 
 /// Hosts that are tried for one message.
 const TRIES: usize = 2;
 
 /// Copies new messages before they are acknowledged.
-pub(super) struct Replicator(pub(super) Arc<Inner>);
+pub(crate) struct Replicator(pub(crate) Arc<Inner>);
 
 impl Replica for Replicator {
     fn stream(&self, id: EntryId) -> Option<TextStream> {
@@ -72,7 +72,7 @@ impl Replica for Replicator {
 }
 
 /// The strictest rule of the recipients' domains.
-pub(super) fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
+pub(crate) fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
     let default = state.settings().get(settings::spool::COPIES);
     let domains = envelope.recipients.iter().map(|recipient| recipient.row());
     let own = domains.map(|domain| state.domains().get(domain).and_then(|row| row.options.copies));
@@ -101,7 +101,7 @@ impl Inner {
 
     /// Copy a message that is in the spool, if it needs a copy. Returns `false` if no host can
     /// store it.
-    pub(super) async fn copy_stored(self: &Arc<Self>, id: EntryId) -> bool {
+    pub(crate) async fn copy_stored(self: &Arc<Self>, id: EntryId) -> bool {
         let spool = self.spool.clone();
         match spawn_blocking(move || spool.load(id)).await {
             Ok(Ok(Some(message))) if message.hold.is_ours() => {
@@ -144,7 +144,7 @@ impl Inner {
     }
 
     /// Store a copy on a host.
-    pub(super) async fn copy_to(
+    pub(crate) async fn copy_to(
         self: &Arc<Self>,
         holder: HostId,
         message: SentMessage,
@@ -176,7 +176,7 @@ impl Inner {
     }
 
     /// Whether there is another host in service.
-    pub(super) fn has_others(&self) -> bool {
+    pub(crate) fn has_others(&self) -> bool {
         let state = self.cluster.view();
         state.hosts().iter().any(|host| host.id != self.node && host.is_in_service())
     }

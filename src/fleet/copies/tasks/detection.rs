@@ -13,13 +13,14 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
-use super::messages::{Call, CallAnswer};
-use super::{Inner, has_left};
+use crate::copies::Inner;
+use crate::copies::has_left;
+use crate::copies::messages::{Call, CallAnswer};
 
 /// How often the leader calls the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for an answer.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// On a slow disk, the leader's lease lapses now and then. A longer gap ends what it has observed.
 const LAPSE_MAX: Duration = Duration::from_secs(10);
 const SMTP_PORT: u16 = 25;
@@ -28,7 +29,7 @@ const ACTOR: &str = "fleet";
 
 impl Inner {
     /// As the leader, declare hosts lost that no host can reach.
-    pub(super) async fn watch_hosts(&self) {
+    pub(crate) async fn watch_hosts(&self) {
         let mut silent_since: HashMap<HostId, Instant> = HashMap::new();
         let (mut checks, mut lapsed) = (interval(CHECK_EVERY), None);
         loop {
@@ -69,7 +70,7 @@ impl Inner {
 
     /// Declare a retired host lost if this one has copies of it, and it does not answer. It left
     /// without mail, so a disk has gone back in time or missed their release.
-    pub(super) async fn watch_retired(
+    pub(crate) async fn watch_retired(
         &self,
         owner: HostId,
         silent_since: &mut HashMap<HostId, Instant>,
@@ -116,7 +117,7 @@ impl Inner {
 
     /// Whether the node of a host answers here, or greets on port 25. One that refuses calls does
     /// not count: it may be failing to start, again and again.
-    pub(super) async fn reaches(&self, id: HostId) -> bool {
+    pub(crate) async fn reaches(&self, id: HostId) -> bool {
         if self.status_of(id).await.is_some() {
             return true;
         }

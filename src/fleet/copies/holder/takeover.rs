@@ -8,18 +8,18 @@ const CHECKS_MAX: u32 = 30;
 
 /// The messages of one takeover.
 #[derive(Debug, Default)]
-pub(super) struct Postponed {
+pub(crate) struct Postponed {
     /// Those that the lost host may have delivered.
-    pub(super) possible: Vec<EntryId>,
+    pub(crate) possible: Vec<EntryId>,
     /// The others, while they are queued.
-    pub(super) others: Vec<EntryId>,
+    pub(crate) others: Vec<EntryId>,
     /// Calls of [`Postponed::must_wait`].
     checks: u32,
 }
 
 impl Postponed {
     /// Whether other messages are left, and some were delivered since the last call.
-    pub(super) fn must_wait(&mut self, is_queued: impl Fn(EntryId) -> bool) -> bool {
+    pub(crate) fn must_wait(&mut self, is_queued: impl Fn(EntryId) -> bool) -> bool {
         let before = self.others.len();
         self.others.retain(|id| is_queued(*id));
         self.checks += 1;

@@ -2,22 +2,23 @@
 
 use std::sync::Arc;
 
-use super::messages::{Call, CallAnswer, Listed};
+use super::orphans;
 use super::verify::Reports;
-use super::{Inner, orphans};
+use crate::copies::Inner;
+use crate::copies::messages::{Call, CallAnswer, Listed};
 use mxfleet_cluster::HostId;
 
 /// The state of a host when its copies were listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Listing {
-    pub(super) process: u64,
+pub(crate) struct Listing {
+    pub(crate) process: u64,
     /// `None` if they must be listed again.
-    pub(super) version: Option<u64>,
+    pub(crate) version: Option<u64>,
 }
 
 /// Compare the ledger with the copies at a host. `reports`: receives what it knows about the
 /// messages of the last process.
-pub(super) async fn list(
+pub(crate) async fn list(
     inner: &Arc<Inner>,
     holder: HostId,
     mut reports: Option<&mut Reports>,

@@ -10,8 +10,8 @@ use mxfleet_spool::{EntryId, Message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::Inner;
-use super::messages::{Call, CallAnswer, Copied};
+use crate::copies::Inner;
+use crate::copies::messages::{Call, CallAnswer, Copied};
 use crate::messages::{PIECES, SentMessage, send_text};
 
 /// The timeout for small messages. Clients wait meanwhile.
@@ -31,7 +31,7 @@ const MESSAGES_MAX: usize = 64;
 const RECIPIENTS_MAX: usize = 4000;
 
 /// Where the text of a message is.
-pub(super) enum Source {
+pub(crate) enum Source {
     Memory(Bytes),
     Spool(Arc<Message>),
     /// The holder has it.
@@ -40,7 +40,7 @@ pub(super) enum Source {
 
 /// Why a copy was not stored.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum NotStored {
+pub(crate) enum NotStored {
     /// The host failed, or cannot store any copies.
     #[error("{0}")]
     Host(String),
@@ -51,7 +51,7 @@ pub(super) enum NotStored {
 
 /// The messages for one holder.
 #[derive(Default)]
-pub(super) struct Outgoing {
+pub(crate) struct Outgoing {
     pending: Vec<Pending>,
     /// A task sends them.
     is_sending: bool,
@@ -68,13 +68,13 @@ struct Pending {
 }
 
 /// The time that a holder has to store this many bytes.
-pub(super) fn timeout_of(bytes: u64) -> Duration {
+pub(crate) fn timeout_of(bytes: u64) -> Duration {
     TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND)
 }
 
 impl Inner {
     /// Store a copy at a host.
-    pub(super) async fn store_at(
+    pub(crate) async fn store_at(
         self: &Arc<Self>,
         holder: HostId,
         message: SentMessage,

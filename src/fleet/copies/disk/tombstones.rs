@@ -14,8 +14,8 @@ use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
-use super::entries::{self, BYTES, IdSlot};
 use super::folder::Folder;
+use super::id_log::{self, BYTES, IdSlot};
 
 /// The record has this number of files, so that the oldest part can be deleted.
 const FILES_MAX: usize = 32;
@@ -24,7 +24,7 @@ const UNWRITTEN_MAX: usize = 1 << 20;
 
 /// The record of one host.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(crate) struct Ended {
     dir: Folder,
     /// The ID of this host.
     writer: HostId,
@@ -51,13 +51,13 @@ struct Summary {
 
 impl Ended {
     /// The record in `dir`, which is read at its first use.
-    pub(super) fn new(dir: Folder, writer: HostId, bytes_max: u64) -> Self {
+    pub(crate) fn new(dir: Folder, writer: HostId, bytes_max: u64) -> Self {
         let file_bytes_max = bytes_max / FILES_MAX as u64;
         Self { dir, writer, file_bytes_max, unwritten: Mutex::default(), files: Mutex::default() }
     }
 
     /// Add the ends that `take` returns. No search runs between the two steps.
-    pub(super) fn add(&self, take: impl FnOnce() -> Vec<EntryId>) -> Vec<EntryId> {
+    pub(crate) fn add(&self, take: impl FnOnce() -> Vec<EntryId>) -> Vec<EntryId> {
         let mut unwritten = self.unwritten.lock();
         let ids = take();
         if unwritten.len() < UNWRITTEN_MAX {
@@ -67,7 +67,7 @@ impl Ended {
     }
 
     /// Write the new ends to stable storage. Blocks.
-    pub(super) fn write(&self) -> io::Result<()> {
+    pub(crate) fn write(&self) -> io::Result<()> {
         self.with_files(|files| {
             let ids = self.unwritten.lock().clone();
             if !ids.is_empty() {
@@ -80,7 +80,7 @@ impl Ended {
 
     /// Those of `ids` that have ended, and the time until which the record may lack messages that
     /// began then: microseconds since 1970, UTC. Blocks.
-    pub(super) fn find(&self, ids: &[EntryId]) -> (HashSet<EntryId>, u64) {
+    pub(crate) fn find(&self, ids: &[EntryId]) -> (HashSet<EntryId>, u64) {
         let (mut wanted, mut found): (HashSet<EntryId>, _) =
             (ids.iter().copied().collect(), HashSet::new());
         let from_us = ids.iter().map(|id| id.micros()).min().unwrap_or(u64::MAX);
@@ -96,7 +96,7 @@ impl Ended {
     }
 
     /// Whether a message has ended that `host` accepted in this period. Blocks.
-    pub(super) fn has_any(&self, host: HostId, period_us: &Range<u64>) -> bool {
+    pub(crate) fn has_any(&self, host: HostId, period_us: &Range<u64>) -> bool {
         let mut has_any = false;
         self.search(period_us, |id, is_valid| {
             has_any |= id.node() == host && is_valid();

@@ -10,10 +10,13 @@ use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Hold};
 
-use super::evidence::{self, Activity, Own, Survivor};
+use super::checkpoint;
+use super::find;
 use super::find::Findings;
-use super::messages::{Call, CallAnswer};
-use super::{Inner, TIMEOUT, find, restart};
+use crate::copies::Inner;
+use crate::copies::TIMEOUT;
+use crate::copies::evidence::{self, Activity, Own, Survivor};
+use crate::copies::messages::{Call, CallAnswer};
 
 /// Messages that are taken out of the schedule at the same time, so that they share a sync.
 const AT_ONCE: usize = 64;
@@ -22,15 +25,15 @@ const MARKS_AT_ONCE: usize = 5000;
 
 /// What holders have listed about the messages of the last process: their activity, and whether
 /// they have results that this host lacks.
-pub(super) type Reports = HashMap<EntryId, (Activity, bool)>;
+pub(crate) type Reports = HashMap<EntryId, (Activity, bool)>;
 
 /// The result of a check.
 #[derive(Debug, Default)]
-pub(super) struct Verified {
+pub(crate) struct Verified {
     /// Messages that have ended or belong to another host.
-    pub(super) superseded: Vec<EntryId>,
+    pub(crate) superseded: Vec<EntryId>,
     /// Those of them that are being delivered at the moment, and wait for another check.
-    pub(super) busy: usize,
+    pub(crate) busy: usize,
 }
 
 /// What has become of a message that others know better.
@@ -44,7 +47,7 @@ enum GivenUp {
 }
 
 /// Act on what was found about messages of this host. `doubt`: why uncertain ones are marked.
-pub(super) async fn apply(
+pub(crate) async fn apply(
     inner: &Inner,
     queue: &QueueManager,
     ids: &[EntryId],
@@ -111,7 +114,7 @@ async fn give_up(
 
 /// Check messages whose copies are missing. If the fleet has not declared this host lost, only a
 /// crash or a disk that went back in time explains that others know better.
-pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[EntryId]) {
+pub(crate) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[EntryId]) {
     if ids.is_empty() || inner.loss(&inner.cluster.view()).is_some() {
         return; // a host that returns checks all its messages
     }
@@ -138,7 +141,7 @@ pub(super) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[Entry
 }
 
 /// Find out whether holders have results that this disk has lost.
-pub(super) async fn check_results(inner: &Inner, queue: &QueueManager, reports: &Reports) {
+pub(crate) async fn check_results(inner: &Inner, queue: &QueueManager, reports: &Reports) {
     for (id, _) in reports.iter().filter(|(_, (_, lacks_results))| *lacks_results) {
         if !inner.restart.went_back() && !may_have_been_sending(inner, queue, *id).await {
             inner.restart.note_rollback("other hosts have results of deliveries that it lacks");
@@ -157,7 +160,7 @@ async fn may_have_been_sending(inner: &Inner, queue: &QueueManager, id: EntryId)
 }
 
 /// Ask a host whether this one has accepted messages of which its disk knows nothing.
-pub(super) async fn check_gap(inner: &Inner, host: HostId) {
+pub(crate) async fn check_gap(inner: &Inner, host: HostId) {
     let call = Call::HasEnded { period_us: inner.restart.gap_us() };
     if let Ok(CallAnswer::Answer { yes: true }) = inner.ask(host, &call).await {
         let host = inner.name_of(host);
@@ -170,7 +173,7 @@ pub(super) async fn check_gap(inner: &Inner, host: HostId) {
 ///
 /// The evidence of the crash is erased next, so another restart could not find it out again. This
 /// therefore waits until the ends and the marks are on stable storage.
-pub(super) async fn mark_survivors(
+pub(crate) async fn mark_survivors(
     inner: &Arc<Inner>,
     queue: &QueueManager,
     reports: &Reports,
@@ -178,7 +181,7 @@ pub(super) async fn mark_survivors(
 ) {
     let (restart, before, mut unwritten) = (&inner.restart, marked.len(), 0);
     let unverified = Vec::from_iter(inner.ledger.lock().unverified.iter().copied());
-    let ended = match restart::write_ends(inner, true).await {
+    let ended = match checkpoint::write_ends(inner, true).await {
         true => find::ended(inner, unverified).await,
         false => HashSet::new(),
     };
@@ -221,7 +224,7 @@ async fn write_marks(inner: &Inner) {
 }
 
 /// Mark a message as a possible duplicate.
-pub(super) async fn mark(queue: &QueueManager, id: EntryId, doubt: DuplicateCause) {
+pub(crate) async fn mark(queue: &QueueManager, id: EntryId, doubt: DuplicateCause) {
     // The next delivery reports a message that cannot be read.
     if let Ok(Some(message)) = queue.read(id).await {
         queue.mark(&message, doubt);

@@ -12,12 +12,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::Inner;
 use super::batch::timeout_of;
-use super::messages::Call;
+use crate::copies::Inner;
+use crate::copies::messages::Call;
 
 /// A host that takes longer for a small message is avoided, so that it does not delay all mail.
-pub(super) const SLOW: Duration = Duration::from_millis(500);
+pub(crate) const SLOW: Duration = Duration::from_millis(500);
 /// How long a host is avoided before its first test, while others store the copies. It may pass
 /// tests and fail with real messages.
 const PAUSE: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ static TEST_TEXT: [u8; 16 * 1024] = [0; 16 * 1024];
 
 /// Why a host is avoided, the milder reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     /// It gets copies if no other host can store them.
     Slow,
     /// It gets only copies that are required.
@@ -37,7 +37,7 @@ pub(super) enum Fault {
 
 /// A host that is avoided.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Avoided {
+pub(crate) struct Avoided {
     fault: Fault,
     since: Instant,
     /// Its process at that time.
@@ -46,14 +46,14 @@ pub(super) struct Avoided {
 }
 
 /// Whether a host that has been avoided for this time is tested now. Pure.
-pub(super) fn is_test_due(avoided_for: Duration, has_restarted: bool, has_other: bool) -> bool {
+pub(crate) fn is_test_due(avoided_for: Duration, has_restarted: bool, has_other: bool) -> bool {
     avoided_for >= PAUSE || has_restarted || !has_other
 }
 
 impl Inner {
     /// A host in another failure zone, if there is one. Of these the next one after this host,
     /// unless it is short of space or far. Hosts that are avoided are the last resort.
-    pub(super) fn choose_holder(&self, tried: &[HostId], rule: CopyRule) -> Option<HostId> {
+    pub(crate) fn choose_holder(&self, tried: &[HostId], rule: CopyRule) -> Option<HostId> {
         let state = self.cluster.view();
         if state.losses().epoch(self.node).is_some() {
             return None; // the copy would be taken over at once
@@ -78,7 +78,7 @@ impl Inner {
     }
 
     /// A host has failed to store a copy in time.
-    pub(super) fn avoid(&self, holder: HostId, fault: Fault, why: &str) {
+    pub(crate) fn avoid(&self, holder: HostId, fault: Fault, why: &str) {
         let (since, process) = (Instant::now(), process_of(self, holder));
         let avoided = Avoided { fault, since, process, is_being_tested: false };
         if self.avoided.lock().insert(holder, avoided).is_none() {
@@ -96,7 +96,7 @@ fn process_of(inner: &Inner, host: HostId) -> Option<u64> {
 }
 
 /// Test the hosts that are avoided. No test waits for that of another host.
-pub(super) async fn test_avoided(inner: &Arc<Inner>) {
+pub(crate) async fn test_avoided(inner: &Arc<Inner>) {
     let mut tests = JoinSet::new();
     loop {
         sleep(TEST_EVERY).await;

@@ -1,5 +1,7 @@
 //! Which hosts have copies of this host's messages, and what they have yet to learn. Pure.
 
+pub(super) mod placement;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
@@ -8,11 +10,11 @@ use mxfleet_spool::EntryId;
 
 /// A message counts as active until it was not delivered for this long. By then the spool has
 /// recorded the results.
-pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(1);
 
 /// The copies of this host's messages.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     /// By the ID of the holder.
     holders: BTreeMap<HostId, AtHolder>,
     /// Messages that are being delivered, or are about to be, and when they last were. If this host
@@ -23,14 +25,14 @@ pub(super) struct Ledger {
     /// Messages that need a copy, and have none on a host that answers.
     uncopied: HashSet<EntryId>,
     /// Messages that must not be delivered before the other hosts were asked about them.
-    pub(super) unverified: HashSet<EntryId>,
+    pub(crate) unverified: HashSet<EntryId>,
     /// The other hosts were asked about the messages of the last process.
-    pub(super) is_checked: bool,
+    pub(crate) is_checked: bool,
 }
 
 /// Why a copy is not needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Release {
+pub(crate) enum Release {
     /// This host has the message, and another copy if it needs one.
     Surplus,
     /// The message has ended.
@@ -39,7 +41,7 @@ pub(super) enum Release {
 
 /// Whether the holders of a message know that it is being delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Announcement {
+pub(crate) enum Announcement {
     /// All of them do, or there are none.
     Confirmed,
     /// One has yet to answer.
@@ -86,7 +88,7 @@ impl AtHolder {
 
 impl Ledger {
     /// A host has stored a copy. `active`: the time, if it considers the message active.
-    pub(super) fn add(&mut self, holder: HostId, id: EntryId, active: Option<Instant>) {
+    pub(crate) fn add(&mut self, holder: HostId, id: EntryId, active: Option<Instant>) {
         self.uncopied.remove(&id);
         let Some(now) = active else {
             let at = self.holders.entry(holder).or_default();
@@ -102,7 +104,7 @@ impl Ledger {
     }
 
     /// A host has listed a copy. If it is new to the ledger, its state there is unknown.
-    pub(super) fn add_listed(&mut self, holder: HostId, id: EntryId) {
+    pub(crate) fn add_listed(&mut self, holder: HostId, id: EntryId) {
         let at = self.holders.entry(holder).or_default();
         if !at.released.contains_key(&id) && at.held.insert(id) {
             let is_active = self.active.contains_key(&id);
@@ -111,25 +113,25 @@ impl Ledger {
     }
 
     /// Whether there are no copies.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.holders.values().all(|at| at.held.is_empty() && at.released.is_empty())
     }
 
     /// A host should delete a copy that it has, or may have.
-    pub(super) fn release(&mut self, holder: HostId, id: EntryId, why: Release) {
+    pub(crate) fn release(&mut self, holder: HostId, id: EntryId, why: Release) {
         self.holders.entry(holder).or_default().release(id, why);
     }
 
     /// A host has not confirmed a copy, and should delete it. A copy that it had before stays in
     /// the ledger: it may be the only one, or have been taken over, so deliveries must wait for it.
-    pub(super) fn release_unconfirmed(&mut self, holder: HostId, id: EntryId) {
+    pub(crate) fn release_unconfirmed(&mut self, holder: HostId, id: EntryId) {
         if !self.holders(id).contains(&holder) {
             self.release(holder, id, Release::Surplus);
         }
     }
 
     /// A message has ended. The `witness` learns of it if no holder does.
-    pub(super) fn finish(&mut self, id: EntryId, witness: Option<HostId>) {
+    pub(crate) fn finish(&mut self, id: EntryId, witness: Option<HostId>) {
         self.active.remove(&id);
         self.uncopied.remove(&id);
         let mut is_witnessed = false;
@@ -143,7 +145,7 @@ impl Ledger {
     }
 
     /// A message has left this host without an end. Returns its holders, which are forgotten.
-    pub(super) fn depart(&mut self, id: EntryId) -> Vec<HostId> {
+    pub(crate) fn depart(&mut self, id: EntryId) -> Vec<HostId> {
         self.active.remove(&id);
         self.uncopied.remove(&id);
         self.holders
@@ -153,7 +155,7 @@ impl Ledger {
     }
 
     /// Add messages without a copy, and keep those that `is_kept` and that still have none.
-    pub(super) fn recount(&mut self, uncopied: Vec<EntryId>, is_kept: impl Fn(EntryId) -> bool) {
+    pub(crate) fn recount(&mut self, uncopied: Vec<EntryId>, is_kept: impl Fn(EntryId) -> bool) {
         let holders = &self.holders;
         let is_held = |id: &EntryId| holders.values().any(|at| at.held.contains(id));
         self.uncopied.retain(|id| is_kept(*id) && !is_held(id));
@@ -161,12 +163,12 @@ impl Ledger {
     }
 
     /// The messages that need a copy and have none.
-    pub(super) fn uncopied(&mut self) -> &mut HashSet<EntryId> {
+    pub(crate) fn uncopied(&mut self) -> &mut HashSet<EntryId> {
         &mut self.uncopied
     }
 
     /// A message is being delivered, or is about to be.
-    pub(super) fn activate(&mut self, id: EntryId, now: Instant) {
+    pub(crate) fn activate(&mut self, id: EntryId, now: Instant) {
         if let Some(last) = self.active.get_mut(&id) {
             *last = now;
             return;
@@ -179,7 +181,7 @@ impl Ledger {
     }
 
     /// Messages that have waited for a while are no longer active.
-    pub(super) fn settle(&mut self, now: Instant) {
+    pub(crate) fn settle(&mut self, now: Instant) {
         let is_settled = |at: Instant| now.saturating_duration_since(at) >= SETTLED_AFTER;
         let settled = self.active.extract_if(|_, at| is_settled(*at)).map(|(id, _)| id);
         let settled: Vec<EntryId> = settled.collect();
@@ -187,7 +189,7 @@ impl Ledger {
     }
 
     /// The holders of a message lack its state. That of an active one is reported when it waits.
-    pub(super) fn outdate(&mut self, id: EntryId) {
+    pub(crate) fn outdate(&mut self, id: EntryId) {
         if self.active.contains_key(&id) {
             return;
         }
@@ -198,51 +200,51 @@ impl Ledger {
     }
 
     /// The same for all copies on a host, which may have restarted.
-    pub(super) fn outdate_all(&mut self, holder: HostId) {
+    pub(crate) fn outdate_all(&mut self, holder: HostId) {
         if let Some(at) = self.holders.get_mut(&holder) {
             at.outdated.extend(at.held.iter().filter(|id| !self.active.contains_key(id)));
         }
     }
 
     /// A message needs no copy.
-    pub(super) fn exempt(&mut self, id: EntryId) {
+    pub(crate) fn exempt(&mut self, id: EntryId) {
         self.uncopied.remove(&id);
         self.exempt.insert(id);
     }
 
     /// Keep these exemptions, and decide again about all other messages.
-    pub(super) fn keep_exempt(&mut self, is_kept: impl Fn(EntryId) -> bool) {
+    pub(crate) fn keep_exempt(&mut self, is_kept: impl Fn(EntryId) -> bool) {
         self.exempt.retain(|id| is_kept(*id));
     }
 
     /// The hosts with a copy of a message.
-    pub(super) fn holders(&self, id: EntryId) -> Vec<HostId> {
+    pub(crate) fn holders(&self, id: EntryId) -> Vec<HostId> {
         self.hosts_where(|at| at.held.contains(&id))
     }
 
     /// Whether a host has a copy of a message, or has not confirmed that it has deleted it.
-    pub(super) fn may_hold(&self, holder: HostId, id: EntryId) -> bool {
+    pub(crate) fn may_hold(&self, holder: HostId, id: EntryId) -> bool {
         self.holders.get(&holder).is_some_and(|at| at.may_hold(id))
     }
 
     /// The hosts that do not answer.
-    pub(super) fn silent(&self) -> Vec<HostId> {
+    pub(crate) fn silent(&self) -> Vec<HostId> {
         self.hosts_where(|at| at.is_silent)
     }
 
     /// Whether a host that answers has yet to delete copies.
-    pub(super) fn must_release(&self) -> bool {
+    pub(crate) fn must_release(&self) -> bool {
         self.holders.values().any(|at| !at.is_silent && !at.released.is_empty())
     }
 
     /// The hosts with copies.
-    pub(super) fn hosts(&self) -> Vec<HostId> {
+    pub(crate) fn hosts(&self) -> Vec<HostId> {
         self.hosts_where(|at| !at.held.is_empty())
     }
 
     /// The hosts that have something to learn, or may answer again. States count only
     /// `with_states`.
-    pub(super) fn uninformed(&self, with_states: bool) -> Vec<HostId> {
+    pub(crate) fn uninformed(&self, with_states: bool) -> Vec<HostId> {
         self.hosts_where(|at| {
             !at.unannounced.is_empty()
                 || !at.released.is_empty()
@@ -256,12 +258,12 @@ impl Ledger {
     }
 
     /// All messages with copies.
-    pub(super) fn copied(&self) -> Vec<EntryId> {
+    pub(crate) fn copied(&self) -> Vec<EntryId> {
         self.holders.values().flat_map(|at| &at.held).copied().collect()
     }
 
     /// Messages whose only copies are on such hosts.
-    pub(super) fn held_by(&self, is_meant: impl Fn(HostId) -> bool) -> Vec<EntryId> {
+    pub(crate) fn held_by(&self, is_meant: impl Fn(HostId) -> bool) -> Vec<EntryId> {
         let others: HashSet<HostId> =
             self.holders.keys().copied().filter(|h| !is_meant(*h)).collect();
         let meant = self.holders.iter().filter(|(holder, _)| is_meant(**holder));
@@ -270,7 +272,7 @@ impl Ledger {
     }
 
     /// Those of `ids` that need a copy and have none on these hosts.
-    pub(super) fn missing(&self, ids: &[EntryId], hosts: &HashSet<HostId>) -> Vec<EntryId> {
+    pub(crate) fn missing(&self, ids: &[EntryId], hosts: &HashSet<HostId>) -> Vec<EntryId> {
         let is_missing = |id: &EntryId| !self.exempt.contains(id) && !self.is_held(*id, hosts);
         ids.iter().copied().filter(is_missing).collect()
     }
@@ -281,7 +283,7 @@ impl Ledger {
 
     /// Release copies on other hosts than these, if these have one, too. Copies on a host that
     /// `leaves` and cannot be replaced are released nevertheless.
-    pub(super) fn release_others(
+    pub(crate) fn release_others(
         &mut self,
         hosts: &HashSet<HostId>,
         leaves: impl Fn(HostId) -> bool,
@@ -298,13 +300,13 @@ impl Ledger {
 
     /// At most `most` messages of which a host must learn that they are active; `None` if it need
     /// not be called. A silent one is called even without any.
-    pub(super) fn unannounced(&self, holder: HostId, most: usize) -> Option<Vec<EntryId>> {
+    pub(crate) fn unannounced(&self, holder: HostId, most: usize) -> Option<Vec<EntryId>> {
         let at = self.holders.get(&holder).filter(|at| at.is_silent || !at.unannounced.is_empty());
         Some(at?.unannounced.iter().copied().take(most).collect())
     }
 
     /// The delivery of a message is about to begin. `is_older`: it is from the last process.
-    pub(super) fn announce(&mut self, id: EntryId, is_older: bool, now: Instant) -> Announcement {
+    pub(crate) fn announce(&mut self, id: EntryId, is_older: bool, now: Instant) -> Announcement {
         if self.unverified.contains(&id) {
             return Announcement::Unverified;
         }
@@ -320,17 +322,17 @@ impl Ledger {
     }
 
     /// A message has waited too long for its holders. Others do not wait for them.
-    pub(super) fn stop_awaiting(&mut self, id: EntryId) {
+    pub(crate) fn stop_awaiting(&mut self, id: EntryId) {
         self.holders.values_mut().for_each(|at| at.is_silent |= at.unannounced.contains(&id));
     }
 
     /// Whether deliveries may be waiting for a host.
-    pub(super) fn is_awaited(&self, holder: HostId) -> bool {
+    pub(crate) fn is_awaited(&self, holder: HostId) -> bool {
         self.holders.get(&holder).is_some_and(|at| !at.is_silent && !at.unannounced.is_empty())
     }
 
     /// Note whether a host has answered in time. If not, the `witness` learns of its ends.
-    pub(super) fn note_answer(
+    pub(crate) fn note_answer(
         &mut self,
         holder: HostId,
         is_in_time: bool,
@@ -345,7 +347,7 @@ impl Ledger {
     }
 
     /// A host has learned that these messages are active.
-    pub(super) fn announced(&mut self, holder: HostId, ids: &[EntryId]) {
+    pub(crate) fn announced(&mut self, holder: HostId, ids: &[EntryId]) {
         if let Some(at) = self.holders.get_mut(&holder) {
             for id in ids {
                 at.unannounced.remove(id);
@@ -355,7 +357,7 @@ impl Ledger {
 
     /// At most `most` messages whose state a host lacks. If it does not receive them, call
     /// [`Ledger::outdate`].
-    pub(super) fn take_outdated(&mut self, holder: HostId, most: usize) -> Vec<EntryId> {
+    pub(crate) fn take_outdated(&mut self, holder: HostId, most: usize) -> Vec<EntryId> {
         let Some(at) = self.holders.get_mut(&holder) else { return Vec::new() };
         let ids = at.outdated.extract_if(|_| true).take(most).collect();
         if at.outdated.is_empty() {
@@ -365,7 +367,7 @@ impl Ledger {
     }
 
     /// At most `most` copies that a host should delete: surplus ones, and those of ended messages.
-    pub(super) fn released(&self, holder: HostId, most: usize) -> (Vec<EntryId>, Vec<EntryId>) {
+    pub(crate) fn released(&self, holder: HostId, most: usize) -> (Vec<EntryId>, Vec<EntryId>) {
         let released = self.holders.get(&holder).into_iter().flat_map(|at| &at.released);
         let (mut surplus, mut ended) = (Vec::new(), Vec::new());
         for (id, why) in released.take(most) {
@@ -378,19 +380,19 @@ impl Ledger {
     }
 
     /// The copies that a host has.
-    pub(super) fn held_at(&self, holder: HostId) -> HashSet<EntryId> {
+    pub(crate) fn held_at(&self, holder: HostId) -> HashSet<EntryId> {
         self.holders.get(&holder).map(|at| at.held.clone()).unwrap_or_default()
     }
 
     /// A host lacks the copies of these messages, perhaps because it has taken them over. This is
     /// one step: a message without a holder and without doubt could be delivered at once.
-    pub(super) fn miss(&mut self, holder: HostId, ids: &[EntryId]) {
+    pub(crate) fn miss(&mut self, holder: HostId, ids: &[EntryId]) {
         self.remove(holder, ids.iter().copied());
         self.unverified.extend(ids);
     }
 
     /// A host has lost these copies.
-    pub(super) fn remove(&mut self, holder: HostId, ids: impl Iterator<Item = EntryId>) {
+    pub(crate) fn remove(&mut self, holder: HostId, ids: impl Iterator<Item = EntryId>) {
         if let Some(at) = self.holders.get_mut(&holder) {
             for id in ids {
                 at.remove(id);
@@ -399,7 +401,7 @@ impl Ledger {
     }
 
     /// A host has deleted these copies for this reason.
-    pub(super) fn confirm(&mut self, holder: HostId, ids: &[EntryId], why: Release) {
+    pub(crate) fn confirm(&mut self, holder: HostId, ids: &[EntryId], why: Release) {
         let Some(at) = self.holders.get_mut(&holder) else { return };
         for id in ids {
             match at.released.get(id) {
@@ -415,7 +417,7 @@ impl Ledger {
     }
 
     /// A host has left the fleet with its copies.
-    pub(super) fn forget(&mut self, is_gone: impl Fn(HostId) -> bool) {
+    pub(crate) fn forget(&mut self, is_gone: impl Fn(HostId) -> bool) {
         self.holders.retain(|holder, _| !is_gone(*holder));
     }
 }

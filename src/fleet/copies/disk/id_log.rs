@@ -7,11 +7,11 @@ use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
 
 /// The size of an entry: time, host of the queue ID, host that wrote it, and CRC-32.
-pub(super) const BYTES: usize = 16;
+pub(crate) const BYTES: usize = 16;
 
 /// An entry that was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum IdSlot {
+pub(crate) enum IdSlot {
     Valid(EntryId),
     /// Zeros: the space is reserved, or a power loss has interrupted the write.
     Unused,
@@ -21,7 +21,7 @@ pub(super) enum IdSlot {
 }
 
 /// The entry of a queue ID. `writer`: the ID of this host.
-pub(super) fn encode(id: EntryId, writer: HostId) -> [u8; BYTES] {
+pub(crate) fn encode(id: EntryId, writer: HostId) -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     bytes[..8].copy_from_slice(&id.micros().to_le_bytes());
     bytes[8..10].copy_from_slice(&id.node().to_le_bytes());
@@ -32,7 +32,7 @@ pub(super) fn encode(id: EntryId, writer: HostId) -> [u8; BYTES] {
 }
 
 /// The queue ID that an entry names, which may be invalid.
-pub(super) fn peek(bytes: &[u8; BYTES]) -> Option<EntryId> {
+pub(crate) fn peek(bytes: &[u8; BYTES]) -> Option<EntryId> {
     EntryId::new(
         u64::from_le_bytes(*bytes.first_chunk()?),
         u16::from_le_bytes([bytes[8], bytes[9]]),
@@ -40,7 +40,7 @@ pub(super) fn peek(bytes: &[u8; BYTES]) -> Option<EntryId> {
 }
 
 /// Check an entry that the host `writer` should have written.
-pub(super) fn decode(bytes: &[u8; BYTES], writer: HostId) -> IdSlot {
+pub(crate) fn decode(bytes: &[u8; BYTES], writer: HostId) -> IdSlot {
     match peek(bytes) {
         _ if *bytes == [0; BYTES] => IdSlot::Unused,
         Some(id) if encode(id, writer) == *bytes => IdSlot::Valid(id),

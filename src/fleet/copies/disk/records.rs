@@ -19,8 +19,8 @@ const TAKEOVERS: &str = "takeovers.json";
 
 /// The directory of the files.
 #[derive(Debug, Clone)]
-pub(super) struct Records {
-    pub(super) dir: Folder,
+pub(crate) struct Records {
+    pub(crate) dir: Folder,
 }
 
 /// A host has begun to deliver another host's messages.
@@ -39,42 +39,42 @@ pub struct Takeover {
 
 /// A process that has not stopped cleanly.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Running {
+pub(crate) struct Running {
     /// The boot ID of its machine; empty if that is unknown.
-    pub(super) boot: String,
+    pub(crate) boot: String,
     /// Destinations to which it sends nothing.
-    pub(super) unreachable: BTreeSet<String>,
+    pub(crate) unreachable: BTreeSet<String>,
 }
 
 impl Records {
     /// The latest takeovers, the newest first.
-    pub(super) fn takeovers(&self) -> io::Result<Vec<Takeover>> {
+    pub(crate) fn takeovers(&self) -> io::Result<Vec<Takeover>> {
         Ok(read(&self.dir, TAKEOVERS)?.unwrap_or_default())
     }
 
-    pub(super) fn write_takeovers(&self, takeovers: &[Takeover]) -> io::Result<()> {
+    pub(crate) fn write_takeovers(&self, takeovers: &[Takeover]) -> io::Result<()> {
         self.replace(TAKEOVERS, &takeovers)
     }
 
     /// The hosts that had this disk before.
-    pub(super) fn former(&self) -> io::Result<BTreeSet<HostId>> {
+    pub(crate) fn former(&self) -> io::Result<BTreeSet<HostId>> {
         Ok(read(&self.dir, FORMER)?.unwrap_or_default())
     }
 
-    pub(super) fn write_former(&self, hosts: &BTreeSet<HostId>) -> io::Result<()> {
+    pub(crate) fn write_former(&self, hosts: &BTreeSet<HostId>) -> io::Result<()> {
         self.replace(FORMER, hosts)
     }
 
     /// The last process, unless it has stopped cleanly.
-    pub(super) fn running(&self) -> io::Result<Option<Running>> {
+    pub(crate) fn running(&self) -> io::Result<Option<Running>> {
         read(&self.dir, RUNNING)
     }
 
-    pub(super) fn write_running(&self, running: &Running) -> io::Result<()> {
+    pub(crate) fn write_running(&self, running: &Running) -> io::Result<()> {
         self.replace(RUNNING, running)
     }
 
-    pub(super) fn remove_running(&self) -> io::Result<()> {
+    pub(crate) fn remove_running(&self) -> io::Result<()> {
         match self.dir.remove(RUNNING) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),

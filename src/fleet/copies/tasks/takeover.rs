@@ -17,13 +17,13 @@ use mxfleet_cluster::{HostId, Presence, spawn_blocking};
 use mxfleet_spool::{EntryId, Hold, ReadError, SpoolError};
 use tokio::time::{sleep, timeout};
 
-use super::evidence::{self, Orphan};
+use super::answer::Holder;
 use super::find;
-use super::holder::Holder;
-use super::messages::Call;
-use super::postponed::Postponed;
-use super::protocol::{Fate, fate};
-use super::record::Takeover;
+use crate::copies::disk::records::Takeover;
+use crate::copies::evidence::{self, Orphan};
+use crate::copies::holder::takeover::Postponed;
+use crate::copies::messages::Call;
+use crate::copies::protocol::{Fate, fate};
 
 /// How often this host checks whether the owners of its copies are lost.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ const SHOWN_MAX: usize = 20;
 
 impl Holder {
     /// Deliver the messages of lost hosts.
-    pub(super) async fn watch_owners(self: &Arc<Self>) {
+    pub(crate) async fn watch_owners(self: &Arc<Self>) {
         let mut silent_since = HashMap::new();
         loop {
             sleep(CHECK_EVERY).await;
@@ -86,7 +86,7 @@ impl Holder {
     }
 
     /// Answer `Call::TakeOver`.
-    pub(super) async fn take_over_for(
+    pub(crate) async fn take_over_for(
         self: &Arc<Self>,
         (host, epoch): (HostId, u64),
         is_owner: bool,
@@ -108,7 +108,7 @@ impl Holder {
     }
 
     /// Take over the copies of a lost host, unless another host has done so or they have ended.
-    pub(super) async fn take_over_from(
+    pub(crate) async fn take_over_from(
         self: &Arc<Self>,
         owner: HostId,
         epoch: u64,
@@ -152,7 +152,7 @@ impl Holder {
 
     /// Make copies of `owner` messages of this host, on stable storage. Returns those for which
     /// that was done. The caller must have locked `taking_over`.
-    pub(super) async fn acquire(&self, owner: HostId, mut ids: Vec<EntryId>) -> Vec<EntryId> {
+    pub(crate) async fn acquire(&self, owner: HostId, mut ids: Vec<EntryId>) -> Vec<EntryId> {
         ids.retain(|id| {
             let hold = self.spool().hold_of(*id).filter(|hold| hold.owner() == Some(owner));
             let own = hold.map(Hold::after_transfer);
@@ -175,7 +175,7 @@ impl Holder {
 
     /// Deliver copies, each with whether it is a possible duplicate for a reason other than its
     /// activity. The caller must have locked `taking_over`.
-    pub(super) async fn deliver(self: &Arc<Self>, owner: HostId, copies: Vec<(EntryId, bool)>) {
+    pub(crate) async fn deliver(self: &Arc<Self>, owner: HostId, copies: Vec<(EntryId, bool)>) {
         let possible: BTreeSet<EntryId> =
             copies.iter().filter(|(_, is_possible)| *is_possible).map(|(id, _)| *id).collect();
         let ids = self.acquire(owner, copies.into_iter().map(|(id, _)| id).collect()).await;
@@ -213,7 +213,7 @@ impl Holder {
     }
 
     /// Schedule messages that have become this host's.
-    pub(super) async fn adopt(&self, ids: Vec<EntryId>) {
+    pub(crate) async fn adopt(&self, ids: Vec<EntryId>) {
         for id in ids {
             if let Err(error) = self.queue.adopt(id).await {
                 self.note_unread(id, &error);

@@ -7,9 +7,9 @@ use mxfleet_cluster::{Host, HostId};
 use mxfleet_spool::{Draft, EntryId, Hold};
 use tokio::time::timeout;
 
-use super::evidence::Activity;
-use super::holder::{Holder, Text};
-use super::messages::{CallAnswer, Copied};
+use super::answer::{Holder, Text};
+use crate::copies::evidence::Activity;
+use crate::copies::messages::{CallAnswer, Copied};
 use crate::messages::Texts;
 
 /// How long a message waits for the end of its text, which another call brings.
@@ -19,7 +19,7 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Holder {
     /// Check that this host can store copies of this owner.
-    pub(super) fn check_ready(&self, owner: HostId) -> Result<(), String> {
+    pub(crate) fn check_ready(&self, owner: HostId) -> Result<(), String> {
         let state = self.inner.cluster.view();
         if state.hosts().get(owner).is_none() {
             return Err("the owner is not in the fleet".to_owned());
@@ -35,7 +35,7 @@ impl Holder {
     }
 
     /// Store copies. One that fails does not affect the others.
-    pub(super) async fn store(
+    pub(crate) async fn store(
         &self,
         owner: HostId,
         messages: Vec<Copied>,
@@ -104,7 +104,7 @@ impl Holder {
     }
 
     /// Receive the text of a message that is still arriving at its owner.
-    pub(super) async fn keep_text(
+    pub(crate) async fn keep_text(
         &self,
         owner: HostId,
         id: EntryId,
@@ -141,7 +141,7 @@ impl Holder {
     }
 
     /// Delete texts whose message was not stored.
-    pub(super) fn drop_texts(&self) {
+    pub(crate) fn drop_texts(&self) {
         self.texts.lock().retain(|_, text| text.at.elapsed() < MESSAGE_TIMEOUT);
     }
 }

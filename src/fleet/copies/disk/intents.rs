@@ -14,8 +14,8 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, SpoolFile};
 
-use super::entries::{self, BYTES, IdSlot};
 use super::folder::Folder;
+use super::id_log::{self, BYTES, IdSlot};
 
 /// Reserved in each of the two files, so that they can be written on a full disk.
 const RESERVED_BYTES: u64 = 256 * 1024;
@@ -28,7 +28,7 @@ const SENT_JUST_NOW: Duration = Duration::from_secs(3);
 const UNREACHABLE_MAX: usize = 2000;
 
 /// The journal, in two files that take turns.
-pub(super) struct Sending {
+pub(crate) struct Sending {
     /// The ID of this host.
     writer: HostId,
     /// The current one first.
@@ -36,7 +36,7 @@ pub(super) struct Sending {
     /// When a message was last sent to each destination.
     working: HashMap<Destination, Instant>,
     /// Destinations whose servers have accepted no connection since a message was last sent.
-    pub(super) unreachable: BTreeSet<Destination>,
+    pub(crate) unreachable: BTreeSet<Destination>,
     /// The last write has failed.
     is_failing: bool,
 }
@@ -75,7 +75,7 @@ impl Part {
 impl Sending {
     /// The journal in `dir`, and the messages that the last process may have been sending. They
     /// stay in it until [`Sending::erase_older`] was called twice.
-    pub(super) fn open(dir: &Folder, writer: HostId) -> (Self, HashSet<EntryId>) {
+    pub(crate) fn open(dir: &Folder, writer: HostId) -> (Self, HashSet<EntryId>) {
         let (mut parts, mut interrupted) = (<[Part; 2]>::default(), HashSet::new());
         for (part, name) in parts.iter_mut().zip(["sending.0", "sending.1"]) {
             match part.open(dir, name, writer) {
@@ -88,7 +88,7 @@ impl Sending {
     }
 
     /// A message is about to be sent, or is still being sent. This only writes to the page cache.
-    pub(super) fn add(&mut self, id: EntryId, to: &Destination, now: Instant) {
+    pub(crate) fn add(&mut self, id: EntryId, to: &Destination, now: Instant) {
         self.unreachable.remove(to);
         self.working.insert(to.clone(), now);
         let [part, _] = &mut self.parts;
@@ -101,7 +101,7 @@ impl Sending {
     }
 
     /// No server of a destination has accepted a connection.
-    pub(super) fn add_unreachable(&mut self, to: &Destination, now: Instant) {
+    pub(crate) fn add_unreachable(&mut self, to: &Destination, now: Instant) {
         let is_recent = |sent: &Instant| now.saturating_duration_since(*sent) < SENT_JUST_NOW;
         if !self.working.get(to).is_some_and(is_recent) {
             self.working.remove(to);
@@ -112,22 +112,22 @@ impl Sending {
     }
 
     /// Whether messages for a destination are probably sent soon.
-    pub(super) fn works(&self, to: &Destination) -> bool {
+    pub(crate) fn works(&self, to: &Destination) -> bool {
         self.working.contains_key(to)
     }
 
     /// Whether there are no entries.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.parts.iter().all(|part| part.bytes == 0)
     }
 
     /// The messages in the older file. Those that are still being sent must be added again.
-    pub(super) fn older(&self) -> Vec<(EntryId, Destination)> {
+    pub(crate) fn older(&self) -> Vec<(EntryId, Destination)> {
         self.parts[1].messages.iter().cloned().collect()
     }
 
     /// Erase the older file, whose results are on stable storage, and continue in it.
-    pub(super) fn erase_older(&mut self, now: Instant) {
+    pub(crate) fn erase_older(&mut self, now: Instant) {
         self.working.retain(|_, sent| now.saturating_duration_since(*sent) < WORKING_FOR);
         self.parts.swap(0, 1);
         let [part, _] = &mut self.parts;

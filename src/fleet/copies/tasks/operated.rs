@@ -8,10 +8,11 @@ use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, Hold};
 use tokio::time::timeout;
 
-use super::evidence::Found;
-use super::holder::Holder;
-use super::messages::{Call, CallAnswer, IDS_MAX};
-use super::{Copies, find};
+use super::answer::Holder;
+use super::find;
+use crate::copies::Copies;
+use crate::copies::evidence::Found;
+use crate::copies::messages::{Call, CallAnswer, IDS_MAX};
 
 /// Time for the answer of a holder. Somebody waits for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,7 +61,7 @@ impl Copies {
 
 impl Holder {
     /// Answer `Call::Operated`.
-    pub(super) async fn operated(
+    pub(crate) async fn operated(
         &self,
         owner: HostId,
         [held, released, ended]: [Vec<EntryId>; 3],

@@ -11,9 +11,11 @@ use mxfleet_cluster::{HostId, Member, MemberState};
 use mxfleet_spool::Hold;
 use tokio::time::timeout;
 
-use super::messages::{Call, CallAnswer, Status};
-use super::record::Takeover;
-use super::{Copies, Inner, detection};
+use super::detection;
+use crate::copies::Copies;
+use crate::copies::Inner;
+use crate::copies::disk::records::Takeover;
+use crate::copies::messages::{Call, CallAnswer, Status};
 
 /// How long a takeover is shown.
 const SHOWN_FOR: Duration = days(1);
@@ -68,7 +70,7 @@ impl Copies {
 }
 
 /// The number of messages that only this host has.
-pub(super) async fn exposure(inner: &Inner) -> u64 {
+pub(crate) async fn exposure(inner: &Inner) -> u64 {
     let answer = async |host| Some((host, inner.status_of(host).await?));
     let answers = join_all(inner.others().into_iter().map(answer)).await;
     let up: Vec<(HostId, Status)> = answers.into_iter().flatten().collect();
@@ -100,7 +102,7 @@ pub(super) async fn exposure(inner: &Inner) -> u64 {
 
 impl Inner {
     /// The status of this host.
-    pub(super) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         let without_copy = self.ledger.lock().uncopied().len() as u64;
         let mut takeovers = self.takeovers.lock().clone();
         takeovers.retain(|takeover| wall_time() - takeover.at < SHOWN_FOR);
@@ -113,7 +115,7 @@ impl Inner {
 
     /// The status of a host; `None` if it does not answer. This also measures its fitness as a
     /// holder.
-    pub(super) async fn status_of(&self, host: HostId) -> Option<Status> {
+    pub(crate) async fn status_of(&self, host: HostId) -> Option<Status> {
         let start = Instant::now();
         let reply = timeout(detection::TIMEOUT, self.ask(host, &Call::Status)).await;
         let Ok(Ok(CallAnswer::Status(status))) = reply else { return None };

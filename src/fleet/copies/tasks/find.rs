@@ -7,37 +7,37 @@ use futures_util::future::join_all;
 use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_spool::{EntryId, Hold};
 
-use super::Inner;
-use super::evidence::{Activity, Found};
-use super::messages::{Call, CallAnswer};
+use crate::copies::Inner;
+use crate::copies::evidence::{Activity, Found};
+use crate::copies::messages::{Call, CallAnswer};
 
 /// Messages in one call, whose answer must fit into its body.
 const IDS_MAX: usize = 50_000;
 
 /// The answers of several hosts.
 #[derive(Debug, Default)]
-pub(super) struct Findings {
+pub(crate) struct Findings {
     found: HashMap<EntryId, Found>,
     /// The messages whose end is in this host's own record.
-    pub(super) recorded: HashSet<EntryId>,
+    pub(crate) recorded: HashSet<EntryId>,
     /// The hosts whose answer was needed, and is missing.
     missing: HashSet<HostId>,
     /// Why hosts that are up have not answered.
-    pub(super) failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 impl Findings {
-    pub(super) fn of(&self, id: EntryId) -> Found {
+    pub(crate) fn of(&self, id: EntryId) -> Found {
         self.found.get(&id).copied().unwrap_or_default()
     }
 
     /// Whether a host was asked, and has not answered.
-    pub(super) fn is_missing(&self, host: HostId) -> bool {
+    pub(crate) fn is_missing(&self, host: HostId) -> bool {
         self.missing.contains(&host)
     }
 
     /// Whether all hosts have answered.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.missing.is_empty()
     }
 
@@ -50,7 +50,7 @@ impl Findings {
 
 /// What this host's record of ended messages and `hosts` know about messages of `owner`. Hosts that
 /// are down are left out.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     inner: &Arc<Inner>,
     hosts: &[HostId],
     owner: HostId,
@@ -97,7 +97,7 @@ async fn ask_host(
 }
 
 /// What this host knows about messages of `owner`.
-pub(super) async fn answer(
+pub(crate) async fn answer(
     inner: &Arc<Inner>,
     caller: HostId,
     owner: HostId,
@@ -122,13 +122,13 @@ pub(super) async fn answer(
 }
 
 /// Those of `ids` that have ended according to this host's own record.
-pub(super) async fn ended(inner: &Arc<Inner>, ids: Vec<EntryId>) -> HashSet<EntryId> {
+pub(crate) async fn ended(inner: &Arc<Inner>, ids: Vec<EntryId>) -> HashSet<EntryId> {
     let found = in_record(inner, ids).await.into_iter();
     found.filter_map(|(id, found)| (found == Found::End).then_some(id)).collect()
 }
 
 /// The messages that have ended, and those of which the record may lack that.
-pub(super) async fn in_record(inner: &Arc<Inner>, ids: Vec<EntryId>) -> Vec<(EntryId, Found)> {
+pub(crate) async fn in_record(inner: &Arc<Inner>, ids: Vec<EntryId>) -> Vec<(EntryId, Found)> {
     if ids.is_empty() {
         return Vec::new();
     }

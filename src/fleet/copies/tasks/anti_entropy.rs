@@ -16,10 +16,12 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::ledger::Ledger;
+use super::find;
 use super::listing::{Listing, list};
+use super::orphans;
 use super::verify::{self, Reports};
-use super::{Inner, find, orphans};
+use crate::copies::Inner;
+use crate::copies::owner::Ledger;
 
 /// How often the other hosts are asked whether they have restarted.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
@@ -57,7 +59,7 @@ impl Rules {
 }
 
 /// The reviews of a host.
-pub(super) struct Review<'a> {
+pub(crate) struct Review<'a> {
     inner: &'a Arc<Inner>,
     queue: &'a QueueManager,
     rules: Rules,
@@ -72,13 +74,13 @@ pub(super) struct Review<'a> {
 }
 
 impl<'a> Review<'a> {
-    pub(super) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
+    pub(crate) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
         let rules = Rules::of(&inner.cluster.view());
         let (met, hosts, reports, marked) = Default::default();
         Self { inner, queue, rules, met, hosts, reports, marked }
     }
 
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let inner = self.inner;
         let (mut compared, mut listed, mut is_due) = (Instant::now(), Instant::now(), true);
         loop {

@@ -13,10 +13,12 @@ use mxfleet_spool::{Draft, EntryId, Hold, Spool};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::evidence::Activity;
-use super::messages::{Call, CallAnswer, Listed, Waiting};
-use super::postponed::Postponed;
-use super::{Inner, find, status};
+use super::find;
+use super::status;
+use crate::copies::Inner;
+use crate::copies::evidence::Activity;
+use crate::copies::holder::takeover::Postponed;
+use crate::copies::messages::{Call, CallAnswer, Listed, Waiting};
 use crate::messages::Texts;
 
 /// Messages in one answer.
@@ -25,31 +27,31 @@ const LISTED_MAX: usize = 10_000;
 const ACTIVE_MIN: usize = 4096;
 
 /// Holds copies for other hosts.
-pub(super) struct Holder {
+pub(crate) struct Holder {
     this: Weak<Self>,
-    pub(super) inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
     /// Delivers the messages of lost hosts.
-    pub(super) queue: QueueManager,
+    pub(crate) queue: QueueManager,
     /// One takeover at a time, so that each message is scheduled once.
-    pub(super) taking_over: tokio::sync::Mutex<()>,
+    pub(crate) taking_over: tokio::sync::Mutex<()>,
     /// One write of the list of takeovers at a time.
-    pub(super) recording: tokio::sync::Mutex<()>,
+    pub(crate) recording: tokio::sync::Mutex<()>,
     /// Takeovers in a row in which another host has not answered.
-    pub(super) failed_takeovers: AtomicU32,
+    pub(crate) failed_takeovers: AtomicU32,
     /// Messages of a lost host that could not be read yet.
-    pub(super) unread: Mutex<Vec<EntryId>>,
+    pub(crate) unread: Mutex<Vec<EntryId>>,
     /// Possible duplicates that are not scheduled yet.
-    pub(super) postponed: Mutex<Vec<Postponed>>,
+    pub(crate) postponed: Mutex<Vec<Postponed>>,
     /// Complete texts of messages that have not been stored yet.
-    pub(super) texts: Mutex<HashMap<(HostId, EntryId), Text>>,
-    pub(super) text_arrived: Notify,
+    pub(crate) texts: Mutex<HashMap<(HostId, EntryId), Text>>,
+    pub(crate) text_arrived: Notify,
 }
 
 /// A text, with its size.
-pub(super) struct Text {
-    pub(super) draft: Draft,
-    pub(super) bytes: u64,
-    pub(super) at: Instant,
+pub(crate) struct Text {
+    pub(crate) draft: Draft,
+    pub(crate) bytes: u64,
+    pub(crate) at: Instant,
 }
 
 impl PeerHandler for Holder {
@@ -76,7 +78,7 @@ async fn complete(
 }
 
 impl Holder {
-    pub(super) fn new(inner: Arc<Inner>, queue: QueueManager) -> Arc<Self> {
+    pub(crate) fn new(inner: Arc<Inner>, queue: QueueManager) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             inner,
@@ -91,11 +93,11 @@ impl Holder {
         })
     }
 
-    pub(super) fn spool(&self) -> &Spool {
+    pub(crate) fn spool(&self) -> &Spool {
         &self.inner.spool
     }
 
-    pub(super) async fn reply(
+    pub(crate) async fn reply(
         self: Arc<Self>,
         owner: HostId,
         body: &[u8],
@@ -163,12 +165,12 @@ impl Holder {
     }
 
     /// The messages of `owner` of which this host has a copy, in order.
-    pub(super) fn copies_of(&self, owner: HostId) -> Vec<EntryId> {
+    pub(crate) fn copies_of(&self, owner: HostId) -> Vec<EntryId> {
         let copies = self.spool().with_hold(|hold| hold.owner() == Some(owner));
         copies.into_iter().map(|(id, _)| id).collect()
     }
 
-    pub(super) fn is_copy_of(&self, owner: HostId, id: EntryId) -> bool {
+    pub(crate) fn is_copy_of(&self, owner: HostId, id: EntryId) -> bool {
         self.spool().hold_of(id).and_then(Hold::owner) == Some(owner)
     }
 
@@ -197,7 +199,7 @@ impl Holder {
         Ok(CallAnswer::Missing { missing, queued: 0 })
     }
 
-    pub(super) fn update(&self, owner: HostId, message: Waiting) {
+    pub(crate) fn update(&self, owner: HostId, message: Waiting) {
         let Waiting { id, held, states } = message;
         self.spool().update_copy(id, Some(owner), &states, Hold::Copy { owner, held });
         self.settle(id);
@@ -220,7 +222,7 @@ impl Holder {
     }
 
     /// Record the ends of messages, and delete their copies.
-    pub(super) fn release_ended(&self, owner: HostId, ids: Vec<EntryId>) {
+    pub(crate) fn release_ended(&self, owner: HostId, ids: Vec<EntryId>) {
         self.inner.ended.add(|| ids).into_iter().for_each(|id| self.release(owner, id));
     }
 
@@ -246,7 +248,7 @@ impl Holder {
     }
 
     /// Hold copies of `former` for another owner.
-    pub(super) fn assign(&self, former: HostId, owner: HostId, ids: Vec<EntryId>) {
+    pub(crate) fn assign(&self, former: HostId, owner: HostId, ids: Vec<EntryId>) {
         for id in ids {
             if let Some(hold) = self.spool().hold_of(id).filter(|hold| hold.owner() == Some(former))
             {
@@ -259,7 +261,7 @@ impl Holder {
     }
 
     /// The owner of a copy is not delivering it. Returns whether it may have been.
-    pub(super) fn settle(&self, id: EntryId) -> bool {
+    pub(crate) fn settle(&self, id: EntryId) -> bool {
         let mut activity = self.inner.activity.lock();
         let was_active = activity.remove(&id).is_some();
         // Most copies wait for days, so only the active ones should use memory.
@@ -270,7 +272,7 @@ impl Holder {
         was_active
     }
 
-    pub(super) fn check_not_lost(&self, host: HostId) -> Result<(), String> {
+    pub(crate) fn check_not_lost(&self, host: HostId) -> Result<(), String> {
         match self.inner.cluster.view().losses().epoch(host) {
             Some(_) => Err(format!("the fleet has declared {} lost", self.inner.name_of(host))),
             None => Ok(()),

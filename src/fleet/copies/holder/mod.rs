@@ -1,0 +1,3 @@
+//! What the holder of copies knows.
+
+pub(super) mod takeover;

@@ -115,7 +115,7 @@ impl World {
         let (dir, ended_bytes_max) = (self.dir.path().join("copies"), 1 << 20);
         let boot_id = "test".to_owned();
         let parts = Parts { cluster, spool, node: 1, dir, trace, boot_id, ended_bytes_max };
-        Copies::open(parts, 0, &[].into()).reviewed()
+        Copies::open(parts, 0, &[].into()).surveyed()
     }
 
     /// Its delivery log so far.

@@ -8,7 +8,7 @@ use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, DuplicateCause, EarlierResult, Status,
 };
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_spool::{EntryId, Message, Outcome, ReadError, RecipientState, SpoolError};
+use mxfleet_spool::{EntryId, Message, Outcome, RecipientState, SpoolError};
 
 use super::operate::OperateError;
 use super::{Engine, QueueManager};
@@ -72,27 +72,17 @@ impl QueueManager {
     }
 
     /// Schedule a message that is in the spool but not in the schedule.
-    pub async fn adopt(&self, id: EntryId) -> Result<(), ReadError> {
-        if let Some(message) = self.engine.read(id).await? {
-            let id = message.id.to_string();
-            let (envelope, bytes) = (&message.envelope, message.bytes);
-            let results: Vec<_> = (0..).zip(&message.states).filter_map(earlier_result).collect();
-            self.engine.parts.log.transferred(&Acceptance { id: &id, envelope, bytes }, &results);
-            self.engine.schedule(&message.pending());
-        }
-        Ok(())
+    pub fn adopt(&self, message: &Message) {
+        let id = message.id.to_string();
+        let (envelope, bytes) = (&message.envelope, message.bytes);
+        let results: Vec<_> = (0..).zip(&message.states).filter_map(earlier_result).collect();
+        self.engine.parts.log.transferred(&Acceptance { id: &id, envelope, bytes }, &results);
+        self.engine.schedule(&message.pending());
     }
 
-    /// Log and schedule the message of a lost host. `was_active`: it may have been delivering the
-    /// message. Returns whether a recipient may have received it already. Such a message is not
-    /// scheduled before [`QueueManager::adopt`].
-    pub async fn take_over(
-        &self,
-        id: EntryId,
-        host: &str,
-        was_active: bool,
-    ) -> Result<bool, ReadError> {
-        let Some(message) = self.engine.read(id).await? else { return Ok(false) };
+    /// Log that this host delivers the message of another one. `was_active`: that host may have been
+    /// delivering it. Returns whether a recipient may have received it already.
+    pub fn log_takeover(&self, message: &Message, host: &str, was_active: bool) -> bool {
         // In its last seconds, the host may have begun what was due.
         let was_due = |state: &RecipientState| {
             state.outcome.is_none() && state.attempts > 0 && state.due_us <= wall_us()
@@ -103,17 +93,14 @@ impl QueueManager {
             let (status, text) =
                 ((Status::Deferred, NO_ANSWER), format!("taken over from {host}{also}"));
             self.engine.log_status(
-                &message,
+                message,
                 *recipient,
                 status,
                 &text,
                 is_possible.then_some(DuplicateCause::Takeover),
             );
         }
-        if !is_possible {
-            self.adopt(id).await?;
-        }
-        Ok(is_possible)
+        is_possible
     }
 
     /// Record that the open recipients of a message may receive it twice.

@@ -101,9 +101,9 @@ pub(crate) enum Activity {
 /// What a host knows about a message that was in its spool when it started.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Survivor {
-    /// It is in the journal of messages that were being sent.
+    /// It is in the log of delivery intents.
     pub(crate) was_being_sent: bool,
-    /// The machine has crashed, so that journal may lack it, and its servers were reachable.
+    /// The machine has crashed, so that log may lack it, and its servers were reachable.
     pub(crate) is_journal_short: bool,
     /// Other hosts know of something that this disk has lost.
     pub(crate) disk_went_back: bool,

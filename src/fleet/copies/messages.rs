@@ -3,18 +3,19 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use mxfleet_cluster::{Cluster, HostId, Topic};
+use mxfleet_cluster::{Cluster, HostId, Topic, UnixTime};
 use mxfleet_reports::trace::FinalResults;
 use mxfleet_spool::{EntryId, RecipientState};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use super::disk::records::Takeover;
 use super::evidence::{Activity, Found};
 use crate::messages::SentMessage;
 
 /// Messages in one call that changes them, so that it is answered in time.
 pub(crate) const IDS_MAX: usize = 1000;
+/// Recipients in one call. Their addresses and states must fit into its body.
+const RECIPIENTS_MAX: usize = 4000;
 
 /// A call from the owner of messages to a host that has copies, or will have them.
 #[derive(Debug, Serialize, Deserialize)]
@@ -113,6 +114,20 @@ pub(crate) struct Status {
     pub(crate) takeovers: Vec<Takeover>,
 }
 
+/// A host has begun to deliver another host's messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    /// The name of the host that had accepted the messages.
+    pub from: String,
+    /// The name of the host that delivers them.
+    pub by: String,
+    pub at: UnixTime,
+    /// The number of messages.
+    pub messages: u64,
+    /// The number of those that their first host may have delivered already.
+    pub possible_duplicates: u64,
+}
+
 /// The answer.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "snake_case")]
@@ -180,4 +195,16 @@ impl CallAnswer {
         tracing::debug!(reply = ?self, "unexpected reply");
         "the reply is of another kind".to_owned()
     }
+}
+
+/// Take the first messages that fit into one call: at least one, and at most `most`.
+pub(crate) fn first_part<T>(all: &mut Vec<T>, most: usize, recipients: fn(&T) -> usize) -> Vec<T> {
+    let mut sum = 0;
+    let fits = |message: &&T| {
+        let is_first = sum == 0;
+        sum += recipients(message);
+        is_first || sum <= RECIPIENTS_MAX
+    };
+    let count = all.iter().take(most).take_while(fits).count();
+    all.drain(..count).collect()
 }

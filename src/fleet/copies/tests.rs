@@ -13,7 +13,6 @@ use serde_json::json;
 
 use super::evidence::Found;
 use super::messages::{Call, CallAnswer, Copied, Waiting};
-use super::owner::Announcement;
 use super::*;
 use crate::messages::{SentMessage, Texts};
 use crate::testing::World;
@@ -21,14 +20,14 @@ use crate::testing::World;
 const TEXT: &[u8] = b"Subject: x\r\n\r\nhello\r\n";
 
 /// Host 1, in a fleet with host 2.
-async fn holder() -> (Arc<Holder>, World) {
+async fn holder() -> (Arc<Responder>, World) {
     holder_on(&SimFs::new()).await
 }
 
-async fn holder_on(fs: &SimFs) -> (Arc<Holder>, World) {
+async fn holder_on(fs: &SimFs) -> (Arc<Responder>, World) {
     let world = World::on(fs);
     with_host_2(&world.cluster, &[]).await;
-    (Holder::new(world.copies().inner, world.deliveries.clone()), world)
+    (Responder::new(world.copies().cx, world.deliveries.clone()), world)
 }
 
 fn message(micros: u64, bytes: u64) -> SentMessage {
@@ -42,7 +41,7 @@ fn message(micros: u64, bytes: u64) -> SentMessage {
 }
 
 async fn call(
-    holder: &Arc<Holder>,
+    holder: &Arc<Responder>,
     from: HostId,
     call: &Call,
     texts: &[u8],
@@ -112,15 +111,14 @@ async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delivery_still_waits_for_a_holder_that_has_failed_to_store_its_copy_again() {
     let (holder, world) = holder().await;
-    let (inner, sent) = (&holder.inner, message(1, TEXT.len() as u64));
+    let (cx, sent) = (&holder.cx, message(1, TEXT.len() as u64));
     let mut texts = Texts::new(Bytes::from_static(TEXT).into());
     let text = texts.receive(&world.spool, sent.id, sent.bytes).await.unwrap();
     sent.clone().store(text, Hold::Operator).await.unwrap();
-    inner.ledger.lock().add(2, sent.id, None);
-    assert!(!inner.copy_stored(sent.id).await, "host 2 does not answer");
-    let mut ledger = inner.ledger.lock();
-    assert_eq!(ledger.announce(sent.id, false, Instant::now()), Announcement::Awaited);
-    assert_eq!(ledger.released(2, 1), (Vec::new(), Vec::new()), "it is the only copy");
+    cx.owner(|owner| owner.copied(2, sent.id, false, Instant::now()));
+    assert!(!cx.copy_stored(sent.id).await, "host 2 does not answer");
+    assert_eq!(cx.owner(|owner| owner.holders_of(sent.id)), [2]);
+    assert!(cx.owner(|owner| owner.is_settled()), "the only copy is not released");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,8 +183,8 @@ async fn a_lost_owners_mail_is_delivered_with_its_history_and_marked_if_it_may_b
     call(&holder, 2, &update, &[]).await.unwrap();
     let epoch = lose_host_2(&world).await;
     call(&holder, 2, &Call::TakeOver { host: 2, epoch, is_owner: true }, &[]).await.unwrap();
-    assert_eq!(holder.inner.own_messages(), sent.each_ref().map(|sent| sent.id));
-    wait_until("the takeover", || !holder.inner.status().takeovers.is_empty()).await;
+    assert_eq!(holder.cx.entries(Hold::is_ours), sent.each_ref().map(|sent| sent.id));
+    wait_until("the takeover", || !holder.cx.status().takeovers.is_empty()).await;
     let stored = world.spool.load(sent[0].id).unwrap().unwrap();
     let RecipientState { attempts, due_us, .. } = stored.states[0];
     assert_eq!((attempts, due_us / 1_000_000), (2, later_us / 1_000_000));
@@ -216,7 +214,7 @@ async fn a_copy_that_is_found_to_be_damaged_is_not_an_end() {
         });
     }
     holder.take_over_from(2, lose_host_2(&world).await).await.unwrap();
-    wait_until("the quarantine", || holder.inner.own_messages() == [sent[1].id]).await;
+    wait_until("the quarantine", || holder.cx.entries(Hold::is_ours) == [sent[1].id]).await;
     let asked = Call::Find { owner: 2, ids: sent.each_ref().map(|sent| sent.id).into() };
     let Ok(CallAnswer::Found { found }) = call(&holder, 2, &asked, &[]).await else {
         panic!("no answer")
@@ -245,5 +243,5 @@ async fn a_message_is_handed_over_once_with_its_state_and_its_sender_holds_the_c
     let stored = world.spool.load(sent.id).unwrap().unwrap();
     assert_eq!((stored.hold, stored.states[0].attempts), (Hold::Operator, 2));
     assert_eq!(world.deliveries.ids(None), [sent.id]);
-    assert_eq!(holder.inner.ledger.lock().holders(sent.id), [2]);
+    assert_eq!(holder.cx.owner(|owner| owner.holders_of(sent.id)), [2]);
 }

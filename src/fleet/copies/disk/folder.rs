@@ -1,8 +1,8 @@
 //! A folder of small files, on the file system of the spool.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use mxfleet_spool::{SpoolFile, SpoolFs, read_file, write_file};
 
@@ -52,11 +52,5 @@ impl Folder {
 
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
         self.fs.remove(&self.path.join(name))
-    }
-}
-
-impl fmt::Debug for Folder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.path.fmt(f)
     }
 }

@@ -1,13 +1,12 @@
-//! The record of ended messages: the evidence on which a copy is released.
+//! The tombstones of messages that have ended: the evidence on which a copy is released.
 //!
-//! It has the messages that ended on this host, and those whose end another host has reported. An
-//! end is true forever and on every host, so an old record is as good as a new one. A record that
-//! is short or damaged lacks evidence: that causes marked duplicates, but no loss.
+//! A host has those of its own messages, and those that other hosts have reported. A tombstone is
+//! true forever and on every host, so an old one is as good as a new one. Missing or damaged ones
+//! cause marked duplicates, but no loss.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
@@ -15,16 +14,15 @@ use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
 use super::folder::Folder;
-use super::id_log::{self, BYTES, IdSlot};
+use super::id_log::{self, Contents, IdLog};
 
-/// The record has this number of files, so that the oldest part can be deleted.
+/// There is this number of files, so that the oldest part can be deleted.
 const FILES_MAX: usize = 32;
-/// Ends that wait for a full or failing disk, 16 MiB. Further ones are not recorded.
+/// Tombstones that wait for a full or failing disk, 16 MiB. Further ones are dropped.
 const UNWRITTEN_MAX: usize = 1 << 20;
 
-/// The record of one host.
-#[derive(Debug)]
-pub(crate) struct Ended {
+/// The tombstones on one host.
+pub(crate) struct Tombstones {
     dir: Folder,
     /// The ID of this host.
     writer: HostId,
@@ -34,29 +32,24 @@ pub(crate) struct Ended {
     files: Mutex<Option<Files>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Files {
-    /// By their number.
-    all: BTreeMap<u64, Summary>,
-    /// The ends of messages that began until this time may be missing.
+    /// The latest time in the IDs of each file, by its number.
+    newest_us: BTreeMap<u64, u64>,
+    /// The file with the highest number, unless it cannot be opened.
+    last: Option<IdLog>,
+    /// The tombstones of messages that began until this time may be missing.
     forgotten_us: u64,
 }
 
-#[derive(Debug, Default, Clone, Copy)]
-struct Summary {
-    bytes: u64,
-    /// The latest time in its IDs.
-    newest_us: u64,
-}
-
-impl Ended {
-    /// The record in `dir`, which is read at its first use.
+impl Tombstones {
+    /// Those in `dir`, which is read at the first use.
     pub(crate) fn new(dir: Folder, writer: HostId, bytes_max: u64) -> Self {
         let file_bytes_max = bytes_max / FILES_MAX as u64;
         Self { dir, writer, file_bytes_max, unwritten: Mutex::default(), files: Mutex::default() }
     }
 
-    /// Add the ends that `take` returns. No search runs between the two steps.
+    /// Add the messages that `take` returns. No search runs between the two steps.
     pub(crate) fn add(&self, take: impl FnOnce() -> Vec<EntryId>) -> Vec<EntryId> {
         let mut unwritten = self.unwritten.lock();
         let ids = take();
@@ -66,7 +59,7 @@ impl Ended {
         ids
     }
 
-    /// Write the new ends to stable storage. Blocks.
+    /// Write the new ones to stable storage. Blocks.
     pub(crate) fn write(&self) -> io::Result<()> {
         self.with_files(|files| {
             let ids = self.unwritten.lock().clone();
@@ -78,61 +71,40 @@ impl Ended {
         })
     }
 
-    /// Those of `ids` that have ended, and the time until which the record may lack messages that
-    /// began then: microseconds since 1970, UTC. Blocks.
+    /// Those of `ids` that have ended, and the time until which messages that began then may lack
+    /// their tombstones: microseconds since 1970, UTC. Blocks.
     pub(crate) fn find(&self, ids: &[EntryId]) -> (HashSet<EntryId>, u64) {
-        let (mut wanted, mut found): (HashSet<EntryId>, _) =
-            (ids.iter().copied().collect(), HashSet::new());
+        let wanted: HashSet<EntryId> = ids.iter().copied().collect();
         let from_us = ids.iter().map(|id| id.micros()).min().unwrap_or(u64::MAX);
         let until_us = ids.iter().map(|id| id.micros() + 1).max().unwrap_or(0);
-        let forgotten_us = self.search(&(from_us..until_us), |id, is_valid| {
-            if wanted.contains(&id) && is_valid() {
-                wanted.remove(&id);
-                found.insert(id);
-            }
-            wanted.is_empty()
-        });
-        (found, forgotten_us)
+        self.search(&(from_us..until_us), wanted.len(), |id| wanted.contains(&id))
     }
 
     /// Whether a message has ended that `host` accepted in this period. Blocks.
     pub(crate) fn has_any(&self, host: HostId, period_us: &Range<u64>) -> bool {
-        let mut has_any = false;
-        self.search(period_us, |id, is_valid| {
-            has_any |= id.node() == host && is_valid();
-            has_any
-        });
-        has_any
+        !self.search(period_us, 1, |id| id.node() == host).0.is_empty()
     }
 
-    /// Show `look` the ends of messages from this period, the newest file first, until it returns
-    /// `true`. It gets a function that checks the entry. Returns `forgotten_us`.
+    /// Search the newest file first, until there are `enough`. Also returns `forgotten_us`.
     fn search(
         &self,
         period_us: &Range<u64>,
-        mut look: impl FnMut(EntryId, &dyn Fn() -> bool) -> bool,
-    ) -> u64 {
+        enough: usize,
+        is_wanted: impl Fn(EntryId) -> bool,
+    ) -> (HashSet<EntryId>, u64) {
+        let is_wanted = |id: EntryId| period_us.contains(&id.micros()) && is_wanted(id);
         self.with_files(|files| {
-            let mut look = |id: EntryId, is_valid: &dyn Fn() -> bool| {
-                period_us.contains(&id.micros()) && look(id, is_valid)
-            };
-            let mut is_done = self.unwritten.lock().iter().any(|id| look(*id, &|| true));
-            let recent = files.all.iter().filter(|(_, file)| file.newest_us >= period_us.start);
-            for (number, file) in recent.rev() {
-                if is_done {
-                    break;
+            let mut found: HashSet<EntryId> =
+                self.unwritten.lock().iter().copied().filter(|id| is_wanted(*id)).collect();
+            for (number, newest_us) in files.newest_us.iter().rev() {
+                if found.len() < enough && *newest_us >= period_us.start {
+                    match self.readable(*number, self.dir.read(&name(*number))) {
+                        Some(file) => found.extend(id_log::search(&file, self.writer, is_wanted)),
+                        None => files.forgotten_us = files.forgotten_us.max(*newest_us),
+                    }
                 }
-                let bytes = self.read(*number).unwrap_or_else(|| {
-                    files.forgotten_us = files.forgotten_us.max(file.newest_us);
-                    Vec::new()
-                });
-                is_done = bytes.as_chunks().0.iter().any(|entry| {
-                    let is_valid =
-                        || matches!(entries::decode(entry, self.writer), IdSlot::Valid(_));
-                    entries::peek(entry).is_some_and(|id| look(id, &is_valid))
-                });
             }
-            files.forgotten_us
+            (found, files.forgotten_us)
         })
     }
 
@@ -143,76 +115,66 @@ impl Ended {
     /// Read all files, and report what is invalid.
     fn check(&self) -> Files {
         let names = self.dir.list().into_iter().flatten();
-        let numbers = names.filter_map(|name| name.parse::<u32>().ok());
-        let mut files = Files::default();
-        for number in numbers.map(u64::from) {
-            let path = self.path(number);
-            let bytes = self.read(number).unwrap_or_default();
-            let (mut newest_us, mut foreign, mut invalid) = (0, 0, 0);
-            for entry in bytes.as_chunks().0 {
-                match entries::decode(entry, self.writer) {
-                    IdSlot::Valid(id) => newest_us = id.micros().max(newest_us),
-                    IdSlot::Unused => {}
-                    IdSlot::Foreign => foreign += 1,
-                    IdSlot::Damaged => invalid += 1,
-                }
-            }
-            let path = path.display();
+        let numbers = names.filter_map(|name| Some((name.parse::<u32>().ok()?.into(), 0)));
+        let mut files = Files { newest_us: numbers.collect(), ..Files::default() };
+        for (number, newest_us) in &mut files.newest_us {
+            let opened = IdLog::open(&self.dir, &name(*number), self.writer);
+            let (log, contents) = self.readable(*number, opened).unzip();
+            let Contents { ids, foreign, damaged } = contents.unwrap_or_default();
+            (files.last, *newest_us) = (log, newest_of(&ids));
+            let path = self.path(*number);
             if foreign > 0 {
                 tracing::warn!(
                     "{foreign} entries of {path} are from another host, and are ignored"
                 );
             }
-            if invalid > 0 {
+            if damaged > 0 {
                 tracing::error!(
-                    "{invalid} entries of {path} are damaged, and are ignored; other hosts may \
+                    "{damaged} entries of {path} are damaged, and are ignored; other hosts may \
                      deliver these messages again"
                 );
-                METRICS.ended_records_damaged_total.inc_by(invalid);
-                files.forgotten_us = files.forgotten_us.max(newest_us);
+                METRICS.ended_records_damaged_total.inc_by(damaged);
+                files.forgotten_us = files.forgotten_us.max(*newest_us);
             }
-            let bytes = (bytes.len() / BYTES * BYTES) as u64;
-            files.all.insert(number, Summary { bytes, newest_us });
         }
-        if let Some((1.., oldest)) = files.all.first_key_value() {
-            files.forgotten_us = files.forgotten_us.max(oldest.newest_us);
+        if let Some((1.., oldest_us)) = files.newest_us.first_key_value() {
+            files.forgotten_us = files.forgotten_us.max(*oldest_us);
         }
         files
     }
 
     fn append(&self, files: &mut Files, ids: &[EntryId]) -> io::Result<()> {
-        let (number, mut summary) = match files.all.last_key_value() {
-            Some((number, last)) if last.bytes < self.file_bytes_max => (*number, *last),
-            Some((number, _)) => (number + 1, Summary::default()),
-            None => (0, Summary::default()),
+        let last = files.newest_us.keys().next_back().copied();
+        let (number, log) = match last.zip(files.last.take()) {
+            Some((number, log)) if log.bytes() < self.file_bytes_max => (number, log),
+            Some(_) | None => {
+                let number = last.map_or(0, |last| last + 1);
+                (number, IdLog::open(&self.dir, &name(number), self.writer)?.0)
+            }
         };
-        let file = self.dir.open(&name(number))?;
-        let bytes: Vec<u8> = ids.iter().flat_map(|id| entries::encode(*id, self.writer)).collect();
-        file.write_at(summary.bytes, &bytes)?;
-        file.sync_data()?;
-        summary.bytes += bytes.len() as u64;
-        summary.newest_us = ids.iter().map(|id| id.micros()).fold(summary.newest_us, u64::max);
-        files.all.insert(number, summary);
-        if files.all.len() > FILES_MAX
-            && let Some((number, oldest)) = files.all.pop_first()
+        let newest_us = files.newest_us.entry(number).or_default();
+        *newest_us = newest_of(ids).max(*newest_us);
+        files.last.insert(log).append_synced(ids)?;
+        if files.newest_us.len() > FILES_MAX
+            && let Some((number, oldest_us)) = files.newest_us.pop_first()
         {
-            files.forgotten_us = files.forgotten_us.max(oldest.newest_us);
+            files.forgotten_us = files.forgotten_us.max(oldest_us);
             self.dir.remove(&name(number))?;
         }
         Ok(())
     }
 
-    fn path(&self, number: u64) -> PathBuf {
-        self.dir.path.join(name(number))
+    fn path(&self, number: u64) -> String {
+        self.dir.path.join(name(number)).display().to_string()
     }
 
-    /// The content of a file. One that cannot be read is reported, and is no evidence.
-    fn read(&self, number: u64) -> Option<Vec<u8>> {
-        let read = self.dir.read(&name(number)).inspect_err(|error| {
-let path = self.path(number);
-        tracing::error!(%error, "cannot read {}; its messages may arrive twice", path.display());
-        METRICS.ended_records_damaged_total.inc();
-    });
+    /// A file that cannot be read is reported, and is no evidence.
+    fn readable<T>(&self, number: u64, read: io::Result<T>) -> Option<T> {
+        if let Err(error) = &read {
+            let path = self.path(number);
+            tracing::error!(%error, "cannot read {path}; its messages may arrive twice");
+            METRICS.ended_records_damaged_total.inc();
+        }
         read.ok()
     }
 }
@@ -221,16 +183,21 @@ fn name(number: u64) -> String {
     format!("{number:08}")
 }
 
+fn newest_of(ids: &[EntryId]) -> u64 {
+    ids.iter().map(|id| id.micros()).max().unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
+    use super::id_log::BYTES;
     use super::*;
 
     fn ids(micros: Range<u64>) -> Vec<EntryId> {
         micros.map(|micros| EntryId::new(micros, 3).unwrap()).collect()
     }
 
-    fn open(dir: &std::path::Path, writer: HostId) -> Ended {
-        Ended::new(Folder::real(dir), writer, (FILES_MAX * 10 * BYTES) as u64)
+    fn open(dir: &std::path::Path, writer: HostId) -> Tombstones {
+        Tombstones::new(Folder::real(dir), writer, (FILES_MAX * 10 * BYTES) as u64)
     }
 
     #[test]
@@ -260,10 +227,10 @@ mod tests {
         ended.write().unwrap();
         let before = METRICS.ended_records_damaged_total.get();
         assert_eq!(open(dir.path(), 2).find(&ids(1..4)).0, HashSet::new());
-        let mut bytes = std::fs::read(ended.path(0)).unwrap();
+        let mut bytes = std::fs::read(dir.path().join(name(0))).unwrap();
         bytes[BYTES] = 9; // the second entry names another message
         bytes.truncate(3 * BYTES + 5);
-        std::fs::write(ended.path(0), bytes).unwrap();
+        std::fs::write(dir.path().join(name(0)), bytes).unwrap();
         let (found, forgotten_us) = open(dir.path(), 1).find(&ids(1..10));
         assert_eq!((found, forgotten_us), (HashSet::from([ids(1..2)[0], ids(3..4)[0]]), 3));
         assert!(METRICS.ended_records_damaged_total.get() > before);

@@ -6,8 +6,8 @@ use mxfleet_cluster::Presence;
 use mxfleet_spool::Hold;
 
 use super::super::evidence::{self, Activity, Found, Orphan, Own, Survivor};
+use super::super::owner::placement::is_test_due;
 use super::super::protocol::{self, Contact, Duty, Fate, Loss};
-use super::super::tasks::probe::is_test_due;
 use super::{Bug, HOSTS, Link, World};
 
 const LOST_AFTER: Duration = Duration::from_secs(30);

@@ -1,120 +1,197 @@
-//! What the owner knows about its copies, and what it reports.
+//! What the owner knows about its copies, what it reports, and what it permits.
 
+use std::time::Duration;
+
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_cluster::settings::CopyRule;
+use mxfleet_delivery::worker::DeliveryPermit;
+
+use super::destinations::SENT_JUST_NOW;
+use super::intents::{Intent, PATIENCE, Standing, Step};
+use super::placement::{Candidate, SAMPLES};
 use super::*;
+use crate::copies::evidence::Activity;
+use crate::copies::findings::Findings;
+use crate::copies::messages::Listed;
+use crate::copies::previous::Running;
+
+const SEND: Step = Step::Done(DeliveryPermit::Send);
+const HOSTS: &[Candidate] = &[Candidate { id: 3, is_in_same_zone: false }];
 
 fn id(micros: u64) -> EntryId {
     EntryId::new(micros, 1).unwrap()
 }
 
-#[test]
-fn the_end_of_a_message_reaches_its_holder_or_else_a_witness() {
-    let mut ledger = Ledger::default();
-    (1..=3).for_each(|micros| ledger.add(2, id(micros), None));
-    ledger.finish(id(1), Some(3));
-    ledger.finish(id(9), Some(3)); // it has no copy
-    assert_eq!([2, 3].map(|host| ledger.released(host, 9).1), [[id(1)], [id(9)]]);
-    ledger.confirm(3, &[id(9)], Release::Ended);
-    ledger.note_answer(2, false, Some(3));
-    assert_eq!(ledger.released(3, 9).1, [id(1)], "its holder does not answer");
-    ledger.confirm(3, &[id(1)], Release::Ended);
-    ledger.finish(id(2), Some(3));
-    assert_eq!(ledger.released(3, 9).1, [id(2)]);
-    assert_eq!(ledger.depart(id(3)), [2]);
-    assert!(!ledger.may_hold(2, id(3)), "a message that has not ended releases nothing");
+/// An owner whose messages 1 to 3 have copies at rest on host 2.
+fn owner() -> Owner {
+    let mut owner = Owner::default();
+    owner.checked(&[2], Vec::new());
+    (1..=3).for_each(|micros| owner.copied(2, id(micros), false, Instant::now()));
+    owner
+}
+
+fn declare(owner: &mut Owner, micros: u64, is_late: bool) -> Step {
+    let intent = Intent { id: id(micros), to: &"a.test".into(), is_late, may_copy: true };
+    let standing = || Standing { is_current: true, is_sole_owner: true };
+    owner.declare_intent(intent, standing, Instant::now())
+}
+
+/// The tombstones that a host gets and confirms now.
+fn tombstones(owner: &mut Owner, host: HostId) -> Vec<EntryId> {
+    let releases = owner.releases_for(host, |_| true);
+    owner.released(host, &releases);
+    releases.ended
 }
 
 #[test]
-fn a_message_that_is_copied_again_during_its_release_counts_as_missing() {
-    let mut ledger = Ledger::default();
-    ledger.release(2, id(1), Release::Surplus);
-    ledger.add(2, id(1), None);
-    ledger.confirm(2, &[id(1)], Release::Surplus);
-    assert_eq!(ledger.missing(&[id(1)], &[2].into()), [id(1)]);
+fn a_tombstone_reaches_the_holder_or_else_a_witness() {
+    let mut owner = owner();
+    owner.ended(&[id(1), id(9)], HOSTS);
+    assert_eq!(tombstones(&mut owner, 3), [id(9)], "it has no copy");
+    owner.report_failed(2, HOSTS);
+    assert_eq!([2, 3].map(|host| tombstones(&mut owner, host)), [[id(1)]; 2]);
+    owner.ended(&[id(2)], HOSTS);
+    assert_eq!(tombstones(&mut owner, 3), [id(2)]);
+    assert_eq!(owner.departed([id(3)].into_iter()), [(2, vec![id(3)])].into());
+    assert!(!owner.may_hold(2, id(3)), "a message that has not ended releases nothing");
 }
 
 #[test]
-fn a_copy_that_is_stored_during_the_report_of_its_end_is_released_again() {
-    let mut ledger = Ledger::default();
-    ledger.finish(id(1), Some(2));
-    ledger.add(2, id(1), None);
-    ledger.confirm(2, &[id(1)], Release::Ended);
-    assert_eq!(ledger.released(2, 9).1, [id(1)]);
-    ledger.confirm(2, &[id(1)], Release::Ended);
-    assert!(ledger.is_empty());
+fn a_copy_that_is_stored_during_its_release_counts_as_missing_or_is_released_again() {
+    let mut owner = Owner::default();
+    owner.copy_unconfirmed(3, id(1));
+    owner.ended(&[id(2)], HOSTS);
+    let releases = owner.releases_for(3, |_| true);
+    (1..=2).for_each(|micros| owner.copied(3, id(micros), false, Instant::now()));
+    owner.released(3, &releases);
+    assert_eq!(owner.lacking(&[id(1)], &[3]), [id(1)]);
+    assert_eq!(tombstones(&mut owner, 3), [id(2)]);
+    assert!(owner.uninformed(true).is_empty());
 }
 
 #[test]
 fn holders_learn_which_messages_are_being_delivered() {
-    let (mut ledger, start) = (Ledger::default(), Instant::now());
+    let (mut owner, start) = (owner(), Instant::now());
     let at = |ms| start + Duration::from_millis(ms);
-    ledger.add(2, id(1), Some(start));
-    [id(1), id(7)].into_iter().for_each(|id| ledger.activate(id, at(500))); // one has no copy
-    ledger.settle(at(1400));
-    assert!(ledger.uninformed(true).is_empty(), "a new copy is active");
-    ledger.settle(at(1500));
-    assert!(ledger.uninformed(false).is_empty());
-    assert_eq!(ledger.take_outdated(2, 9), [id(1)]);
+    owner.copied(2, id(4), true, start);
+    owner.delivering([id(4), id(7)], at(500)); // one has no copy
+    owner.delivering([], at(1400));
+    assert!(owner.uninformed(true).is_empty(), "a new copy is active");
+    owner.delivering([], at(1500));
+    assert!(owner.uninformed(false).is_empty());
+    assert_eq!(owner.take_outdated(2), [id(4)]);
 
-    ledger.activate(id(1), at(9000));
-    ledger.outdate(id(1)); // the report of its state has failed
-    assert_eq!((ledger.unannounced(2, 9), ledger.take_outdated(2, 9)), (Some(vec![id(1)]), vec![]));
-    assert_eq!(ledger.uninformed(false), [2], "until it has answered");
-    ledger.announced(2, &[id(1)]);
-    assert!(ledger.uninformed(true).is_empty());
-    ledger.settle(at(10_000));
-    assert_eq!(ledger.take_outdated(2, 9), [id(1)]);
+    owner.delivering([id(4)], at(9000));
+    owner.outdate(&[id(4)]); // the report of its state has failed
+    assert_eq!((owner.intents_for(2), owner.take_outdated(2)), (Some(vec![id(4)]), vec![]));
+    assert_eq!(owner.uninformed(false), [2], "until it has answered");
+    owner.intents_received(2, &[id(4)], &[], Duration::ZERO);
+    assert!(owner.uninformed(true).is_empty());
+    owner.delivering([], at(10_000));
+    assert_eq!(owner.take_outdated(2), [id(4)]);
 }
 
 #[test]
-fn a_copy_that_was_found_after_a_restart_is_announced_before_its_delivery() {
-    let mut ledger = Ledger::default();
-    let answers = [1, 3].map(|micros| ledger.announce(id(micros), micros < 3, Instant::now()));
-    assert_eq!(answers, [Announcement::Awaited, Announcement::Confirmed], "new mail goes on");
-    ledger.add_listed(2, id(1));
-    ledger.add_listed(2, id(2));
-    ledger.activate(id(1), Instant::now());
-    assert_eq!(ledger.unannounced(2, 9), Some(vec![id(1)]));
-    assert_eq!(ledger.take_outdated(2, 9), [id(2)]);
+fn the_evidence_of_a_crash_stays_until_its_messages_are_checked() {
+    let running = |boot: &str, list: &[&str]| Running {
+        boot: boot.into(),
+        unreachable: list.iter().map(|to| (*to).into()).collect(),
+    };
+    let (boot, crashed) = ("new".into(), Some(running("old", &["a.test", "b.test"])));
+    let previous = Previous { boot, crashed, gap_us: 2..3, ..Previous::default() };
+    let (mut owner, now) = (Owner::new(previous.into()), Instant::now());
+    assert_eq!([1, 3].map(|it| declare(&mut owner, it, false)), [Step::Await, Step::Checkpoint]);
+    assert_eq!(owner.checkpoint(now), Some(running("old", &["b.test"])));
+    owner.destinations.recorded(running("old", &["b.test"]));
+    assert_eq!(declare(&mut owner, 3, false), SEND, "new mail goes on");
+
+    let mut listing = owner.answered(2, 7, 0).unwrap();
+    for (id, activity) in [(id(1), Activity::Active), (id(2), Activity::AtRest)] {
+        owner.listed(&mut listing, Listed { id, activity, open: 1, is_outgoing: false }, Some(1));
+    }
+    assert_eq!([1, 2].map(|micros| owner.suspect(id(micros)).is_some()), [true, false]);
+    assert_eq!(owner.take_outdated(2), []);
+    owner.checked(&[2], vec![id(1)]);
+    assert_eq!(declare(&mut owner, 1, false), Step::Await);
+    assert_eq!((owner.intents_for(2), owner.take_outdated(2)), (Some(vec![id(1)]), vec![id(2)]));
+    assert_eq!(owner.checkpoint(now), Some(running("new", &[])));
+}
+
+#[test]
+fn a_listing_is_repeated_if_a_copy_may_have_arrived_meanwhile() {
+    let mut owner = Owner::default();
+    assert!(owner.answered(2, 7, 0).is_some());
+    owner.copy_unconfirmed(2, id(1));
+    owner.reconciled(2, 7);
+    assert_eq!([7, 7, 8].map(|it| owner.answered(2, it, 0).is_some()), [true, false, true]);
 }
 
 #[test]
 fn a_copy_on_a_host_that_leaves_is_kept_until_there_is_another() {
-    let (mut ledger, now) = (Ledger::default(), Instant::now());
-    ledger.add(2, id(1), Some(now));
-    ledger.add(2, id(2), Some(now));
-    let others = [3].into();
-    assert_eq!(ledger.missing(&[id(1), id(2)], &others), [id(1), id(2)]);
-    ledger.add(3, id(1), Some(now));
-    ledger.release_others(&others, |_| false);
-    assert_eq!((ledger.holders(id(1)), ledger.holders(id(2))), (vec![3], vec![2]));
-    assert_eq!(ledger.released(2, 9).0, [id(1)]);
-    ledger.release_others(&HashSet::new(), |_| false);
-    assert_eq!(ledger.holders(id(2)), [2], "it only does not answer at the moment");
-    ledger.release_others(&HashSet::new(), |holder| holder == 2);
-    assert!(ledger.holders(id(2)).is_empty(), "no other host can have it");
-    ledger.forget(|holder| holder == 2);
-    assert!(ledger.released(2, 9).0.is_empty() && ledger.holders(id(1)) == [3]);
+    let mut owner = owner();
+    owner.copied(3, id(1), false, Instant::now());
+    assert_eq!(owner.lacking(&[id(1), id(2)], &[3]), [id(2)]);
+    owner.release_others(&[3], |_| false);
+    assert_eq!(owner.releases_for(2, |_| true).surplus, [id(1)]);
+    owner.release_others(&[], |_| false);
+    assert_eq!(owner.holders_of(id(2)), [2], "it only does not answer at the moment");
+    owner.release_others(&[], |holder| holder == 2);
+    assert!(owner.holders_of(id(2)).is_empty(), "no other host can have it");
+    owner.forget_hosts(|holder| holder == 2);
+    assert!(owner.uninformed(true).is_empty() && owner.holders_of(id(1)) == [3]);
 }
 
 #[test]
 fn deliveries_wait_for_a_silent_holder_only_once() {
-    let (mut ledger, now) = (Ledger::default(), Instant::now());
-    (1..=3).for_each(|micros| ledger.add_listed(2, id(micros)));
-    assert_eq!(ledger.announce(id(1), false, now), Announcement::Awaited);
-    ledger.stop_awaiting(id(1));
-    assert_eq!(ledger.announce(id(2), false, now), Announcement::Unanswered);
-    ledger.announced(2, &[id(1), id(2)]);
-    assert_eq!(ledger.announce(id(2), false, now), Announcement::Confirmed);
-    assert_eq!(ledger.unannounced(2, 9), Some(vec![]), "it is called until it answers in time");
-    ledger.note_answer(2, true, None);
-    assert_eq!(ledger.announce(id(3), false, now), Announcement::Awaited);
+    let mut owner = owner();
+    assert_eq!([false, true].map(|late| declare(&mut owner, 1, late)), [Step::Await, Step::Copy]);
+    assert_eq!(declare(&mut owner, 2, false), Step::Copy);
+    owner.intents_received(2, &[id(1), id(2)], &[], PATIENCE);
+    assert_eq!(declare(&mut owner, 2, false), SEND);
+    assert_eq!(owner.intents_for(2), Some(vec![]), "it is called until it answers in time");
+    owner.intents_received(2, &[], &[], Duration::ZERO);
+    assert_eq!(declare(&mut owner, 3, false), Step::Await);
 }
 
 #[test]
-fn a_message_whose_copy_is_missing_is_not_delivered_for_lack_of_a_holder() {
-    let (mut ledger, now) = (Ledger::default(), Instant::now());
-    ledger.add(2, id(1), None);
-    assert_eq!(ledger.announce(id(1), false, now), Announcement::Awaited);
-    ledger.miss(2, &[id(1)]);
-    assert_eq!(ledger.announce(id(1), false, now), Announcement::Unverified);
+fn a_message_whose_copy_is_missing_waits_and_is_marked_if_a_host_cannot_be_asked() {
+    let (mut owner, mut findings) = (owner(), Findings::default());
+    assert_eq!(declare(&mut owner, 1, false), Step::Await);
+    owner.intents_received(2, &[id(1)], &[id(1)], Duration::ZERO);
+    findings.missing.insert(2);
+    let verdicts = owner.judge(&[id(1), id(2)], &findings, None);
+    assert_eq!(verdicts.marks, [(id(1), DuplicateCause::HostUnreachable)].into());
+    assert_eq!(declare(&mut owner, 1, false), Step::Done(DeliveryPermit::Wait));
+    owner.verified(&verdicts.cleared);
+    assert_eq!(declare(&mut owner, 1, false), SEND);
+}
+
+#[test]
+fn a_destination_works_from_a_message_until_no_server_accepts_a_connection() {
+    let (mut owner, to, now) = (owner(), &"a.test".into(), Instant::now());
+    owner.destinations.sending(to, now);
+    owner.destinations.unreachable(to, now);
+    assert!(owner.destinations.works(to), "another connection may still be sending");
+    owner.destinations.unreachable(to, now + SENT_JUST_NOW);
+    assert!(!owner.destinations.works(to));
+    assert!(owner.checkpoint(now).unwrap().unreachable.contains("a.test"));
+}
+
+#[test]
+fn the_first_host_is_chosen_unless_it_is_short_of_space_or_far() {
+    // The best of the hosts 0, 1, ..., given their room and their latency in milliseconds.
+    let best = |hosts: &[(u64, u64)], samples| {
+        let (mut owner, mut candidates) = (Owner::default(), Vec::new());
+        for (id, (room, ms)) in (0..).zip(hosts) {
+            (0..samples).for_each(|_| owner.measured(id, *room, Duration::from_millis(*ms)));
+            candidates.push(Candidate { id, is_in_same_zone: false });
+        }
+        owner.choose_holder(&candidates, &[], CopyRule::Prefer)
+    };
+    assert_eq!(best(&[], SAMPLES), None);
+    assert_eq!(best(&[(1, 90), (900, 1)], 0), Some(0), "nothing is known yet");
+    assert_eq!(best(&[(300, 4), (900, 1)], SAMPLES), Some(0), "they are similar");
+    assert_eq!(best(&[(100, 1), (900, 30)], SAMPLES), Some(1), "space comes first");
+    assert_eq!(best(&[(900, 30), (100, 1), (500, 9)], SAMPLES), Some(2));
+    assert_eq!(best(&[(900, 30), (900, 1)], 1), Some(0), "one slow call shows nothing");
 }

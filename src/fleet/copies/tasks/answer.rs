@@ -1,60 +1,21 @@
 //! The holder answers the calls of the owners of its copies.
 
-use std::collections::HashMap;
-use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{HostId, PeerHandler, PeerTail, spawn_blocking};
-use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{Draft, EntryId, Hold, Spool};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use mxfleet_spool::{EntryId, Hold};
 
-use super::find;
-use super::status;
-use crate::copies::Inner;
-use crate::copies::evidence::Activity;
-use crate::copies::holder::takeover::Postponed;
+use super::{Responder, find, status};
+use crate::copies::holder::Holder;
 use crate::copies::messages::{Call, CallAnswer, Listed, Waiting};
 use crate::messages::Texts;
 
 /// Messages in one answer.
 const LISTED_MAX: usize = 10_000;
-/// Active copies for which there always is memory.
-const ACTIVE_MIN: usize = 4096;
 
-/// Holds copies for other hosts.
-pub(crate) struct Holder {
-    this: Weak<Self>,
-    pub(crate) inner: Arc<Inner>,
-    /// Delivers the messages of lost hosts.
-    pub(crate) queue: QueueManager,
-    /// One takeover at a time, so that each message is scheduled once.
-    pub(crate) taking_over: tokio::sync::Mutex<()>,
-    /// One write of the list of takeovers at a time.
-    pub(crate) recording: tokio::sync::Mutex<()>,
-    /// Takeovers in a row in which another host has not answered.
-    pub(crate) failed_takeovers: AtomicU32,
-    /// Messages of a lost host that could not be read yet.
-    pub(crate) unread: Mutex<Vec<EntryId>>,
-    /// Possible duplicates that are not scheduled yet.
-    pub(crate) postponed: Mutex<Vec<Postponed>>,
-    /// Complete texts of messages that have not been stored yet.
-    pub(crate) texts: Mutex<HashMap<(HostId, EntryId), Text>>,
-    pub(crate) text_arrived: Notify,
-}
-
-/// A text, with its size.
-pub(crate) struct Text {
-    pub(crate) draft: Draft,
-    pub(crate) bytes: u64,
-    pub(crate) at: Instant,
-}
-
-impl PeerHandler for Holder {
+impl PeerHandler for Responder {
     fn answer<'a>(&'a self, from: HostId, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
             let reply = match self.this.upgrade() {
@@ -77,33 +38,14 @@ async fn complete(
     tokio::spawn(work).await.map_err(|error| error.to_string())?
 }
 
-impl Holder {
-    pub(crate) fn new(inner: Arc<Inner>, queue: QueueManager) -> Arc<Self> {
-        Arc::new_cyclic(|this| Self {
-            this: Weak::clone(this),
-            inner,
-            queue,
-            taking_over: tokio::sync::Mutex::default(),
-            recording: tokio::sync::Mutex::default(),
-            failed_takeovers: AtomicU32::new(0),
-            unread: Mutex::default(),
-            postponed: Mutex::default(),
-            texts: Mutex::default(),
-            text_arrived: Notify::new(),
-        })
-    }
-
-    pub(crate) fn spool(&self) -> &Spool {
-        &self.inner.spool
-    }
-
+impl Responder {
     pub(crate) async fn reply(
         self: Arc<Self>,
         owner: HostId,
         body: &[u8],
         texts: Texts,
     ) -> Result<CallAnswer, String> {
-        let (call, inner) = (serde_json::from_slice(body), Arc::clone(&self.inner));
+        let (call, cx) = (serde_json::from_slice(body), Arc::clone(&self.cx));
         match call.map_err(|error| format!("the call is invalid: {error}"))? {
             Call::Store { messages } => self.store(owner, messages, texts).await,
             Call::Text { id } => self.keep_text(owner, id, texts).await.map(|()| CallAnswer::Done),
@@ -115,7 +57,7 @@ impl Holder {
             }
             Call::Active { ids } => self.activate(owner, ids),
             Call::Release { ids, ended, results } => {
-                if let (Some(trace), Some(results)) = (&inner.trace, results) {
+                if let (Some(trace), Some(results)) = (&cx.trace, results) {
                     trace.witness(owner, results);
                 }
                 self.release_all(owner, ids, ended).await
@@ -132,11 +74,7 @@ impl Holder {
             }
             Call::Assign { to, ids } => {
                 self.assign(owner, to, ids);
-                self.spool()
-                    .flush()
-                    .await
-                    .map(|()| CallAnswer::Done)
-                    .map_err(|error| error.to_string())
+                cx.flush().await.map(|()| CallAnswer::Done)
             }
             Call::HandOver { messages, is_due } => {
                 complete(async move { self.accept(owner, messages, is_due).await }).await
@@ -146,44 +84,48 @@ impl Holder {
                 let work = async move { self.take_over_for((host, epoch), is_owner).await };
                 complete(async { work.await.map(|()| CallAnswer::Done) }).await
             }
-            Call::Find { owner: of, ids } => Ok(find::answer(&inner, owner, of, ids).await),
+            Call::Find { owner: of, ids } => Ok(find::answer(&cx, owner, of, ids).await),
             Call::HasEnded { period_us } => {
                 let search =
-                    move || CallAnswer::Answer { yes: inner.ended.has_any(owner, &period_us) };
+                    move || CallAnswer::Answer { yes: cx.tombstones.has_any(owner, &period_us) };
                 spawn_blocking(search).await.map_err(|error| error.to_string())
             }
-            Call::Status => Ok(CallAnswer::Status(inner.status())),
-            Call::Exposure => Ok(CallAnswer::Count { messages: status::exposure(&inner).await }),
-            Call::Reach { host } => Ok(CallAnswer::Answer { yes: inner.reaches(host).await }),
+            Call::Status => Ok(CallAnswer::Status(cx.status())),
+            Call::Exposure => Ok(CallAnswer::Count { messages: status::exposure(&cx).await }),
+            Call::Reach { host } => Ok(CallAnswer::Answer { yes: cx.reaches(host).await }),
         }
     }
 
     async fn test(&self, owner: HostId, texts: Texts) -> Result<CallAnswer, String> {
         texts.skip().await;
         self.check_ready(owner)?;
-        self.spool().test_disk().await.map(|()| CallAnswer::Done).map_err(|error| error.to_string())
+        self.cx
+            .spool
+            .test_disk()
+            .await
+            .map(|()| CallAnswer::Done)
+            .map_err(|error| error.to_string())
     }
 
     /// The messages of `owner` of which this host has a copy, in order.
     pub(crate) fn copies_of(&self, owner: HostId) -> Vec<EntryId> {
-        let copies = self.spool().with_hold(|hold| hold.owner() == Some(owner));
-        copies.into_iter().map(|(id, _)| id).collect()
+        self.cx.entries(|hold| hold.owner() == Some(owner))
     }
 
     pub(crate) fn is_copy_of(&self, owner: HostId, id: EntryId) -> bool {
-        self.spool().hold_of(id).and_then(Hold::owner) == Some(owner)
+        self.cx.spool.hold_of(id).and_then(Hold::owner) == Some(owner)
     }
 
     async fn list(&self, owner: HostId, after: Option<EntryId>) -> Result<CallAnswer, String> {
         if after.is_none() {
             // Copies may be changing their owner. The list is valid on a full disk, too.
-            let _ = self.spool().flush().await;
+            let _ = self.cx.spool.flush().await;
         }
-        let copies = self.spool().with_hold(|hold| hold.owner() == Some(owner)).into_iter();
+        let copies = self.cx.spool.with_hold(|hold| hold.owner() == Some(owner)).into_iter();
         let listed = |(id, hold)| Listed {
             id,
-            activity: self.inner.activity.lock().get(&id).copied().unwrap_or(Activity::AtRest),
-            open: self.spool().open_recipients(id),
+            activity: self.cx.holder(|holder| holder.activity(id)),
+            open: self.cx.spool.open_recipients(id),
             is_outgoing: matches!(hold, Hold::Outgoing { .. }),
         };
         let page = copies.filter(|(id, _)| Some(*id) > after).take(LISTED_MAX).map(listed);
@@ -193,16 +135,14 @@ impl Holder {
     fn activate(&self, owner: HostId, ids: Vec<EntryId>) -> Result<CallAnswer, String> {
         // The owner may not know yet that its messages were taken over.
         self.check_not_lost(owner)?;
-        let (ids, missing): (Vec<_>, Vec<_>) =
-            ids.into_iter().partition(|id| self.is_copy_of(owner, *id));
-        self.inner.activity.lock().extend(ids.into_iter().map(|id| (id, Activity::Active)));
+        let missing = self.cx.holder(|holder| holder.intents(ids, |id| self.is_copy_of(owner, id)));
         Ok(CallAnswer::Missing { missing, queued: 0 })
     }
 
     pub(crate) fn update(&self, owner: HostId, message: Waiting) {
         let Waiting { id, held, states } = message;
-        self.spool().update_copy(id, Some(owner), &states, Hold::Copy { owner, held });
-        self.settle(id);
+        self.cx.spool.update_copy(id, Some(owner), &states, Hold::Copy { owner, held });
+        self.cx.holder(|holder| holder.settle(id));
         METRICS.message_copies_total.with_label_values(&["updated"]).inc();
     }
 
@@ -214,22 +154,22 @@ impl Holder {
     ) -> Result<CallAnswer, String> {
         // A copy that its owner does not want any more may still be on its way to the disk.
         if !surplus.iter().all(|id| self.is_copy_of(owner, *id)) {
-            self.spool().flush().await.map_err(|error| error.to_string())?;
+            self.cx.flush().await?;
         }
         surplus.into_iter().for_each(|id| self.release(owner, id));
         self.release_ended(owner, ended);
         Ok(CallAnswer::Done)
     }
 
-    /// Record the ends of messages, and delete their copies.
+    /// Add the tombstones of messages, and delete their copies.
     pub(crate) fn release_ended(&self, owner: HostId, ids: Vec<EntryId>) {
-        self.inner.ended.add(|| ids).into_iter().for_each(|id| self.release(owner, id));
+        self.cx.tombstones.add(|| ids).into_iter().for_each(|id| self.release(owner, id));
     }
 
     fn release(&self, owner: HostId, id: EntryId) {
         if self.is_copy_of(owner, id) {
-            self.spool().release_copy(id, owner);
-            self.settle(id);
+            self.cx.spool.release_copy(id, owner);
+            self.cx.holder(|holder| holder.settle(id));
             METRICS.message_copies_total.with_label_values(&["released"]).inc();
         }
     }
@@ -241,40 +181,30 @@ impl Holder {
         ids: Vec<EntryId>,
         is_possible: bool,
     ) -> Result<CallAnswer, String> {
-        let _turn = self.taking_over.lock().await;
-        self.check_not_lost(self.inner.node)?; // others would not find the messages here
-        self.deliver(owner, ids.into_iter().map(|id| (id, is_possible)).collect()).await;
+        let _turn = self.turn.lock().await;
+        self.check_not_lost(self.cx.node)?; // others would not find the messages here
+        let (unmarked, marked) = if is_possible { (Vec::new(), ids) } else { (ids, Vec::new()) };
+        self.deliver(owner, unmarked, marked).await;
         Ok(CallAnswer::Done)
     }
 
     /// Hold copies of `former` for another owner.
     pub(crate) fn assign(&self, former: HostId, owner: HostId, ids: Vec<EntryId>) {
         for id in ids {
-            if let Some(hold) = self.spool().hold_of(id).filter(|hold| hold.owner() == Some(former))
+            if let Some(hold) =
+                self.cx.spool.hold_of(id).filter(|hold| hold.owner() == Some(former))
             {
-                self.inner.activity.lock().insert(id, Activity::Unreported);
+                self.cx.holder(|holder| holder.reassigned(id));
                 let hold = Hold::Copy { owner, held: hold.is_held() };
-                self.spool().update_copy(id, Some(former), &[], hold);
+                self.cx.spool.update_copy(id, Some(former), &[], hold);
             }
         }
-        self.inner.note_new_owner();
-    }
-
-    /// The owner of a copy is not delivering it. Returns whether it may have been.
-    pub(crate) fn settle(&self, id: EntryId) -> bool {
-        let mut activity = self.inner.activity.lock();
-        let was_active = activity.remove(&id).is_some();
-        // Most copies wait for days, so only the active ones should use memory.
-        let wanted = ACTIVE_MIN.max(2 * activity.len());
-        if activity.capacity() > 2 * wanted {
-            activity.shrink_to(wanted);
-        }
-        was_active
+        self.cx.holder(Holder::request_listing);
     }
 
     pub(crate) fn check_not_lost(&self, host: HostId) -> Result<(), String> {
-        match self.inner.cluster.view().losses().epoch(host) {
-            Some(_) => Err(format!("the fleet has declared {} lost", self.inner.name_of(host))),
+        match self.cx.cluster.view().losses().epoch(host) {
+            Some(_) => Err(format!("the fleet has declared {} lost", self.cx.name_of(host))),
             None => Ok(()),
         }
     }

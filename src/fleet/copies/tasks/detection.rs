@@ -7,27 +7,23 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Host, HostState, LossCommand};
-use mxfleet_cluster::{HostId, settings};
+use mxfleet_cluster::{Host, HostId, HostState, LossCommand, settings};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
-use crate::copies::Inner;
-use crate::copies::has_left;
+use crate::copies::context::{Context, STATUS_TIMEOUT, has_left};
 use crate::copies::messages::{Call, CallAnswer};
 
 /// How often the leader calls the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Time for an answer.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// On a slow disk, the leader's lease lapses now and then. A longer gap ends what it has observed.
 const LAPSE_MAX: Duration = Duration::from_secs(10);
 const SMTP_PORT: u16 = 25;
 /// For the audit log.
 const ACTOR: &str = "fleet";
 
-impl Inner {
+impl Context {
     /// As the leader, declare hosts lost that no host can reach.
     pub(crate) async fn watch_hosts(&self) {
         let mut silent_since: HashMap<HostId, Instant> = HashMap::new();
@@ -135,7 +131,7 @@ async fn greets(server: SocketAddr) -> bool {
         let mut code = [0; 3];
         TcpStream::connect(server).await?.read_exact(&mut code).await.map(|_| code)
     };
-    matches!(timeout(TIMEOUT, greeting).await, Ok(Ok(code)) if code == *b"220")
+    matches!(timeout(STATUS_TIMEOUT, greeting).await, Ok(Ok(code)) if code == *b"220")
 }
 
 #[cfg(test)]

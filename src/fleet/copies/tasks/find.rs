@@ -1,63 +1,30 @@
 //! Asks the other hosts what they know about messages, and answers such questions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use mxfleet_cluster::{HostId, spawn_blocking};
-use mxfleet_spool::{EntryId, Hold};
+use mxfleet_spool::EntryId;
 
-use crate::copies::Inner;
-use crate::copies::evidence::{Activity, Found};
+use crate::copies::context::Context;
+use crate::copies::evidence::Found;
+use crate::copies::findings::Findings;
 use crate::copies::messages::{Call, CallAnswer};
 
 /// Messages in one call, whose answer must fit into its body.
 const IDS_MAX: usize = 50_000;
 
-/// The answers of several hosts.
-#[derive(Debug, Default)]
-pub(crate) struct Findings {
-    found: HashMap<EntryId, Found>,
-    /// The messages whose end is in this host's own record.
-    pub(crate) recorded: HashSet<EntryId>,
-    /// The hosts whose answer was needed, and is missing.
-    missing: HashSet<HostId>,
-    /// Why hosts that are up have not answered.
-    pub(crate) failures: Vec<String>,
-}
-
-impl Findings {
-    pub(crate) fn of(&self, id: EntryId) -> Found {
-        self.found.get(&id).copied().unwrap_or_default()
-    }
-
-    /// Whether a host was asked, and has not answered.
-    pub(crate) fn is_missing(&self, host: HostId) -> bool {
-        self.missing.contains(&host)
-    }
-
-    /// Whether all hosts have answered.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.missing.is_empty()
-    }
-
-    fn add(&mut self, found: Vec<(EntryId, Found)>) {
-        for (id, found) in found {
-            self.found.insert(id, self.of(id).max(found));
-        }
-    }
-}
-
-/// What this host's record of ended messages and `hosts` know about messages of `owner`. Hosts that
+/// What the tombstones on this host and `hosts` show about messages of `owner`. Hosts that
 /// are down are left out.
 pub(crate) async fn ask(
-    inner: &Arc<Inner>,
+    cx: &Arc<Context>,
     hosts: &[HostId],
     owner: HostId,
     ids: &[EntryId],
 ) -> Findings {
     let mut findings = Findings::default();
-    findings.add(in_record(inner, ids.to_vec()).await);
+    findings.add(in_tombstones(cx, ids.to_vec()).await);
     let (recorded, open): (Vec<EntryId>, Vec<EntryId>) =
         ids.iter().partition(|id| findings.of(**id) == Found::End);
     findings.recorded.extend(recorded);
@@ -66,8 +33,8 @@ pub(crate) async fn ask(
     }
     findings.missing.extend(hosts);
     let ask = async |host| {
-        inner.status_of(host).await?;
-        Some((host, ask_host(inner, host, owner, &open).await))
+        cx.status_of(host).await?;
+        Some((host, ask_host(cx, host, owner, &open).await))
     };
     for (host, answer) in join_all(hosts.iter().copied().map(ask)).await.into_iter().flatten() {
         match answer {
@@ -75,21 +42,21 @@ pub(crate) async fn ask(
                 findings.add(found);
                 findings.missing.remove(&host);
             }
-            Err(why) => findings.failures.push(format!("{}: {why}", inner.name_of(host))),
+            Err(why) => findings.failures.push(format!("{}: {why}", cx.name_of(host))),
         }
     }
     findings
 }
 
 async fn ask_host(
-    inner: &Inner,
+    cx: &Context,
     host: HostId,
     owner: HostId,
     ids: &[EntryId],
 ) -> Result<Vec<(EntryId, Found)>, String> {
     let mut all = Vec::new();
     for ids in ids.chunks(IDS_MAX) {
-        let reply = inner.ask(host, &Call::Find { owner, ids: ids.to_vec() }).await?;
+        let reply = cx.ask(host, &Call::Find { owner, ids: ids.to_vec() }).await?;
         let CallAnswer::Found { found } = reply else { return Err(reply.unexpected()) };
         all.extend(found);
     }
@@ -98,44 +65,35 @@ async fn ask_host(
 
 /// What this host knows about messages of `owner`.
 pub(crate) async fn answer(
-    inner: &Arc<Inner>,
+    cx: &Arc<Context>,
     caller: HostId,
     owner: HostId,
     ids: Vec<EntryId>,
 ) -> CallAnswer {
-    let in_spool = |id: EntryId| match inner.spool.hold_of(id)? {
-        Hold::No | Hold::Operator => Some((id, Found::Owner(inner.node))),
-        Hold::Copy { owner: of, .. } if of == owner => {
-            let mut activity = inner.activity.lock();
-            if caller != owner {
-                // The caller takes the message over, and announces nothing to this host.
-                activity.entry(id).or_insert(Activity::Unreported);
-            }
-            (activity.get(&id) == Some(&Activity::Active)).then_some((id, Found::Doubt))
-        }
-        Hold::Copy { .. } | Hold::Outgoing { .. } => Some((id, Found::Doubt)),
+    let in_spool = |id| {
+        cx.holder(|holder| Some((id, holder.asked(id, cx.spool.hold_of(id)?, caller, owner)?)))
     };
-    // In this order, because a message is in the record when it has left the spool.
+    // In this order, because a message has a tombstone when it has left the spool.
     let mut found: Vec<(EntryId, Found)> = ids.iter().copied().filter_map(in_spool).collect();
-    found.extend(in_record(inner, ids).await);
+    found.extend(in_tombstones(cx, ids).await);
     CallAnswer::Found { found }
 }
 
-/// Those of `ids` that have ended according to this host's own record.
-pub(crate) async fn ended(inner: &Arc<Inner>, ids: Vec<EntryId>) -> HashSet<EntryId> {
-    let found = in_record(inner, ids).await.into_iter();
+/// Those of `ids` that have a tombstone on this host.
+pub(crate) async fn ended(cx: &Arc<Context>, ids: Vec<EntryId>) -> HashSet<EntryId> {
+    let found = in_tombstones(cx, ids).await.into_iter();
     found.filter_map(|(id, found)| (found == Found::End).then_some(id)).collect()
 }
 
-/// The messages that have ended, and those of which the record may lack that.
-pub(crate) async fn in_record(inner: &Arc<Inner>, ids: Vec<EntryId>) -> Vec<(EntryId, Found)> {
+/// The messages that have ended, and those whose tombstones may be missing.
+async fn in_tombstones(cx: &Arc<Context>, ids: Vec<EntryId>) -> Vec<(EntryId, Found)> {
     if ids.is_empty() {
         return Vec::new();
     }
-    inner.collect_ends();
-    let inner = Arc::clone(inner);
+    cx.collect_ends();
+    let cx = Arc::clone(cx);
     let search = spawn_blocking(move || {
-        let (ended, forgotten_us) = inner.ended.find(&ids);
+        let (ended, forgotten_us) = cx.tombstones.find(&ids);
         let found = |id: EntryId| match ended.contains(&id) {
             true => Some((id, Found::End)),
             false => (id.micros() <= forgotten_us).then_some((id, Found::Doubt)),

@@ -1,58 +1,83 @@
-//! The owner compares its ledger with the copies that a holder has.
+//! The owner lists the copies that a holder has. Some may be orphans: their messages have ended, or
+//! moved on, or this disk has lost them. The owner finds out which, and instructs the holder.
 
 use std::sync::Arc;
 
-use super::orphans;
-use super::verify::Reports;
-use crate::copies::Inner;
-use crate::copies::messages::{Call, CallAnswer, Listed};
 use mxfleet_cluster::HostId;
+use mxfleet_spool::{EntryId, Hold};
 
-/// The state of a host when its copies were listed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Listing {
-    pub(crate) process: u64,
-    /// `None` if they must be listed again.
-    pub(crate) version: Option<u64>,
-}
+use super::{find, verify};
+use crate::copies::context::Context;
+use crate::copies::evidence;
+use crate::copies::findings::Plan;
+use crate::copies::messages::{Call, CallAnswer, IDS_MAX};
+use crate::copies::owner::anti_entropy::Listing;
 
-/// Compare the ledger with the copies at a host. `reports`: receives what it knows about the
-/// messages of the last process.
-pub(crate) async fn list(
-    inner: &Arc<Inner>,
-    holder: HostId,
-    mut reports: Option<&mut Reports>,
-) -> Result<(), String> {
-    let (mut after, mut known) = (None, inner.ledger.lock().held_at(holder));
-    let mut orphans = Vec::new();
+/// List all copies on a host, and decide about them.
+pub(crate) async fn list(cx: &Arc<Context>, mut listing: Listing) -> Result<(), String> {
+    let (holder, mut after) = (listing.holder, None);
+    let open = |id| cx.spool.owns(id).then(|| cx.spool.open_recipients(id));
     loop {
-        let reply = inner.ask(holder, &Call::List { after }).await?;
+        let reply = cx.ask(holder, &Call::List { after }).await?;
         let CallAnswer::Listed { copies } = reply else { return Err(reply.unexpected()) };
         let Some(last) = copies.last() else { break };
         after = Some(last.id);
-        for Listed { id, activity, open, is_outgoing } in copies {
-            if !inner.spool.owns(id) {
-                orphans.extend((!is_outgoing).then_some(id));
-                continue;
-            }
-            // A copy that the last process has stored is not in the ledger yet.
-            let is_known = known.remove(&id) || !inner.restart.is_older(id);
-            if let Some(reports) = reports.as_mut().filter(|_| !is_known) {
-                let lacks_results = open < inner.spool.open_recipients(id);
-                let report = reports.entry(id).or_insert((activity, false));
-                *report = (report.0.max(activity), report.1 || lacks_results);
-            }
-            inner.ledger.lock().add_listed(holder, id);
+        for copy in copies {
+            cx.owner(|owner| owner.listed(&mut listing, copy, open(copy.id)));
         }
     }
-    // What is left was there before, and is not there any more: it may have been taken over.
-    let (ours, departed): (Vec<_>, Vec<_>) =
-        known.into_iter().partition(|id| inner.spool.owns(*id));
-    inner.ledger.lock().remove(holder, departed.into_iter());
-    inner.ledger.lock().miss(holder, &ours);
-    match inner.loss(&inner.cluster.view()) {
-        _ if orphans.is_empty() => Ok(()),
-        Some(_) => Err("this host has not returned yet".to_owned()),
-        None => orphans::resolve(inner, holder, &orphans).await,
+    let orphans = cx.owner(|owner| owner.listed_all(listing, |id| cx.spool.owns(id)));
+    if orphans.is_empty() { Ok(()) } else { resolve_orphans(cx, holder, &orphans).await }
+}
+
+/// Decide about copies at `holder`. After an error, this must be repeated.
+pub(crate) async fn resolve_orphans(
+    cx: &Arc<Context>,
+    holder: HostId,
+    ids: &[EntryId],
+) -> Result<(), String> {
+    if cx.loss(&cx.cluster.view()).is_some() {
+        return Err("this host has not returned yet".to_owned());
+    }
+    // Before the others answer. Later, a transfer may be complete that its receiver did not know
+    // about when it answered, and the holder would become a second owner.
+    let mut holds: Vec<_> = ids.iter().map(|id| (*id, cx.spool.hold_of(*id))).collect();
+    let findings = find::ask(cx, &cx.others(), cx.node, ids).await;
+    if let Some(why) = findings.failures.first() {
+        return Err(why.clone());
+    }
+    holds.retain(|(id, hold)| !hold.is_some_and(Hold::is_ours) && !cx.spool.owns(*id));
+    let decide = |(id, hold)| (id, evidence::of_this_host(findings.of(id), holder, hold));
+    let Plan { release, assign, deliver, mark } =
+        Plan::new(holds.into_iter().map(decide), !findings.missing.is_empty());
+    cx.owner(|owner| owner.send_tombstones(holder, &release));
+    for (to, ids) in assign {
+        for ids in ids.chunks(IDS_MAX) {
+            cx.ask(holder, &Call::Assign { to, ids: ids.to_vec() }).await?;
+        }
+    }
+    report(cx, holder, &[&deliver[..], &mark[..]].concat());
+    for (ids, is_possible) in [(deliver, false), (mark, true)] {
+        for ids in ids.chunks(IDS_MAX) {
+            cx.ask(holder, &Call::Deliver { ids: ids.to_vec(), is_possible }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Log the messages that this host has lost.
+fn report(cx: &Context, holder: HostId, lost: &[EntryId]) {
+    if lost.is_empty() {
+        return;
+    }
+    let (host, count) = (cx.name_of(holder), lost.len());
+    tracing::warn!("{host} delivers {count} messages that this host does not have any more");
+    let is_explained = |id: &EntryId| {
+        cx.spool.is_damaged(*id)
+            || cx.spool.hold_of(*id).is_some()
+            || cx.previous.may_have_been_storing(*id)
+    };
+    if !lost.iter().all(is_explained) {
+        verify::note_rollback(cx, &format!("{host} has copies of messages that it lacks"));
     }
 }

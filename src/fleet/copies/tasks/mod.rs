@@ -1,21 +1,57 @@
-//! The loops and calls of copies.
+//! The loops and calls of copies. They do the I/O for `owner` and `holder`.
 
-pub(super) mod answer;
+mod answer;
 pub(super) mod anti_entropy;
-pub(super) mod batch;
+mod bulk;
 pub(super) mod checkpoint;
-pub(super) mod detection;
-pub(super) mod find;
-pub(super) mod intent;
+mod detection;
+mod find;
+mod intent;
 pub(super) mod isolation;
-pub(super) mod listing;
-pub(super) mod operated;
-pub(super) mod orphans;
+mod listing;
+mod operated;
 pub(super) mod probe;
 pub(super) mod replicate;
 pub(super) mod report;
 pub(super) mod status;
-pub(super) mod store;
-pub(super) mod takeover;
+mod store;
+mod takeover;
 pub(super) mod transfer;
-pub(super) mod verify;
+mod verify;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use mxfleet_cluster::HostId;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::{Draft, EntryId};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::context::Context;
+
+/// Answers the calls of other hosts, and takes over their messages.
+pub(crate) struct Responder {
+    this: Weak<Self>,
+    pub(crate) cx: Arc<Context>,
+    queue: QueueManager,
+    /// Held while copies become messages of this host, so that each is scheduled once.
+    turn: tokio::sync::Mutex<()>,
+    texts: Mutex<HashMap<(HostId, EntryId), EarlyText>>,
+    text_arrived: Notify,
+}
+
+/// The complete text of a message that has not been stored yet.
+struct EarlyText {
+    draft: Draft,
+    bytes: u64,
+    at: Instant,
+}
+
+impl Responder {
+    pub(crate) fn new(cx: Arc<Context>, queue: QueueManager) -> Arc<Self> {
+        let (turn, texts, text_arrived) = Default::default();
+        Arc::new_cyclic(|this| Self { this: this.clone(), cx, queue, turn, texts, text_arrived })
+    }
+}

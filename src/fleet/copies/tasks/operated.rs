@@ -8,10 +8,8 @@ use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, Hold};
 use tokio::time::timeout;
 
-use super::answer::Holder;
-use super::find;
+use super::{Responder, find};
 use crate::copies::Copies;
-use crate::copies::evidence::Found;
 use crate::copies::messages::{Call, CallAnswer, IDS_MAX};
 
 /// Time for the answer of a holder. Somebody waits for it.
@@ -21,7 +19,7 @@ impl Copies {
     /// Store the present state of messages here and on their holders. Returns the number of those
     /// for which that has failed; a holder learns of them when it answers again.
     pub async fn confirm(&self, ids: &[EntryId]) -> u64 {
-        if !ids.is_empty() && self.inner.spool.flush().await.is_err() {
+        if !ids.is_empty() && self.cx.spool.flush().await.is_err() {
             return ids.len() as u64;
         }
         let (mut silent, mut unconfirmed) = (Vec::new(), 0);
@@ -33,33 +31,29 @@ impl Copies {
 
     /// `silent`: the hosts that have not answered, and are not called again.
     async fn confirm_part(&self, ids: &[EntryId], silent: &mut Vec<HostId>) -> u64 {
-        let inner = &self.inner;
-        let with = |hold| ids.iter().copied().filter(move |id| inner.spool.hold_of(*id) == hold);
-        let ended = find::in_record(inner, with(None).collect()).await.into_iter();
+        let cx = &self.cx;
+        let with = |hold| ids.iter().copied().filter(move |id| cx.spool.hold_of(*id) == hold);
+        let ended = find::ended(cx, with(None).collect()).await;
         let call = Call::Operated {
             held: with(Some(Hold::Operator)).collect(),
             released: with(Some(Hold::No)).collect(),
-            ended: ended.filter(|(_, found)| *found == Found::End).map(|(id, _)| id).collect(),
+            ended: ended.into_iter().collect(),
         };
-        let may_have = |host: HostId, id: EntryId| {
-            let is_unlisted =
-                inner.restart.is_older(id) && !inner.listed.lock().contains_key(&host);
-            is_unlisted || inner.ledger.lock().may_hold(host, id)
-        };
-        let mut hosts = inner.others();
+        let may_have = |host, id| cx.owner(|owner| owner.may_hold(host, id));
+        let mut hosts = cx.others();
         hosts.retain(|host| !silent.contains(host) && ids.iter().any(|id| may_have(*host, *id)));
         let inform = async |host| {
-            let reply = timeout(TIMEOUT, inner.ask(host, &call)).await;
+            let reply = timeout(TIMEOUT, cx.ask(host, &call)).await;
             (!matches!(reply, Ok(Ok(_)))).then_some(host)
         };
         silent.extend(join_all(hosts.into_iter().map(inform)).await.into_iter().flatten());
         // This reaches silent holders later, and corrects a report that was on its way.
-        ids.iter().for_each(|id| inner.ledger.lock().outdate(*id));
+        cx.owner(|owner| owner.outdate(ids));
         ids.iter().filter(|id| silent.iter().any(|host| may_have(*host, **id))).count() as u64
     }
 }
 
-impl Holder {
+impl Responder {
     /// Answer `Call::Operated`.
     pub(crate) async fn operated(
         &self,
@@ -70,11 +64,11 @@ impl Holder {
         released.iter().for_each(|id| self.queue.crashes().release(*id));
         for (ids, held) in [(held, true), (released, false)] {
             for id in ids {
-                self.spool().update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
+                self.cx.spool.update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
             }
         }
         self.release_ended(owner, ended);
-        self.spool().flush().await.map_err(|error| error.to_string())?;
+        self.cx.flush().await?;
         Ok(CallAnswer::Done)
     }
 }

@@ -6,34 +6,46 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::State;
-use mxfleet_cluster::settings::{self, CopyRule};
-use mxfleet_cluster::{HostId, spawn_blocking};
+use mxfleet_cluster::settings::CopyRule;
+use mxfleet_cluster::{HostId, State, settings, spawn_blocking};
 use mxfleet_spool::{EntryId, Queued, Replica, SpoolError, TextStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
-use super::batch::{NotStored, Source, timeout_of};
-use super::probe::{Fault, SLOW};
-use crate::copies::Inner;
+use super::probe::SLOW;
+use crate::copies::batch::{NotStored, Source, timeout_of};
+use crate::copies::context::Context;
 use crate::copies::messages::Call;
+use crate::copies::owner::placement::Fault;
 use crate::messages::{PIECES, SentMessage};
 
 /// Hosts that are tried for one message.
 const TRIES: usize = 2;
+/// Large messages that are sent while they arrive. Others are sent when they are complete.
+const STREAMS_MAX: usize = 32;
 
 /// Copies new messages before they are acknowledged.
-pub(crate) struct Replicator(pub(crate) Arc<Inner>);
+pub(crate) struct Replicator {
+    cx: Arc<Context>,
+    /// Limits the messages that are sent while they arrive. Raft shares the connection.
+    streams: Arc<Semaphore>,
+}
+
+impl Replicator {
+    pub(crate) fn new(cx: Arc<Context>) -> Self {
+        Self { cx, streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
+    }
+}
 
 impl Replica for Replicator {
     fn stream(&self, id: EntryId) -> Option<TextStream> {
-        let inner = &self.0;
-        if inner.rule() == CopyRule::Off {
+        let cx = &self.cx;
+        if cx.cluster.view().settings().get(settings::spool::COPIES) == CopyRule::Off {
             return None;
         }
-        let turn = Arc::clone(&inner.streams).try_acquire_owned().ok()?;
-        let to = inner.choose_holder(&[], CopyRule::Prefer)?;
+        let turn = Arc::clone(&self.streams).try_acquire_owned().ok()?;
+        let to = cx.choose_holder(&[], CopyRule::Prefer)?;
         let (pieces, tail) = mpsc::channel(PIECES);
-        let (cluster, call) = (inner.cluster.clone(), Call::Text { id });
+        let (cluster, call) = (cx.cluster.clone(), Call::Text { id });
         tokio::spawn(async move {
             if let Err(error) = call.send(&cluster, to, Some(tail)).await {
                 tracing::debug!(%id, to, %error, "a message is copied when it is complete");
@@ -49,11 +61,8 @@ impl Replica for Replicator {
         text: Option<TextStream>,
     ) -> BoxFuture<'a, Result<(), SpoolError>> {
         Box::pin(async move {
-            let rule = rule_for(&self.0.cluster.view(), &queued.envelope);
-            if rule == CopyRule::Off {
-                return Ok(());
-            }
-            if self.0.copy_new(queued, text, rule).await {
+            let rule = rule_for(&self.cx.cluster.view(), &queued.envelope);
+            if rule == CopyRule::Off || self.cx.copy_new(queued, text, rule).await {
                 return Ok(());
             }
             // Alerts and notifications of this relay must leave when no other host answers.
@@ -61,8 +70,8 @@ impl Replica for Replicator {
                 return Err(SpoolError::NotCopied);
             }
             // A fleet of one host has nowhere to copy them.
-            if self.0.has_others() {
-                self.0.ledger.lock().uncopied().insert(queued.id);
+            if self.cx.has_others() {
+                self.cx.owner(|owner| owner.accepted_without_copy(queued.id));
                 METRICS.messages_without_copy.inc();
                 METRICS.messages_accepted_without_copy_total.inc();
             }
@@ -72,21 +81,16 @@ impl Replica for Replicator {
 }
 
 /// The strictest rule of the recipients' domains.
-pub(crate) fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
+fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
     let default = state.settings().get(settings::spool::COPIES);
     let domains = envelope.recipients.iter().map(|recipient| recipient.row());
     let own = domains.map(|domain| state.domains().get(domain).and_then(|row| row.options.copies));
     own.map(|own| own.unwrap_or(default)).max().unwrap_or(default)
 }
 
-impl Inner {
+impl Context {
     /// Copy a message that was just stored. Returns whether another host has it.
-    async fn copy_new(
-        self: &Arc<Self>,
-        queued: &Queued,
-        text: Option<TextStream>,
-        rule: CopyRule,
-    ) -> bool {
+    async fn copy_new(&self, queued: &Queued, text: Option<TextStream>, rule: CopyRule) -> bool {
         if let Some(TextStream { to, pieces }) = text {
             drop(pieces); // the text is complete
             if self.copy_to(to, queued.into(), Source::Sent).await.is_ok() {
@@ -101,13 +105,13 @@ impl Inner {
 
     /// Copy a message that is in the spool, if it needs a copy. Returns `false` if no host can
     /// store it.
-    pub(crate) async fn copy_stored(self: &Arc<Self>, id: EntryId) -> bool {
+    pub(crate) async fn copy_stored(&self, id: EntryId) -> bool {
         let spool = self.spool.clone();
         match spawn_blocking(move || spool.load(id)).await {
             Ok(Ok(Some(message))) if message.hold.is_ours() => {
                 let rule = rule_for(&self.cluster.view(), &message.envelope);
                 if rule == CopyRule::Off {
-                    self.ledger.lock().exempt(id);
+                    self.owner(|owner| owner.exempt(id));
                     return true;
                 }
                 let message = Arc::new(message);
@@ -123,7 +127,7 @@ impl Inner {
     }
 
     async fn copy(
-        self: &Arc<Self>,
+        &self,
         message: SentMessage,
         rule: CopyRule,
         source: impl Fn() -> Source,
@@ -145,34 +149,48 @@ impl Inner {
 
     /// Store a copy on a host.
     pub(crate) async fn copy_to(
-        self: &Arc<Self>,
+        &self,
         holder: HostId,
         message: SentMessage,
         source: Source,
     ) -> Result<(), NotStored> {
         let (id, start) = (message.id, Instant::now());
         let limit = SLOW + timeout_of(message.bytes).saturating_sub(timeout_of(0));
-        let mut copy = Unconfirmed { inner: self, holder, id: Some(id) };
-        let is_active = {
-            let (sending, envelope) = (self.sending.lock(), &message.envelope);
-            let mut recipients = envelope.recipients.iter();
-            !message.held && recipients.any(|to| sending.works(&envelope.destination(to)))
-        };
-        let stored = self.store_at(holder, message, !is_active, source).await;
+        let mut copy = Unconfirmed { cx: self, holder, id: Some(id) };
+        let envelope = &message.envelope;
+        let mut destinations = envelope.recipients.iter().map(|to| envelope.destination(to));
+        let is_active = !message.held
+            && self.owner(|owner| destinations.any(|to| owner.destinations.works(&to)));
+        let stored = self.batcher.store_at(holder, message, !is_active, source).await;
         match &stored {
             Ok(()) => {
                 copy.id = None;
                 if start.elapsed() > limit {
                     self.avoid(holder, Fault::Slow, "it is slow");
                 }
-                self.ledger.lock().add(holder, id, is_active.then(Instant::now));
-                self.copied.notify_one();
+                self.owner(|owner| owner.copied(holder, id, is_active, Instant::now()));
                 METRICS.message_copies_total.with_label_values(&["stored"]).inc();
             }
             Err(NotStored::Host(why)) => self.avoid(holder, Fault::Failed, why),
             Err(NotStored::Message(why)) => tracing::debug!(%id, holder, "cannot copy: {why}"),
         }
         stored
+    }
+
+    /// The best holder for a new copy, of those that were not `tried`.
+    pub(crate) fn choose_holder(&self, tried: &[HostId], rule: CopyRule) -> Option<HostId> {
+        let hosts = self.candidates();
+        self.owner(|owner| owner.choose_holder(&hosts, tried, rule))
+    }
+
+    fn avoid(&self, holder: HostId, fault: Fault, why: &str) {
+        if self.owner(|owner| owner.avoid(holder, fault, Instant::now())) {
+            let host = self.name_of(holder);
+            tracing::warn!(
+                "host {host} did not store a copy of a message, and is avoided until it passes a \
+                 test: {why}"
+            );
+        }
     }
 
     /// Whether there is another host in service.
@@ -184,7 +202,7 @@ impl Inner {
 
 /// Releases a copy if the call fails or is cancelled. The holder may have stored it nevertheless.
 struct Unconfirmed<'a> {
-    inner: &'a Inner,
+    cx: &'a Context,
     holder: HostId,
     id: Option<EntryId>,
 }
@@ -192,8 +210,7 @@ struct Unconfirmed<'a> {
 impl Drop for Unconfirmed<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.inner.ledger.lock().release_unconfirmed(self.holder, id);
-            self.inner.list_again(self.holder);
+            self.cx.owner(|owner| owner.copy_unconfirmed(self.holder, id));
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostId};
 use mxfleet_spool::{Draft, EntryId, Hold};
 use tokio::time::timeout;
 
-use super::answer::{Holder, Text};
-use crate::copies::evidence::Activity;
+use super::{EarlyText, Responder};
 use crate::copies::messages::{CallAnswer, Copied};
 use crate::messages::Texts;
 
@@ -17,18 +17,18 @@ const TEXT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a text waits for its message. The client may have given up.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-impl Holder {
+impl Responder {
     /// Check that this host can store copies of this owner.
     pub(crate) fn check_ready(&self, owner: HostId) -> Result<(), String> {
-        let state = self.inner.cluster.view();
+        let state = self.cx.cluster.view();
         if state.hosts().get(owner).is_none() {
             return Err("the owner is not in the fleet".to_owned());
         }
-        if !state.hosts().get(self.inner.node).is_some_and(Host::is_in_service) {
+        if !state.hosts().get(self.cx.node).is_some_and(Host::is_in_service) {
             return Err("this host is not in service".to_owned());
         }
         self.check_not_lost(owner)?;
-        if !self.spool().is_writable() {
+        if !self.cx.spool.is_writable() {
             return Err("there is no disk space".to_owned());
         }
         Ok(())
@@ -42,22 +42,22 @@ impl Holder {
         mut texts: Texts,
     ) -> Result<CallAnswer, String> {
         self.check_ready(owner)?;
-        let state = self.inner.cluster.view();
+        let state = self.cx.cluster.view();
         let (mut stored, mut known, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         let mut active = Vec::new();
         for Copied { message, has_text, is_at_rest } in messages {
             let (id, bytes) = (message.id, message.bytes);
-            active.extend((!is_at_rest).then_some((id, Activity::Active)));
+            active.extend((!is_at_rest).then_some(id));
             let draft = match has_text {
                 true => self.take_text(owner, id, bytes).await,
                 false => {
                     // Chunks have only the ID of their message, so an older text must go first.
                     drop(self.texts.lock().remove(&(owner, id)));
-                    texts.receive(self.spool(), id, bytes).await
+                    texts.receive(&self.cx.spool, id, bytes).await
                 }
             };
             let hold = Hold::Copy { owner, held: message.held };
-            match (draft, self.spool().hold_of(id)) {
+            match (draft, self.cx.spool.hold_of(id)) {
                 (Ok(draft), None) => stored.push((id, message.store(draft, hold))),
                 (_, Some(Hold::Copy { owner: former, .. } | Hold::Outgoing { to: former, .. }))
                     if former != owner && state.loss(former).is_some() =>
@@ -66,8 +66,8 @@ impl Holder {
                 }
                 // The caller has restarted, or it received the message from the former owner.
                 (_, Some(Hold::Copy { .. } | Hold::Outgoing { .. })) => {
-                    self.settle(id);
-                    self.spool().update_copy(id, None, &message.states, hold);
+                    self.cx.holder(|holder| holder.settle(id));
+                    self.cx.spool.update_copy(id, None, &message.states, hold);
                     known.push(id);
                 }
                 (_, Some(_)) => failed.push((id, "this host has the message itself".to_owned())),
@@ -76,15 +76,12 @@ impl Holder {
         }
         texts.end().await?;
         let (ids, storing): (Vec<_>, Vec<_>) = stored.into_iter().unzip();
-        self.inner.activity.lock().extend(active);
+        self.cx.holder(|holder| holder.intents(active, |_| true));
         // They share a sync.
-        let results = futures_util::future::join_all(storing).await;
+        let results = join_all(storing).await;
         if !known.is_empty() {
-            METRICS
-                .message_copies_total
-                .with_label_values(&["repeated"])
-                .inc_by(known.len() as u64);
-            self.spool().flush().await.map_err(|error| error.to_string())?;
+            count("repeated", known.len());
+            self.cx.flush().await?;
             let is_lost = |id: &EntryId| !self.is_copy_of(owner, *id);
             let lost = known.into_iter().filter(is_lost);
             failed.extend(lost.map(|id| (id, "its copy was deleted".to_owned())));
@@ -92,13 +89,10 @@ impl Holder {
         let results = ids.into_iter().zip(results);
         failed.extend(results.filter_map(|(id, result)| Some((id, result.err()?))));
         if !failed.is_empty() {
-            for (id, _) in failed.iter().filter(|(id, _)| self.spool().hold_of(*id).is_none()) {
-                self.settle(*id);
+            for (id, _) in failed.iter().filter(|(id, _)| self.cx.spool.hold_of(*id).is_none()) {
+                self.cx.holder(|holder| holder.settle(*id));
             }
-            METRICS
-                .message_copies_total
-                .with_label_values(&["refused"])
-                .inc_by(failed.len() as u64);
+            count("refused", failed.len());
         }
         Ok(CallAnswer::Stored { failed })
     }
@@ -110,13 +104,13 @@ impl Holder {
         id: EntryId,
         mut texts: Texts,
     ) -> Result<(), String> {
-        let draft = self.spool().begin_copy(id, 0);
+        let draft = self.cx.spool.begin_copy(id, 0);
         let (mut draft, mut bytes) = (draft.map_err(|error| error.to_string())?, 0);
         while let Some(piece) = texts.next(u64::MAX).await? {
             draft.push(&piece).await.map_err(|error| error.to_string())?;
             bytes += piece.len() as u64;
         }
-        let text = Text { draft, bytes, at: Instant::now() };
+        let text = EarlyText { draft, bytes, at: Instant::now() };
         self.texts.lock().insert((owner, id), text);
         self.text_arrived.notify_waiters();
         Ok(())
@@ -144,4 +138,8 @@ impl Holder {
     pub(crate) fn drop_texts(&self) {
         self.texts.lock().retain(|_, text| text.at.elapsed() < MESSAGE_TIMEOUT);
     }
+}
+
+fn count(event: &str, copies: usize) {
+    METRICS.message_copies_total.with_label_values(&[event]).inc_by(copies as u64);
 }

@@ -21,12 +21,12 @@ use mxfleet_spool::{EntryId, Hold, ReadError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::answer::Holder;
-use super::batch::Source;
-use super::report::{first_part, read_states};
-use crate::copies::Inner;
+use super::{Responder, bulk};
+use crate::copies::batch::Source;
+use crate::copies::context::Context;
 use crate::copies::evidence::Activity;
-use crate::copies::messages::{Call, CallAnswer, Waiting};
+use crate::copies::holder::Holder;
+use crate::copies::messages::{Call, CallAnswer, Waiting, first_part};
 
 /// How often this host checks for work.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ enum Purpose {
 
 /// The transfers of a host.
 pub(crate) struct Transfer<'a> {
-    inner: &'a Arc<Inner>,
+    cx: &'a Arc<Context>,
     queue: &'a QueueManager,
     /// Messages in the queues of other hosts, as last reported, plus those chosen for them since.
     queued: HashMap<HostId, u64>,
@@ -67,8 +67,8 @@ pub(crate) struct Transfer<'a> {
 }
 
 impl<'a> Transfer<'a> {
-    pub(crate) fn new(inner: &'a Arc<Inner>, queue: &'a QueueManager) -> Self {
-        Self { inner, queue, queued: HashMap::new(), paused_until: HashMap::new() }
+    pub(crate) fn new(cx: &'a Arc<Context>, queue: &'a QueueManager) -> Self {
+        Self { cx, queue, queued: HashMap::new(), paused_until: HashMap::new() }
     }
 
     /// Transfer all messages while this host `is_leaving`, and those of `moves`. Complete
@@ -78,21 +78,21 @@ impl<'a> Transfer<'a> {
         is_leaving: impl Fn() -> bool,
         mut moves: mpsc::Receiver<Move>,
     ) {
-        let (inner, is_outgoing) = (self.inner, |hold| matches!(hold, Hold::Outgoing { .. }));
+        let (cx, is_outgoing) = (self.cx, |hold| matches!(hold, Hold::Outgoing { .. }));
         // Other hosts may have the messages of one that is lost, or whose disk went back in time.
-        let is_owner = || inner.is_sole_owner() && inner.ledger.lock().is_checked;
+        let is_owner = || cx.is_sole_owner() && cx.owner(|owner| owner.is_checked());
         let mut has_outgoing = true;
         loop {
             sleep(CHECK_EVERY).await;
             if has_outgoing && is_owner() {
-                let outgoing = inner.spool.with_hold(is_outgoing);
-                has_outgoing = !outgoing.is_empty() || !inner.spool.is_writable();
+                let outgoing = cx.entries(is_outgoing);
+                has_outgoing = !outgoing.is_empty() || !cx.spool.is_writable();
                 for batch in outgoing.chunks(BATCH) {
                     let purpose = if is_leaving() { Purpose::Drain } else { Purpose::Move };
-                    self.hand_over(batch.iter().map(|(id, _)| *id).collect(), purpose).await;
+                    self.hand_over(batch.to_vec(), purpose).await;
                 }
             }
-            let own = if is_leaving() { inner.own_messages() } else { Vec::new() };
+            let own = if is_leaving() { cx.entries(Hold::is_ours) } else { Vec::new() };
             for batch in own.chunks(BATCH).take_while(|_| is_leaving() && is_owner()) {
                 has_outgoing = true;
                 self.transfer(batch, &self.successors(), Purpose::Drain).await;
@@ -117,10 +117,9 @@ impl<'a> Transfer<'a> {
     ) -> Vec<EntryId> {
         let chosen: Vec<_> =
             ids.iter().filter_map(|id| Some((*id, self.choose(*id, hosts)?))).collect();
-        let (inner, queue, texts) = (self.inner, self.queue, &Semaphore::new(TEXTS_AT_ONCE));
-        let prepare = |(id, to)| async move {
-            (id, to, prepare(inner, queue, id, (to, purpose), texts).await)
-        };
+        let (cx, queue, texts) = (self.cx, self.queue, &Semaphore::new(TEXTS_AT_ONCE));
+        let prepare =
+            |(id, to)| async move { (id, to, prepare(cx, queue, id, (to, purpose), texts).await) };
         let results: Vec<_> =
             stream::iter(chosen).map(prepare).buffer_unordered(BATCH).collect().await;
         let mut prepared = Vec::new();
@@ -136,7 +135,7 @@ impl<'a> Transfer<'a> {
 
     /// Step 3.
     async fn hand_over(&mut self, ids: Vec<EntryId>, purpose: Purpose) {
-        let spool = &self.inner.spool;
+        let spool = &self.cx.spool;
         if ids.is_empty() {
             return;
         }
@@ -150,9 +149,10 @@ impl<'a> Transfer<'a> {
             }
         }
         for (to, ids) in by_receiver {
-            let mut messages = read_states(spool, ids).await;
+            let mut messages = bulk::states(spool, ids).await;
             while !messages.is_empty() && !self.is_paused(to) {
-                if let Err(why) = self.call(to, first_part(&mut messages), purpose).await {
+                let part = first_part(&mut messages, BATCH, |message| message.states.len());
+                if let Err(why) = self.call(to, part, purpose).await {
                     self.pause(to, &why);
                 }
             }
@@ -165,30 +165,30 @@ impl<'a> Transfer<'a> {
         mut messages: Vec<Waiting>,
         purpose: Purpose,
     ) -> Result<(), String> {
-        let inner = self.inner;
+        let cx = self.cx;
         let holds: Vec<(EntryId, bool)> = messages.iter().map(|one| (one.id, one.held)).collect();
         // The receiver of an active one has it. If not, it has lost the result of a delivery.
-        messages.retain(|one| inner.activity.lock().get(&one.id) != Some(&Activity::Active));
+        cx.holder(|holder| messages.retain(|one| holder.activity(one.id) != Activity::Active));
         let is_complete = messages.len() == holds.len();
         let is_due = purpose == Purpose::Move;
-        let reply = inner.ask(owner, &Call::HandOver { messages, is_due }).await?;
+        let reply = cx.ask(owner, &Call::HandOver { messages, is_due }).await?;
         let CallAnswer::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
         self.queued.insert(owner, queued);
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(holds.len() as u64);
         for (id, held) in holds {
-            inner.spool.update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
-            inner.ledger.lock().remove(owner, [id].into_iter());
+            cx.spool.update_copy(id, Some(owner), &[], Hold::Copy { owner, held });
+            cx.owner(|this| this.handed_over(owner, id));
         }
-        inner.spool.flush().await.map_err(|error| error.to_string())?;
+        cx.flush().await?;
         if !is_complete || !missing.is_empty() {
-            inner.note_new_owner(); // it finds out what has happened to them
+            cx.holder(Holder::request_listing); // it finds out what has happened to them
         }
         Ok(())
     }
 
     fn pause(&mut self, host: HostId, why: &str) {
         if !self.is_paused(host) {
-            tracing::info!("cannot transfer messages to {} now: {why}", self.inner.name_of(host));
+            tracing::info!("cannot transfer messages to {} now: {why}", self.cx.name_of(host));
         }
         self.paused_until.insert(host, Instant::now() + PAUSE);
     }
@@ -199,7 +199,7 @@ impl<'a> Transfer<'a> {
 
     /// The hosts that get the queue of one that leaves.
     fn successors(&self) -> Vec<HostId> {
-        let (state, now, others) = (self.inner.cluster.view(), wall_time(), self.inner.others());
+        let (state, now, others) = (self.cx.cluster.view(), wall_time(), self.cx.others());
         let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
         // Customers' servers may not know the addresses of a new host yet.
         let is_allowed = |host: &Host| state.allowed_from(host) <= now;
@@ -210,7 +210,7 @@ impl<'a> Transfer<'a> {
 
     /// Of these hosts, that with the shortest queue; one with a copy, if possible.
     fn choose(&mut self, id: EntryId, hosts: &[HostId]) -> Option<HostId> {
-        let (others, holders) = (self.inner.others(), self.inner.ledger.lock().holders(id));
+        let (others, holders) = (self.cx.others(), self.cx.owner(|owner| owner.holders_of(id)));
         let is_ready = |host: &HostId| others.contains(host) && !self.is_paused(*host);
         let chosen = hosts.iter().copied().filter(is_ready).min_by_key(|host| {
             (!holders.contains(host), self.queued.get(host).copied().unwrap_or_default())
@@ -222,31 +222,28 @@ impl<'a> Transfer<'a> {
 
 /// Steps 1 and 2 for one message. `Ok(false)`: it is busy or gone.
 async fn prepare(
-    inner: &Arc<Inner>,
+    cx: &Arc<Context>,
     queue: &QueueManager,
     id: EntryId,
     (host, purpose): (HostId, Purpose),
     texts: &Semaphore,
 ) -> Result<bool, String> {
-    if inner.ledger.lock().unverified.contains(&id) {
+    if cx.owner(|owner| owner.unverified().contains(&id)) {
         return Ok(false);
     }
     let Ok(Some(message)) = queue.take(id).await else { return Ok(false) };
     let (held, message) = (message.hold.is_held(), Arc::new(message));
-    if !inner.ledger.lock().holders(id).contains(&host) {
+    if !cx.owner(|owner| owner.is_held(id, &[host])) {
         let (_turn, message) = (texts.acquire().await, Arc::clone(&message));
-        let copied = inner.copy_to(host, (&*message).into(), Source::Spool(message)).await;
+        let copied = cx.copy_to(host, (&*message).into(), Source::Spool(message)).await;
         if let Err(why) = copied {
-            while let Err(error) = queue.adopt(id).await {
-                tracing::error!(%id, %error, "cannot requeue a message that was not transferred");
-                sleep(PAUSE).await;
-            }
+            bulk::schedule(cx, queue, &[id]).await;
             return Err(why.to_string());
         }
     }
-    inner.spool.set_hold(id, Hold::Outgoing { to: host, held });
+    cx.spool.set_hold(id, Hold::Outgoing { to: host, held });
     if purpose == Purpose::Move {
-        queue.log_move(&message, &inner.name_of(host));
+        queue.log_move(&message, &cx.name_of(host));
     }
     Ok(true)
 }
@@ -259,7 +256,7 @@ async fn read_text(queue: &QueueManager, id: EntryId) -> Result<(), ReadError> {
     Ok(())
 }
 
-impl Holder {
+impl Responder {
     /// Deliver the messages that `sender` hands over; at once if each `is_due`.
     pub(crate) async fn accept(
         &self,
@@ -273,27 +270,25 @@ impl Holder {
                 return Err(error.to_string());
             }
         }
-        let turn = self.taking_over.lock().await;
+        let turn = self.turn.lock().await;
         self.check_not_lost(sender)?;
-        self.check_not_lost(self.inner.node)?;
+        self.check_not_lost(self.cx.node)?;
         let ids: Vec<EntryId> = messages.iter().map(|message| message.id).collect();
         let copies = messages.into_iter().filter(|message| self.is_copy_of(sender, message.id));
         copies.for_each(|message| self.update(sender, message));
-        self.spool().flush().await.map_err(|error| error.to_string())?;
+        self.cx.flush().await?;
         let acquired = self.acquire(sender, ids.clone()).await;
         drop(turn);
         let received = METRICS.messages_transferred_total.with_label_values(&["received"]);
         received.inc_by(acquired.len() as u64);
-        for id in &acquired {
-            self.inner.ledger.lock().add_listed(sender, *id);
-        }
+        self.cx.owner(|owner| acquired.iter().for_each(|id| owner.copy_found(sender, *id)));
         let known: HashSet<EntryId> = acquired.iter().copied().collect();
-        self.adopt(acquired).await;
+        bulk::schedule(&self.cx, &self.queue, &acquired).await;
         for id in known.iter().filter(|_| is_due) {
-            let by = format!("the move from {}", self.inner.name_of(sender));
+            let by = format!("the move from {}", self.cx.name_of(sender));
             let _ = self.queue.retry(*id, &by).await; // it may be in delivery, or delivered
         }
         let missing = ids.into_iter().filter(|id| !known.contains(id)).collect();
-        Ok(CallAnswer::Missing { missing, queued: self.spool().stats().messages })
+        Ok(CallAnswer::Missing { missing, queued: self.cx.spool.stats().messages })
     }
 }

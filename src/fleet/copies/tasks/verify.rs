@@ -1,31 +1,26 @@
-//! A host checks its own messages against what the others know: after its start, after its return,
-//! and when a holder lacks a copy. They may have ended or moved to another host.
+//! Asks the other hosts about messages of this one, and carries out the verdicts of the owner.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
-use mxfleet_cluster::{HostId, spawn_blocking};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::HostId;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{EntryId, Hold};
+use mxfleet_spool::{EntryId, Hold, Message};
 
-use super::checkpoint;
-use super::find;
-use super::find::Findings;
-use crate::copies::Inner;
-use crate::copies::TIMEOUT;
-use crate::copies::evidence::{self, Activity, Own, Survivor};
+use super::{bulk, checkpoint, find};
+use crate::copies::context::Context;
+use crate::copies::evidence;
+use crate::copies::holder::Holder;
 use crate::copies::messages::{Call, CallAnswer};
+use crate::copies::owner::Owner;
+use crate::copies::owner::verification::Verdicts;
 
 /// Messages that are taken out of the schedule at the same time, so that they share a sync.
 const AT_ONCE: usize = 64;
-/// Recipients that are marked before the trace is waited for. It drops events if too many wait.
-const MARKS_AT_ONCE: usize = 5000;
-
-/// What holders have listed about the messages of the last process: their activity, and whether
-/// they have results that this host lacks.
-pub(crate) type Reports = HashMap<EntryId, (Activity, bool)>;
 
 /// The result of a check.
 #[derive(Debug, Default)]
@@ -46,187 +41,145 @@ enum GivenUp {
     Gone,
 }
 
-/// Act on what was found about messages of this host. `doubt`: why uncertain ones are marked.
-pub(crate) async fn apply(
-    inner: &Inner,
-    queue: &QueueManager,
-    ids: &[EntryId],
-    findings: &Findings,
-    doubt: Option<DuplicateCause>,
-) -> Verified {
-    let mut superseded = Vec::new();
-    for id in ids.iter().copied() {
-        match evidence::own(findings.of(id)) {
-            Own::Delete => {
-                inner.ended.add(|| vec![id]); // the next check may get no answer
-                superseded.push((id, None));
-            }
-            Own::Yield(owner) => superseded.push((id, Some(owner))),
-            Own::Deliver { is_possible } => {
-                if let (true, Some(doubt)) = (is_possible, doubt) {
-                    mark(queue, id, doubt).await;
-                } else if !findings.is_complete() && inner.ledger.lock().unverified.contains(&id) {
-                    mark(queue, id, DuplicateCause::HostUnreachable).await;
-                }
-                inner.ledger.lock().unverified.remove(&id);
-            }
-        }
-    }
-    inner.ledger.lock().unverified.extend(superseded.iter().map(|(id, _)| *id));
-    let give_up = |(id, owner)| async move { (id, give_up(inner, queue, id, owner).await) };
+/// Mark, delete or give up messages of this host.
+pub(crate) async fn apply(cx: &Context, queue: &QueueManager, verdicts: Verdicts) -> Verified {
+    let Verdicts { marks, cleared, superseded } = verdicts;
+    let ended = superseded.iter().filter(|(_, owner)| owner.is_none()).map(|(id, _)| *id);
+    cx.tombstones.add(|| ended.collect()); // the next check may get no answer
+    let ids: Vec<EntryId> = marks.keys().copied().collect();
+    bulk::mark(cx, queue, &ids, move |message| marks.get(&message.id).copied()).await;
+    cx.owner(|owner| owner.verified(&cleared));
+    let give_up = |(id, owner)| async move { (id, give_up(cx, queue, id, owner).await) };
     let mut given_up: Vec<_> =
         stream::iter(superseded).map(give_up).buffer_unordered(AT_ONCE).collect().await;
     given_up.retain(|(_, how)| *how != GivenUp::Gone);
     let mut busy = given_up.iter().filter(|(_, how)| *how == GivenUp::Busy).count();
     if !given_up.is_empty() {
-        if let Err(error) = inner.spool.flush().await {
+        if let Err(error) = cx.spool.flush().await {
             tracing::warn!(%error, "cannot record that other hosts have some messages yet");
             busy = given_up.len();
         }
-        inner.note_new_owner();
+        cx.holder(Holder::request_listing);
     }
     Verified { superseded: given_up.into_iter().map(|(id, _)| id).collect(), busy }
 }
 
 /// Delete a message, or keep it as a copy for its `owner`.
 async fn give_up(
-    inner: &Inner,
+    cx: &Context,
     queue: &QueueManager,
     id: EntryId,
     owner: Option<HostId>,
 ) -> GivenUp {
-    let is_waiting = inner.waiting.lock().remove(&id);
-    let own = || inner.spool.hold_of(id).filter(|hold| hold.is_ours());
-    if !is_waiting && own().is_some() && queue.take(id).await.is_err() && own().is_some() {
+    let is_suspended = cx.owner(|owner| owner.suspended.remove(&id));
+    let own = || cx.spool.hold_of(id).filter(|hold| hold.is_ours());
+    if !is_suspended && own().is_some() && queue.take(id).await.is_err() && own().is_some() {
         return GivenUp::Busy;
     }
-    inner.ledger.lock().unverified.remove(&id);
+    cx.owner(|owner| owner.verified(&[id]));
     let Some(hold) = own() else { return GivenUp::Gone };
     match owner {
         Some(owner) => {
-            inner.activity.lock().insert(id, Activity::Unreported);
-            inner.spool.set_hold(id, Hold::Copy { owner, held: hold.is_held() });
+            cx.holder(|holder| holder.reassigned(id));
+            cx.spool.set_hold(id, Hold::Copy { owner, held: hold.is_held() });
         }
-        None => inner.spool.remove_copy(id),
+        None => cx.spool.remove_copy(id),
     }
     GivenUp::Done
 }
 
 /// Check messages whose copies are missing. If the fleet has not declared this host lost, only a
 /// crash or a disk that went back in time explains that others know better.
-pub(crate) async fn check(inner: &Arc<Inner>, queue: &QueueManager, ids: &[EntryId]) {
-    if ids.is_empty() || inner.loss(&inner.cluster.view()).is_some() {
+pub(crate) async fn check(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
+    if ids.is_empty() || cx.loss(&cx.cluster.view()).is_some() {
         return; // a host that returns checks all its messages
     }
-    let findings = find::ask(inner, &inner.others(), inner.node, ids).await;
+    let findings = find::ask(cx, &cx.others(), cx.node, ids).await;
     for why in &findings.failures {
         tracing::warn!("cannot find out whether messages were delivered already: {why}");
     }
     // Later, a message may be active because this process delivers it.
-    let was_interrupted = !inner.restart.was_clean() && !inner.ledger.lock().is_checked;
+    let was_interrupted = cx.previous.crashed.is_some() && !cx.owner(|owner| owner.is_checked());
     let doubt = was_interrupted.then_some(DuplicateCause::Interrupted);
-    let mut unexplained = HashSet::new();
-    for id in ids.iter().copied().filter(|id| !findings.recorded.contains(id)) {
-        let is_superseded = !matches!(evidence::own(findings.of(id)), Own::Deliver { .. });
-        if is_superseded && !may_have_been_sending(inner, queue, id).await {
-            unexplained.insert(id);
-        }
-    }
-    let Verified { superseded, .. } = apply(inner, queue, ids, &findings, doubt).await;
+    let verdicts = cx.owner(|owner| owner.judge(ids, &findings, doubt));
+    let learned = verdicts.superseded.iter().filter(|(id, _)| !findings.recorded.contains(id));
+    let unexplained = not_being_sent(cx, learned.map(|(id, _)| *id).collect()).await;
+    let Verified { superseded, .. } = apply(cx, queue, verdicts).await;
     let count = superseded.iter().filter(|id| unexplained.contains(id)).count();
-    if count > 0 && inner.is_sole_owner() {
-        let evidence = format!("{count} of its messages have ended or moved to another host");
-        inner.restart.note_rollback(&evidence);
+    if count > 0 && cx.is_sole_owner() {
+        note_rollback(cx, &format!("{count} of its messages have ended or moved to another host"));
     }
 }
 
-/// Find out whether holders have results that this disk has lost.
-pub(crate) async fn check_results(inner: &Inner, queue: &QueueManager, reports: &Reports) {
-    for (id, _) in reports.iter().filter(|(_, (_, lacks_results))| *lacks_results) {
-        if !inner.restart.went_back() && !may_have_been_sending(inner, queue, *id).await {
-            inner.restart.note_rollback("other hosts have results of deliveries that it lacks");
-        }
+/// Check the messages of the last process against hosts that have answered for the first time.
+pub(crate) async fn check_start(cx: &Arc<Context>, queue: &QueueManager) {
+    let Some(hosts) = cx.owner(|owner| owner.check_due()) else { return };
+    join_all(hosts.iter().map(|host| check_downtime(cx, *host))).await;
+    if !not_being_sent(cx, cx.owner(|owner| owner.lacking_results())).await.is_empty() {
+        note_rollback(cx, "other hosts have results of deliveries that it lacks");
     }
+    let mut ids = older_messages(cx);
+    // An earlier process may have got a tombstone, and stopped before it deleted the message.
+    let ended = find::ended(cx, ids.clone()).await;
+    let is_unlisted = |id| !hosts.is_empty() && !cx.owner(|owner| owner.had_copy(id));
+    ids.retain(|id| ended.contains(id) || is_unlisted(*id));
+    check(cx, queue, &ids).await;
+    let marked = mark_survivors(cx, queue).await;
+    if let count @ 1.. = marked.len() {
+        tracing::warn!("this host may have delivered {count} messages before its start already");
+    }
+    cx.owner(|owner| owner.checked(&hosts, marked));
 }
 
-/// Whether the last process may have been sending a message when it ended. Holders learn of a
-/// result before it is on stable storage here, so it is normal that they know more of such a one.
-async fn may_have_been_sending(inner: &Inner, queue: &QueueManager, id: EntryId) -> bool {
-    let restart = &inner.restart;
-    restart.interrupted.contains(&id)
-        || restart.is_older(id)
-            && restart.has_machine_crashed()
-            && !matches!(queue.read(id).await, Ok(Some(message)) if restart.was_unreachable(&message))
+fn older_messages(cx: &Context) -> Vec<EntryId> {
+    cx.entries(Hold::is_ours).into_iter().filter(|id| cx.previous.is_older(*id)).collect()
+}
+
+/// The messages that the last process was certainly not sending when it ended. Holders learn of a
+/// result before it is on stable storage here, so it is normal that they know more of the others.
+async fn not_being_sent(cx: &Context, mut ids: Vec<EntryId>) -> HashSet<EntryId> {
+    let previous = Arc::clone(&cx.previous);
+    ids.retain(|id| !previous.interrupted.contains(id));
+    let may_lack_intent = |id: &EntryId| previous.is_older(*id) && previous.has_machine_crashed();
+    let (unknown, certain): (Vec<_>, Vec<_>) = ids.into_iter().partition(may_lack_intent);
+    let unreachable = move |message| previous.was_unreachable(&message).then_some(message.id);
+    bulk::read(cx, &unknown, unreachable).await.0.into_iter().chain(certain).collect()
 }
 
 /// Ask a host whether this one has accepted messages of which its disk knows nothing.
-pub(crate) async fn check_gap(inner: &Inner, host: HostId) {
-    let call = Call::HasEnded { period_us: inner.restart.gap_us() };
-    if let Ok(CallAnswer::Answer { yes: true }) = inner.ask(host, &call).await {
-        let host = inner.name_of(host);
-        inner.restart.note_rollback(&format!("{host} knows of messages that it has forgotten"));
+async fn check_downtime(cx: &Context, host: HostId) {
+    let call = Call::HasEnded { period_us: cx.previous.downtime_us() };
+    if let Ok(CallAnswer::Answer { yes: true }) = cx.ask(host, &call).await {
+        note_rollback(cx, &format!("{} knows of messages that it has forgotten", cx.name_of(host)));
     }
 }
 
-/// Mark the messages that the last process may have delivered without a record, unless they are
-/// `marked`.
+/// Mark the messages that the last process may have delivered without a record, and return them.
 ///
 /// The evidence of the crash is erased next, so another restart could not find it out again. This
-/// therefore waits until the ends and the marks are on stable storage.
-pub(crate) async fn mark_survivors(
-    inner: &Arc<Inner>,
-    queue: &QueueManager,
-    reports: &Reports,
-    marked: &mut HashSet<EntryId>,
-) {
-    let (restart, before, mut unwritten) = (&inner.restart, marked.len(), 0);
-    let unverified = Vec::from_iter(inner.ledger.lock().unverified.iter().copied());
-    let ended = match checkpoint::write_ends(inner, true).await {
-        true => find::ended(inner, unverified).await,
+/// therefore waits until the tombstones and the marks are on stable storage.
+async fn mark_survivors(cx: &Arc<Context>, queue: &QueueManager) -> Vec<EntryId> {
+    let unverified = cx.owner(|owner| Vec::from_iter(owner.unverified().clone()));
+    let ended = match checkpoint::write_tombstones(cx, true).await {
+        true => find::ended(cx, unverified).await,
         false => HashSet::new(),
     };
-    for id in inner.own_messages().into_iter().filter(|id| restart.is_older(*id)) {
-        let report = reports.get(&id);
-        let mut survivor = Survivor {
-            was_being_sent: restart.interrupted.contains(&id),
-            is_journal_short: restart.has_machine_crashed(),
-            disk_went_back: restart.went_back(),
-            activity: report.map(|(activity, _)| *activity),
-            lacks_results: report.is_some_and(|(_, lacks_results)| *lacks_results),
-        };
-        if evidence::doubt(survivor).is_none() || ended.contains(&id) {
-            continue;
-        }
-        // The next delivery reports a message that cannot be read.
-        let Ok(Some(message)) = queue.read(id).await else { continue };
-        survivor.is_journal_short &= !restart.was_unreachable(&message);
-        if let Some(doubt) = evidence::doubt(survivor).filter(|_| marked.insert(id)) {
-            queue.mark(&message, doubt);
-            unwritten += message.states.len();
-        }
-        if unwritten >= MARKS_AT_ONCE {
-            write_marks(inner).await;
-            unwritten = 0;
-        }
-    }
-    if let marked @ 1.. = marked.len() - before {
-        tracing::warn!("this host may have delivered {marked} messages before its start already");
-        write_marks(inner).await;
-    }
+    let (mut ids, context) = (older_messages(cx), Arc::clone(cx));
+    ids.retain(|id| !ended.contains(id) && cx.owner(|owner| owner.suspect(*id)).is_some());
+    let cause = move |message: &Message| {
+        let mut survivor = context.owner(|owner| owner.suspect(message.id))?;
+        survivor.is_journal_short &= !context.previous.was_unreachable(message);
+        evidence::doubt(survivor)
+    };
+    bulk::mark(cx, queue, &ids, cause).await
 }
 
-/// Wait until the trace has written the marks. The delivery log has them even if this fails.
-async fn write_marks(inner: &Inner) {
-    let Some(trace) = inner.trace.clone() else { return };
-    if !matches!(spawn_blocking(move || trace.flush(TIMEOUT)).await, Ok(true)) {
-        tracing::warn!("the trace may lack marks of possible duplicates; see the delivery log");
-    }
-}
-
-/// Mark a message as a possible duplicate.
-pub(crate) async fn mark(queue: &QueueManager, id: EntryId, doubt: DuplicateCause) {
-    // The next delivery reports a message that cannot be read.
-    if let Ok(Some(message)) = queue.read(id).await {
-        queue.mark(&message, doubt);
-    }
+/// Report that the disk has lost data, and how that is known.
+pub(crate) fn note_rollback(cx: &Context, evidence: &str) {
+    cx.owner(Owner::disk_went_back);
+    METRICS.disk_rollbacks_total.inc();
+    tracing::error!(
+        "the disk of this host has gone back in time or lost data: {evidence}. Mail that has a \
+         copy is delivered, and possible duplicates are marked"
+    );
 }

@@ -59,7 +59,7 @@ async fn the_trace_of_a_transferred_message_has_the_recipients_that_were_finishe
     let update = StatusUpdate::Final { recipient: 0, outcome, dsn, reply, at_us };
     world.spool.record(id, vec![update]);
     world.spool.flush().await.unwrap();
-    world.deliveries.adopt(id).await.unwrap();
+    world.deliveries.adopt(&world.deliveries.read(id).await.unwrap().unwrap());
     let history = world.trace.history(id).unwrap().unwrap();
     let states: Vec<_> = history.recipients.iter().map(|one| one.status.as_str()).collect();
     assert_eq!(states, ["delivered", "queued"]);

@@ -226,7 +226,7 @@ async fn mail_to_trouble_and_other_roles_is_acknowledged_as_trouble() {
 async fn a_message_whose_copy_is_written_is_completed_here_and_not_transferred() {
     let trouble = Trouble::arrives(&["abuse@mx1.relay.test"]).await;
     let deliveries = &trouble.world.deliveries;
-    deliveries.adopt(trouble.id).await.unwrap();
+    deliveries.adopt(&deliveries.read(trouble.id).await.unwrap().unwrap());
     let kind = GeneratedKind::Role(OperatorMail::Copy);
     let about = Generated { kind, id: trouble.id.to_string(), recipients: vec![0] };
     let generated = &trouble.world.delivery.inbox.notifier.generated;

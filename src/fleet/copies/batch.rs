@@ -1,17 +1,19 @@
 //! Sends copies to their holder in batches. Messages that arrive shortly after the start of a call
 //! share the next one, and a sync at the holder.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mxfleet_cluster::HostId;
+use mxfleet_cluster::{Cluster, HostId};
 use mxfleet_spool::{EntryId, Message};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::copies::Inner;
-use crate::copies::messages::{Call, CallAnswer, Copied};
+use super::messages::{Call, CallAnswer, Copied, first_part};
 use crate::messages::{PIECES, SentMessage, send_text};
 
 /// The timeout for small messages. Clients wait meanwhile.
@@ -27,8 +29,6 @@ const CALLS_MANY: usize = 32;
 const GATHER_MANY: Duration = Duration::from_millis(50);
 /// Messages in one call.
 const MESSAGES_MAX: usize = 64;
-/// Recipients in one call. Their addresses and states must fit into its body.
-const RECIPIENTS_MAX: usize = 4000;
 
 /// Where the text of a message is.
 pub(crate) enum Source {
@@ -49,9 +49,17 @@ pub(crate) enum NotStored {
     Message(String),
 }
 
+/// The copies that wait for the next call to their holder.
+pub(crate) struct Batcher {
+    cluster: Cluster,
+    /// Sends the copies. On that of flooded sessions, every holder would seem to time out.
+    runtime: Handle,
+    outgoing: Mutex<HashMap<HostId, Outgoing>>,
+}
+
 /// The messages for one holder.
 #[derive(Default)]
-pub(crate) struct Outgoing {
+struct Outgoing {
     pending: Vec<Pending>,
     /// A task sends them.
     is_sending: bool,
@@ -72,7 +80,11 @@ pub(crate) fn timeout_of(bytes: u64) -> Duration {
     TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND)
 }
 
-impl Inner {
+impl Batcher {
+    pub(crate) fn new(cluster: Cluster) -> Arc<Self> {
+        Arc::new(Self { cluster, runtime: Handle::current(), outgoing: Mutex::default() })
+    }
+
     /// Store a copy at a host.
     pub(crate) async fn store_at(
         self: &Arc<Self>,
@@ -102,7 +114,8 @@ impl Inner {
             let (batch, is_last, call) = {
                 let mut outgoing = self.outgoing.lock();
                 let outgoing = outgoing.entry(holder).or_default();
-                let batch = next_batch(&mut outgoing.pending);
+                let batch =
+                    first_part(&mut outgoing.pending, MESSAGES_MAX, |one| one.message.states.len());
                 outgoing.is_sending = !batch.is_empty();
                 (batch, outgoing.pending.is_empty(), Arc::clone(&outgoing.calls))
             };
@@ -110,9 +123,9 @@ impl Inner {
                 return;
             }
             let are_many = Arc::strong_count(&call) > CALLS_MANY;
-            let inner = Arc::clone(&self);
+            let this = Arc::clone(&self);
             let sent = tokio::spawn(async move {
-                inner.send_batch(holder, batch).await;
+                this.send_batch(holder, batch).await;
                 drop(call);
             });
             if is_last {
@@ -131,11 +144,7 @@ impl Inner {
         }
         let call = Call::Store { messages };
         let sent = self.send_all(holder, &call, sources);
-        let failed = match timeout(timeout_of(bytes), sent).await {
-            Ok(Ok(failed)) => Ok(failed),
-            Ok(Err(why)) => Err(why),
-            Err(_) => Err("timeout".to_owned()),
-        };
+        let failed = timeout(timeout_of(bytes), sent).await.unwrap_or(Err("timeout".to_owned()));
         for (id, result) in results {
             let stored = match &failed {
                 Ok(failed) => match failed.iter().find(|(of, _)| *of == id) {
@@ -174,16 +183,4 @@ impl Inner {
         let CallAnswer::Stored { failed } = reply else { return Err(reply.unexpected()) };
         Ok(failed)
     }
-}
-
-/// The first messages that fit into one call.
-fn next_batch(pending: &mut Vec<Pending>) -> Vec<Pending> {
-    let mut recipients = 0;
-    let fitting = pending.iter().take(MESSAGES_MAX).take_while(|pending| {
-        let is_first = recipients == 0;
-        recipients += pending.message.states.len();
-        is_first || recipients <= RECIPIENTS_MAX
-    });
-    let count = fitting.count();
-    pending.drain(..count).collect()
 }

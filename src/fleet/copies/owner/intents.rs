@@ -1,0 +1,154 @@
+//! Decides whether a delivery may begin. First its intent must reach the holders and the next
+//! process, so that they can name every message that may arrive twice.
+//!
+//! This rarely takes a round trip: a new copy counts as an intent if its destination works, and the
+//! intents of the messages that are next in the queue are sent ahead.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_delivery::worker::DeliveryPermit;
+use mxfleet_spool::EntryId;
+
+use super::Owner;
+use crate::copies::protocol::{self, Contact, Duty};
+
+/// How long a delivery waits for a holder; if that does not answer, later ones do not wait. A host
+/// that is cut off from the fleet notices it within this time.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(4);
+
+/// A delivery whose server has accepted the connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Intent<'a> {
+    pub(crate) id: EntryId,
+    pub(crate) to: &'a Destination,
+    /// It has waited for [`PATIENCE`].
+    pub(crate) is_late: bool,
+    /// It has not done [`Step::Copy`] yet.
+    pub(crate) may_copy: bool,
+}
+
+/// What a delivery does next. After each step but the last, it asks again.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Wait for `Wake::deliveries`.
+    Await,
+    /// Store another copy: a holder that has the intent corrects those that lack it.
+    Copy,
+    /// Write a checkpoint, because the last one has the destination as unreachable.
+    Checkpoint,
+    Done(DeliveryPermit),
+}
+
+/// What the replicated state shows about this host.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Standing {
+    /// A quorum confirms that state.
+    pub(crate) is_current: bool,
+    /// No other host can have taken over its messages.
+    pub(crate) is_sole_owner: bool,
+}
+
+/// The contact of this host with the fleet.
+#[derive(Debug, Default)]
+pub(super) struct Isolation {
+    /// No host answered in the last survey, and this one had no quorum.
+    pub(super) is_cut_off: bool,
+    /// How long it has been running without contact.
+    waited: Duration,
+    /// Set after `spool.isolation_wait`: the messages that were marked since.
+    marked: Option<HashSet<EntryId>>,
+}
+
+impl Owner {
+    /// A delivery is about to begin. Most do not need the `standing`, which takes time to find out.
+    pub(crate) fn declare_intent(
+        &mut self,
+        intent: Intent<'_>,
+        standing: impl FnOnce() -> Standing,
+        now: Instant,
+    ) -> Step {
+        let Intent { id, to, may_copy, .. } = intent;
+        if let Some(step) = self.inform_holders(intent, now) {
+            return step;
+        }
+        let is_unanswered = self.peers.values().any(|peer| peer.unannounced.contains(&id));
+        let mut may_be_lost = false;
+        // The holders of an older message may be unknown.
+        if is_unanswered || self.previous.is_older(id) {
+            let Standing { is_current, is_sole_owner } = standing();
+            if self.isolation.is_cut_off && is_current {
+                self.wake.anti_entropy = true; // it is back, but has not asked the others yet
+                return Step::Done(DeliveryPermit::Wait);
+            }
+            may_be_lost = !is_sole_owner;
+        }
+        // A holder that is down does not stop mail, unless this host may be lost.
+        if is_unanswered && may_be_lost && self.isolation.marked.is_none() {
+            return Step::Done(DeliveryPermit::Wait);
+        }
+        self.destinations.sending(to, now);
+        let is_unknown = || self.peers.values().all(|it| it.is_silent || !it.held.contains(&id));
+        if is_unanswered && !may_be_lost && may_copy && is_unknown() {
+            Step::Copy
+        } else if self.destinations.is_recorded(to) {
+            Step::Checkpoint
+        } else if may_be_lost && self.isolation.marked.as_mut().is_some_and(|all| all.insert(id)) {
+            Step::Done(DeliveryPermit::Mark(DuplicateCause::HostUnreachable))
+        } else {
+            Step::Done(DeliveryPermit::Send)
+        }
+    }
+
+    /// `None` if each holder has the intent, or does not answer.
+    fn inform_holders(&mut self, intent: Intent<'_>, now: Instant) -> Option<Step> {
+        let Intent { id, is_late, .. } = intent;
+        let is_unchecked = self.previous.is_older(id) && !self.is_checked();
+        if self.unverified.contains(&id) || is_unchecked && is_late {
+            return Some(Step::Done(DeliveryPermit::Wait));
+        } else if is_unchecked {
+            return Some(Step::Await);
+        }
+        self.activate(id, now);
+        let mut is_awaited = false;
+        for peer in self.peers.values_mut().filter(|peer| peer.unannounced.contains(&id)) {
+            peer.is_silent |= is_late;
+            is_awaited |= !peer.is_silent;
+        }
+        self.wake.reporter |= is_awaited;
+        is_awaited.then_some(Step::Await)
+    }
+
+    /// A message is being delivered, or is about to be.
+    pub(super) fn activate(&mut self, id: EntryId, now: Instant) {
+        if let Some(last) = self.active.get_mut(&id) {
+            *last = now;
+            return;
+        }
+        for peer in self.peers.values_mut().filter(|peer| peer.held.contains(&id)) {
+            self.active.insert(id, now);
+            peer.outdated.remove(&id);
+            peer.unannounced.insert(id);
+        }
+    }
+
+    /// This process has been running for some more time. That of a frozen one does not count.
+    pub(crate) fn ran_for(&mut self, time: Duration) {
+        self.isolation.waited += time;
+    }
+
+    /// What to do with the messages that have a copy, and whether `spool.isolation_wait` is over.
+    /// `contact` gets the time that this host has waited.
+    pub(crate) fn assess(&mut self, contact: impl FnOnce(Duration) -> Contact) -> (Duty, bool) {
+        let Isolation { waited, marked, .. } = &mut self.isolation;
+        let contact = contact(*waited);
+        let is_late = *waited >= contact.isolation_wait;
+        *marked = is_late.then(|| marked.take().unwrap_or_default());
+        if contact.is_current && contact.loss.is_none() {
+            *waited = Duration::ZERO;
+        }
+        (protocol::duty(contact), is_late)
+    }
+}

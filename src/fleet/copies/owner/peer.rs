@@ -1,0 +1,70 @@
+//! What the owner knows about one other host, and what that host has yet to learn.
+
+use std::collections::{HashMap, HashSet};
+
+use mxfleet_spool::EntryId;
+
+use super::placement::Fitness;
+
+/// Why a copy is not needed, the weaker reason first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Release {
+    /// This host has the message, and another copy if it needs one.
+    Surplus,
+    /// The message has ended.
+    Ended,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    /// The messages of which it has copies.
+    pub(super) held: HashSet<EntryId>,
+    /// Copies that it has yet to delete.
+    pub(super) released: HashMap<EntryId, Release>,
+    /// Active messages whose delivery intent it lacks.
+    pub(super) unannounced: HashSet<EntryId>,
+    /// Waiting messages whose state it lacks.
+    pub(super) outdated: HashSet<EntryId>,
+    /// It did not answer in time, so deliveries do not wait for it.
+    pub(super) is_silent: bool,
+    /// `Status::process` at the last complete listing of its copies.
+    pub(super) process: Option<u64>,
+    /// `Status::version` when the last listing began; `None` if another one is needed.
+    pub(super) version: Option<u64>,
+    /// The messages of the last process were checked against its first listing.
+    pub(super) is_checked: bool,
+    pub(super) fitness: Fitness,
+}
+
+impl Peer {
+    /// Returns whether it had a copy.
+    pub(super) fn remove(&mut self, id: EntryId) -> bool {
+        self.unannounced.remove(&id);
+        self.outdated.remove(&id);
+        self.held.remove(&id)
+    }
+
+    /// It should delete a copy that it has, or may have.
+    pub(super) fn release(&mut self, id: EntryId, why: Release) {
+        self.remove(id);
+        let reason = self.released.entry(id).or_insert(why);
+        *reason = why.max(*reason);
+    }
+
+    /// It has deleted a copy for this reason.
+    pub(super) fn confirm(&mut self, id: EntryId, why: Release) {
+        match self.released.get(&id) {
+            Some(now) if *now == why => drop(self.released.remove(&id)),
+            // It has ended meanwhile, and the host lacks the tombstone.
+            Some(_) => {}
+            // A copy was stored there meanwhile, perhaps after this release: repeat it.
+            None if why == Release::Ended && self.held.contains(&id) => self.release(id, why),
+            // It was copied there again meanwhile, and that copy may be deleted, too.
+            None => drop(self.remove(id)),
+        }
+    }
+
+    pub(super) fn may_hold(&self, id: EntryId) -> bool {
+        self.held.contains(&id) || self.released.contains_key(&id)
+    }
+}

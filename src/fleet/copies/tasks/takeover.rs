@@ -17,6 +17,7 @@ use mxfleet_spool::{EntryId, Hold, Message, SpoolError};
 use tokio::time::{sleep, timeout};
 
 use super::{Responder, bulk, find};
+use crate::copies::evidence::Activity;
 use crate::copies::messages::{Call, Takeover};
 use crate::copies::protocol::{Fate, fate};
 
@@ -154,22 +155,43 @@ impl Responder {
         mut ids: Vec<EntryId>,
         doubtful: Vec<EntryId>,
     ) {
+        let (cx, from) = (&self.cx, self.cx.name_of(owner));
         ids.extend(&doubtful);
-        let (ids, mut doubtful) = (self.acquire(owner, ids).await, HashSet::from_iter(doubtful));
-        self.cx.holder(|holder| doubtful.extend(ids.iter().filter(|id| holder.settle(**id))));
+        let mut active = HashSet::from_iter(doubtful);
+        cx.holder(|holder| {
+            active.extend(ids.iter().filter(|id| holder.activity(**id) != Activity::AtRest))
+        });
+        // Marks come first: after a crash, these would look like any other queued message.
+        let (queue, host) = (self.queue.clone(), from.clone());
+        let mark = move |message: Message| {
+            let is_copy = message.hold.owner() == Some(owner);
+            (is_copy && queue.log_takeover(&message, &host, true)).then_some(message.id)
+        };
+        let (marked, _) = bulk::read(cx, &Vec::from_iter(active.clone()), mark).await;
+        bulk::write_marks(cx, &marked).await;
+        let ids = self.acquire(owner, ids).await;
+        cx.holder(|holder| active.extend(ids.iter().filter(|id| holder.settle(**id))));
         if !ids.is_empty() {
-            let (this, from) = (Arc::clone(self), self.cx.name_of(owner));
-            self.queue.spawn(async move { this.schedule(from, ids, doubtful).await });
+            let (this, marked) = (Arc::clone(self), HashSet::from_iter(marked));
+            self.queue.spawn(async move { this.schedule(from, ids, active, marked).await });
         }
     }
 
-    /// Log and schedule messages that were taken over. Possible duplicates come last.
-    async fn schedule(&self, from: String, ids: Vec<EntryId>, active: HashSet<EntryId>) {
+    /// Schedule messages that were taken over, and log those that are not `marked` yet. Possible
+    /// duplicates come last.
+    async fn schedule(
+        &self,
+        from: String,
+        ids: Vec<EntryId>,
+        active: HashSet<EntryId>,
+        marked: HashSet<EntryId>,
+    ) {
         let (cx, queue, host) = (&self.cx, self.queue.clone(), from.clone());
         let messages = ids.len() as u64;
         tracing::warn!("taking over {messages} messages of {from}");
         let take_over = move |message: Message| {
-            let is_possible = queue.log_takeover(&message, &host, active.contains(&message.id));
+            let is_possible = marked.contains(&message.id)
+                || queue.log_takeover(&message, &host, active.contains(&message.id));
             if !is_possible {
                 queue.adopt(&message);
             }

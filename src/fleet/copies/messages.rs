@@ -82,6 +82,7 @@ pub(crate) struct Waiting {
     pub(crate) id: EntryId,
     /// An operator holds it.
     pub(crate) held: bool,
+    /// Empty if only the hold is reported.
     pub(crate) states: Vec<RecipientState>,
 }
 

@@ -7,6 +7,7 @@ use mxfleet_spool::EntryId;
 
 use super::Owner;
 use super::peer::Release;
+use crate::copies::evidence::Activity;
 use crate::copies::messages::Listed;
 
 /// A listing of the copies on a host, in progress.
@@ -59,6 +60,11 @@ impl Owner {
             self.startup.note_copy(id, copy.activity, copy.open < open);
         }
         self.copy_found(holder, id);
+        let peer = self.peer(holder);
+        if copy.activity == Activity::Unreported && copy.open == open && peer.outdated.contains(&id)
+        {
+            peer.unchanged.insert(id);
+        }
     }
 
     /// A host has listed all its copies. Returns those of messages that this host does not have.

@@ -25,6 +25,8 @@ pub(super) struct Peer {
     pub(super) unannounced: HashSet<EntryId>,
     /// Waiting messages whose state it lacks.
     pub(super) outdated: HashSet<EntryId>,
+    /// Those of them with the same open recipients there. It only does not know that they wait.
+    pub(super) unchanged: HashSet<EntryId>,
     /// It did not answer in time, so deliveries do not wait for it.
     pub(super) is_silent: bool,
     /// `Status::process` at the last complete listing of its copies.
@@ -41,6 +43,7 @@ impl Peer {
     pub(super) fn remove(&mut self, id: EntryId) -> bool {
         self.unannounced.remove(&id);
         self.outdated.remove(&id);
+        self.unchanged.remove(&id);
         self.held.remove(&id)
     }
 

@@ -1,5 +1,6 @@
 //! What the holders must learn: delivery intents, tombstones, and the results of waiting messages.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::HostId;
@@ -139,17 +140,19 @@ impl Owner {
         releases.ended.iter().for_each(|id| peer.confirm(*id, Release::Ended));
     }
 
+    /// The next messages of which a host only needs to learn that they wait. Until then, a takeover
+    /// would mark them. Their states follow later, because it takes long to read a large queue.
+    pub(crate) fn take_unchanged(&mut self, holder: HostId) -> Vec<EntryId> {
+        let peer = self.peer(holder);
+        take(&mut peer.unchanged, if peer.is_checked { IDS_MAX } else { 0 })
+    }
+
     /// The next messages whose state a host lacks. If it does not receive them, call
     /// [`Owner::outdate`].
     pub(crate) fn take_outdated(&mut self, holder: HostId) -> Vec<EntryId> {
         // Until the messages of the last process are marked, it must remember their intents.
         let peer = self.peer(holder);
-        let most = if peer.is_checked { STATES_MAX } else { 0 };
-        let ids = peer.outdated.extract_if(|_| true).take(most).collect();
-        if peer.outdated.is_empty() {
-            peer.outdated.shrink_to_fit(); // after a restart it has all messages
-        }
-        ids
+        take(&mut peer.outdated, if peer.is_checked { STATES_MAX } else { 0 })
     }
 
     /// A host does not answer. Deliveries go on without it, and one of `hosts` gets its tombstones.
@@ -167,4 +170,12 @@ impl Owner {
     pub(crate) fn is_silent(&self, holder: HostId) -> bool {
         self.peers.get(&holder).is_some_and(|peer| peer.is_silent)
     }
+}
+
+fn take(all: &mut HashSet<EntryId>, most: usize) -> Vec<EntryId> {
+    let ids = all.extract_if(|_| true).take(most).collect();
+    if all.is_empty() {
+        all.shrink_to_fit(); // after a restart it has all messages
+    }
+    ids
 }

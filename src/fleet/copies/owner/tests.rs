@@ -118,6 +118,18 @@ fn the_evidence_of_a_crash_stays_until_its_messages_are_checked() {
 }
 
 #[test]
+fn a_holder_that_has_restarted_first_learns_which_copies_only_wait() {
+    let mut owner = owner();
+    owner.reconciled(2, 7);
+    let (mut listing, activity) = (owner.answered(2, 8, 0).unwrap(), Activity::Unreported);
+    for (id, open) in [(id(1), 1), (id(2), 2), (id(3), 1)] {
+        owner.listed(&mut listing, Listed { id, activity, open, is_outgoing: false }, Some(1));
+    }
+    owner.delivering([id(3)], Instant::now());
+    assert_eq!((owner.take_unchanged(2), owner.take_outdated(2).len()), (vec![id(1)], 2));
+}
+
+#[test]
 fn a_listing_is_repeated_if_a_copy_may_have_arrived_meanwhile() {
     let mut owner = Owner::default();
     assert!(owner.answered(2, 7, 0).is_some());

@@ -22,7 +22,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use super::bulk;
 use crate::copies::context::Context;
-use crate::copies::messages::{Call, CallAnswer, IDS_MAX, first_part};
+use crate::copies::messages::{Call, CallAnswer, IDS_MAX, Waiting, first_part};
 use crate::copies::owner::intents::PATIENCE;
 use crate::copies::owner::reports::{Releases, SETTLED_AFTER};
 
@@ -173,6 +173,15 @@ impl Reporter<'_> {
     /// Report the state of messages that wait for another attempt.
     async fn update(self, holder: HostId) -> Result<(), String> {
         let cx = self.cx;
+        let unchanged = cx.owner(|owner| owner.take_unchanged(holder));
+        if !unchanged.is_empty() {
+            let waiting = |id| {
+                let held = cx.spool.hold_of(id).filter(|hold| hold.is_ours())?.is_held();
+                Some(Waiting { id, held, states: Vec::new() })
+            };
+            let messages = unchanged.into_iter().filter_map(waiting).collect();
+            return cx.ask(holder, &Call::Update { messages }).await.map(drop);
+        }
         let mut ids = cx.owner(|owner| owner.take_outdated(holder));
         ids.retain(|id| cx.spool.owns(*id));
         let mut all = bulk::states(&cx.spool, ids.clone()).await;

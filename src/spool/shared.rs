@@ -52,6 +52,8 @@ pub(super) struct Shared {
     pub(super) handing_out: AtomicBool,
     pub(super) index: Mutex<Index>,
     writable: AtomicBool,
+    /// See [`super::Spool::take_skipped`].
+    pub(super) has_skipped: AtomicBool,
     /// When the writer began its present round; `None` while it waits for work.
     pub(super) busy_since: Mutex<Option<Instant>>,
     /// The lock of the directory, released by [`super::Spool::close`].
@@ -83,6 +85,7 @@ impl Shared {
             handing_out: AtomicBool::new(true),
             index: Mutex::new(index),
             writable: AtomicBool::new(false),
+            has_skipped: AtomicBool::new(false),
             busy_since: Mutex::default(),
             lock: Mutex::new(Some(lock)),
             dir,

@@ -3,6 +3,8 @@
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
 
+use std::sync::atomic::Ordering;
+
 use mxfleet_cluster::HostId;
 
 use super::index::IndexEntry;
@@ -89,6 +91,12 @@ impl Spool {
         let change = EntryChange::Removal(RemovalReason::Transferred);
         let owner = Some(owner);
         self.handle.shared.queue.push(Request::ChangeCopy { id, owner, change });
+    }
+
+    /// Whether changes of copies were skipped since the last call, because the disk was full or
+    /// failing. Their owners must repeat them.
+    pub fn take_skipped(&self) -> bool {
+        self.handle.shared.has_skipped.swap(false, Ordering::Relaxed)
     }
 
     /// Whether an entry was damaged on the disk, so that it left the queue without a result.

@@ -10,6 +10,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -309,10 +310,11 @@ impl Writer {
         {
             return; // it would need disk space and memory for nothing
         }
-        // A change that waits for the disk may have ended the copy already. The owner compares its
-        // messages with the copies later.
+        // A change that waits for the disk may have ended the copy already.
         if is_copy && self.redo.is_empty() {
             self.change(id, change);
+        } else if is_copy {
+            self.shared.has_skipped.store(true, Ordering::Relaxed);
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use futures_util::future::BoxFuture;
 
 use super::support::*;
-use crate::sim_fs::SimFs;
+use crate::sim_fs::{EIO, SimFs};
 use crate::{EntryId, Hold, Message, MessageCopy, Queued, Replica, Spool, SpoolError, TextStream};
 
 fn foreign(number: u64) -> EntryId {
@@ -179,6 +179,20 @@ async fn an_update_that_changes_nothing_is_not_written() {
     assert!(written().await == before);
     spool.update_copy(message.id, Some(9), &message.states, Hold::Copy { owner: 9, held: true });
     assert!(written().await != before);
+}
+
+#[tokio::test]
+async fn a_release_that_a_failing_disk_skips_is_reported_once() {
+    let fs = SimFs::new();
+    let ((spool, _), (other, _)) = (open(&fs), open(&SimFs::new()));
+    let id = put(&other, &["a@one.test"], &text(7, 300)).await.unwrap().id;
+    copy(&spool, &other.load(id).unwrap().unwrap(), Hold::Copy { owner: 9, held: false }).await;
+    fs.fail_syncs(Some(EIO));
+    spool.update_copy(id, Some(9), &[], Hold::Copy { owner: 9, held: true });
+    assert!(spool.flush().await.is_err() && !spool.take_skipped(), "this change waits");
+    spool.release_copy(id, 9);
+    assert!(spool.flush().await.is_err());
+    assert_eq!([spool.take_skipped(), spool.take_skipped()], [true, false]);
 }
 
 /// Store and deliver enough mail to fill a segment.

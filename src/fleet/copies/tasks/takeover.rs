@@ -35,6 +35,9 @@ impl Responder {
         loop {
             sleep(CHECK_EVERY).await;
             self.drop_texts();
+            if self.cx.spool.is_writable() {
+                self.note_skipped();
+            }
             let due = self.cx.holder(|holder| holder.take_postponed(|id| self.cx.spool.owns(id)));
             bulk::schedule(&self.cx, &self.queue, &due).await;
             let count = self.cx.spool.stats().copies;
@@ -50,6 +53,13 @@ impl Responder {
                 self.cx.watch_retired(owner, &mut silent_since).await;
                 self.watch(owner).await;
             }
+        }
+    }
+
+    /// Copies lack results if the spool has skipped changes that this host has confirmed.
+    fn note_skipped(&self) {
+        if self.cx.spool.take_skipped() {
+            self.cx.forget_activity();
         }
     }
 
@@ -156,6 +166,7 @@ impl Responder {
         doubtful: Vec<EntryId>,
     ) {
         let (cx, from) = (&self.cx, self.cx.name_of(owner));
+        self.note_skipped();
         ids.extend(&doubtful);
         let mut active = HashSet::from_iter(doubtful);
         cx.holder(|holder| {

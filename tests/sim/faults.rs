@@ -164,12 +164,12 @@ async fn restart(host: &Host, ends: &[Fault]) {
 
 async fn revert(host: &Host) {
     let _turn = host.power.lock().await;
-    let snapshot = host.disk().snapshot();
+    let (snapshot, taken) = (host.disk().snapshot(), history::now());
     host.note("has a snapshot taken of its disk");
     wait(100..15_000).await;
     host.cut_power();
     host.note("is reverted to that snapshot");
-    oracle::lose_disk(host);
+    oracle::revert(host, taken);
     host.state.lock().disk = snapshot;
     a_while().await;
     host.start();

@@ -208,6 +208,26 @@ pub(crate) fn lose_disk(host: &Host) {
     }
 }
 
+/// A host is reverted to a snapshot. That undoes the holds since then, as documented.
+pub(crate) fn revert(host: &Host, snapshot: Duration) {
+    lose_disk(host);
+    for (number, mail) in ORACLE.lock().mail.iter_mut().enumerate() {
+        if let Some((Order::Hold, since)) = mail.orders.last_mut()
+            && has_stored(host, number)
+        {
+            since.take_if(|since| *since >= snapshot);
+        }
+    }
+}
+
+/// Whether a server has failed to confirm a message twice, after which its retries are far apart.
+pub(crate) fn is_backing_off(id: EntryId) -> bool {
+    let number = number_with(id);
+    let is_unconfirmed = |cause: &&DuplicateCause| **cause == DuplicateCause::Unconfirmed;
+    let mail = &ORACLE.lock().mail[number];
+    mail.recipients.values().any(|to| to.marks.iter().filter(is_unconfirmed).count() >= 2)
+}
+
 /// The fleet has had the time to replace all missing copies.
 pub(crate) fn expect_copies() {
     ORACLE.lock().mail.iter_mut().for_each(|mail| mail.is_exposed = false);

@@ -100,8 +100,12 @@ async fn carry_out(node: Arc<Node>, id: EntryId, order: Order) {
 pub(crate) async fn release_all() -> bool {
     for host in HOSTS.iter() {
         let release = host.run(|node| async move {
-            for (id, _) in node.spool.with_hold(|hold| hold == Hold::Operator) {
-                carry_out(Arc::clone(&node), id, Order::Release).await;
+            for (id, hold) in node.spool.with_hold(Hold::is_ours) {
+                if hold.is_held() {
+                    carry_out(Arc::clone(&node), id, Order::Release).await;
+                } else if oracle::is_backing_off(id) && percent(10) {
+                    let _ = node.queue.retry(id, OPERATOR).await; // it may be in delivery
+                }
             }
         });
         release.await;

@@ -104,7 +104,7 @@ pub(crate) struct Survivor {
     /// It is in the log of delivery intents.
     pub(crate) was_being_sent: bool,
     /// The machine has crashed, so that log may lack it, and its servers were reachable.
-    pub(crate) is_journal_short: bool,
+    pub(crate) may_lack_intent: bool,
     /// Other hosts know of something that this disk has lost.
     pub(crate) disk_went_back: bool,
     /// What its holders know; `None` if there are none.
@@ -115,12 +115,12 @@ pub(crate) struct Survivor {
 
 /// Why recipients may receive such a message twice.
 pub(crate) fn doubt(survivor: Survivor) -> Option<DuplicateCause> {
-    let Survivor { was_being_sent, is_journal_short, disk_went_back, .. } = survivor;
+    let Survivor { was_being_sent, may_lack_intent, disk_went_back, .. } = survivor;
     let is_possible = match survivor.activity {
         _ if was_being_sent || survivor.lacks_results => true,
         Some(Activity::Active) => true,
         Some(Activity::AtRest) => false,
-        Some(Activity::Unreported) | None => is_journal_short || disk_went_back,
+        Some(Activity::Unreported) | None => may_lack_intent || disk_went_back,
     };
     is_possible.then_some(if disk_went_back {
         DuplicateCause::DiskRollback

@@ -46,8 +46,8 @@ fn late_copies(world: &World, owner: u16, next: &mut Vec<World>) {
 
 /// The host after the end of its process.
 fn stopped(host: &Host, link: Link) -> Host {
-    let Host { disk, earlier, is_lost, is_leaving, is_journal_short, .. } = *host;
-    Host { disk, earlier, link, is_lost, is_leaving, is_journal_short, ..Host::default() }
+    let Host { disk, earlier, is_lost, is_leaving, may_lack_intent, .. } = *host;
+    Host { disk, earlier, link, is_lost, is_leaving, may_lack_intent, ..Host::default() }
 }
 
 /// The activity of a host's copy after it was out of touch.
@@ -97,7 +97,7 @@ fn disks(world: &World, id: u16, next: &mut Vec<World>) {
     fail(Host { disk: Disk::default(), ..stopped(host, Link::Destroyed) });
     if host.link == Link::Down {
         for entry in [None, host.earlier, host.disk.entry] {
-            fail(Host { disk: Disk { entry, ..Disk::default() }, is_journal_short: true, ..*host });
+            fail(Host { disk: Disk { entry, ..Disk::default() }, may_lack_intent: true, ..*host });
         }
     }
 }

@@ -56,10 +56,10 @@ enum Link {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Disk {
     entry: Option<Hold>,
-    /// The message is in the record of ended ones.
+    /// The message has a tombstone.
     has_ended: bool,
-    /// It is in the journal of deliveries.
-    in_journal: bool,
+    /// It is in the log of delivery intents.
+    has_intent: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -73,12 +73,12 @@ struct Host {
     is_leaving: bool,
     /// Of its copy; `None` if that is at rest.
     activity: Option<Activity>,
-    /// The ledger: the hosts that it believes to have a copy.
+    /// The hosts that it believes to have a copy.
     holders: [bool; 3],
     /// It has not asked the others since its start, or since a copy was missing.
     is_unchecked: bool,
     /// Its machine has restarted.
-    is_journal_short: bool,
+    may_lack_intent: bool,
     is_suspended: bool,
     /// `spool.isolation_wait` is over, and it has not returned.
     has_waited: bool,

@@ -143,7 +143,7 @@ impl Me<'_> {
 
     fn release_surplus(self, holder: u16) -> Option<World> {
         let is_other = |host: u16| host != holder && self.is_holder(host) && self.can_hold(host);
-        // The ledger is compared with a holder after its restart.
+        // The copies of a holder are listed after its restart.
         let has_other = HOSTS.into_iter().any(|host| is_other(host) && self.has_my_copy(host));
         (self.owns() && self.is_holder(holder) && has_other).then(|| {
             self.world.with(|w| {
@@ -161,7 +161,7 @@ impl Me<'_> {
         if host.is_sending {
             return Some(world.with(|w| {
                 let host = w.at(id);
-                (host.is_sending, host.disk.in_journal) = (false, false);
+                (host.is_sending, host.disk.has_intent) = (false, false);
                 (host.disk.entry, host.disk.has_ended) = (None, true);
             }));
         }
@@ -184,7 +184,7 @@ impl Me<'_> {
             for holder in informed.into_iter().filter(|_| !world.has(Bug::NotAnnounced)) {
                 w.at(holder).activity = Some(Activity::Active);
             }
-            (w.at(id).is_sending, w.at(id).disk.in_journal) = (true, true);
+            (w.at(id).is_sending, w.at(id).disk.has_intent) = (true, true);
             (w.deliveries, w.is_marked) = ((w.deliveries + 1).min(2), w.is_marked || is_late);
         }))
     }
@@ -208,7 +208,7 @@ impl Me<'_> {
         })
     }
 
-    /// Compare the ledger with a holder.
+    /// Anti-entropy: list the copies of a holder.
     fn list(self, holder: u16) -> Option<World> {
         let (world, id) = (self.world, self.id);
         if self.owns() || !self.has_my_copy(holder) {
@@ -297,8 +297,8 @@ impl Me<'_> {
         let activity = |holder: u16| self.world.host(holder).activity.unwrap_or(Activity::AtRest);
         let activity = holders.map(activity).max();
         let survivor = Survivor {
-            was_being_sent: host.disk.in_journal,
-            is_journal_short: host.is_journal_short,
+            was_being_sent: host.disk.has_intent,
+            may_lack_intent: host.may_lack_intent,
             disk_went_back: false,
             activity,
             lacks_results: false,
@@ -311,7 +311,7 @@ impl Me<'_> {
             let holders = HOSTS.map(|h| self.has_my_copy(h) && self.reached().any(|r| r == h));
             let host = w.at(id);
             (host.holders, host.is_unchecked) = (holders.map(|has| has && self.owns()), false);
-            (host.disk.in_journal, host.is_journal_short) = (false, false);
+            (host.disk.has_intent, host.may_lack_intent) = (false, false);
             host.is_suspended = !self.is_sole_owner();
         }))
     }

@@ -54,7 +54,7 @@ pub(crate) async fn write_tombstones(cx: &Arc<Context>, is_logged: bool) -> bool
     let cx = Arc::clone(cx);
     let written = spawn_blocking(move || cx.tombstones.write()).await;
     if let (Ok(Err(error)), true) = (&written, is_logged) {
-        tracing::warn!(%error, "cannot write the record of ended messages yet");
+        tracing::warn!(%error, "cannot write the tombstones of ended messages yet");
     }
     matches!(written, Ok(Ok(())))
 }

@@ -168,7 +168,7 @@ async fn mark_survivors(cx: &Arc<Context>, queue: &QueueManager) -> Vec<EntryId>
     ids.retain(|id| !ended.contains(id) && cx.owner(|owner| owner.suspect(*id)).is_some());
     let cause = move |message: &Message| {
         let mut survivor = context.owner(|owner| owner.suspect(message.id))?;
-        survivor.is_journal_short &= !context.previous.was_unreachable(message);
+        survivor.may_lack_intent &= !context.previous.was_unreachable(message);
         evidence::doubt(survivor)
     };
     bulk::mark(cx, queue, &ids, cause).await

@@ -13,6 +13,7 @@ use mxfleet_delivery::worker::DeliveryPermit;
 use mxfleet_spool::EntryId;
 
 use super::Owner;
+use super::peer::Peer;
 use crate::copies::protocol::{self, Contact, Duty};
 
 /// How long a delivery waits for a holder; if that does not answer, later ones do not wait. A host
@@ -75,9 +76,11 @@ impl Owner {
             return step;
         }
         let is_unanswered = self.peers.values().any(|peer| peer.unannounced.contains(&id));
+        let is_unconfirmed =
+            self.peers.values().any(|peer| peer.unconfirmed.contains(&id)) && self.lacks_holder(id);
         let mut may_be_lost = false;
         // The holders of an older message may be unknown.
-        if is_unanswered || self.previous.is_older(id) {
+        if is_unanswered || is_unconfirmed || self.previous.is_older(id) {
             let Standing { is_current, is_sole_owner } = standing();
             if self.isolation.is_cut_off && is_current {
                 self.wake.anti_entropy = true; // it is back, but has not asked the others yet
@@ -90,16 +93,30 @@ impl Owner {
             return Step::Done(DeliveryPermit::Wait);
         }
         self.destinations.sending(to, now);
-        let is_unknown = || self.peers.values().all(|it| it.is_silent || !it.held.contains(&id));
-        if is_unanswered && !may_be_lost && may_copy && is_unknown() {
+        if is_unanswered && !may_be_lost && may_copy && self.lacks_holder(id) {
             Step::Copy
         } else if self.destinations.is_recorded(to) {
             Step::Checkpoint
-        } else if may_be_lost && self.isolation.marked.as_mut().is_some_and(|all| all.insert(id)) {
+        } else if may_be_lost && self.take_mark(id) {
             Step::Done(DeliveryPermit::Mark(DuplicateCause::HostUnreachable))
         } else {
             Step::Done(DeliveryPermit::Send)
         }
+    }
+
+    /// Whether no host that answers has a copy of a message.
+    fn lacks_holder(&self, id: EntryId) -> bool {
+        self.peers.values().all(|peer| peer.is_silent || !peer.held.contains(&id))
+    }
+
+    /// Whether a message is sent although another host may take it over without its intent. This is
+    /// true once for each message.
+    fn take_mark(&mut self, id: EntryId) -> bool {
+        let mut is_due = self.isolation.marked.as_mut().is_some_and(|all| all.insert(id));
+        for peer in self.peers.values_mut() {
+            is_due |= peer.unconfirmed.remove(&id);
+        }
+        is_due
     }
 
     /// `None` if each holder has the intent, or does not answer.
@@ -112,8 +129,11 @@ impl Owner {
             return Some(Step::Await);
         }
         self.activate(id, now);
-        let mut is_awaited = false;
-        for peer in self.peers.values_mut().filter(|peer| peer.unannounced.contains(&id)) {
+        let (mut is_awaited, lacks_holder) = (false, self.lacks_holder(id));
+        let lacks_intent = |peer: &&mut Peer| {
+            peer.unannounced.contains(&id) || lacks_holder && peer.unconfirmed.contains(&id)
+        };
+        for peer in self.peers.values_mut().filter(lacks_intent) {
             peer.is_silent |= is_late;
             is_awaited |= !peer.is_silent;
         }

@@ -78,7 +78,7 @@ impl Owner {
         }
         let peer = self.peers.entry(holder).or_default();
         self.wake.reporter |= peer.held.is_empty();
-        peer.released.remove(&id);
+        peer.forget_release(id);
         peer.held.insert(id);
         if !is_active && self.active.contains_key(&id) {
             peer.unannounced.insert(id);
@@ -87,10 +87,12 @@ impl Owner {
 
     /// A host has not confirmed a copy, and should delete it. A copy that it had before stays: it
     /// may be the only one, or have been taken over, so deliveries must wait for that host.
-    pub(crate) fn copy_unconfirmed(&mut self, holder: HostId, id: EntryId) {
+    pub(crate) fn copy_unconfirmed(&mut self, holder: HostId, id: EntryId, is_active: bool) {
         let peer = self.peer(holder);
         if !peer.held.contains(&id) {
+            let may_be_at_rest = !is_active || peer.unconfirmed.contains(&id);
             peer.release(id, Release::Surplus);
+            peer.unconfirmed.extend(may_be_at_rest.then_some(id));
         }
         self.list_again(holder);
     }

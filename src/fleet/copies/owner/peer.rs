@@ -21,6 +21,8 @@ pub(super) struct Peer {
     pub(super) held: HashSet<EntryId>,
     /// Copies that it has yet to delete.
     pub(super) released: HashMap<EntryId, Release>,
+    /// Those of them that it may have stored as at rest, without a confirmation.
+    pub(super) unconfirmed: HashSet<EntryId>,
     /// Active messages whose delivery intent it lacks.
     pub(super) unannounced: HashSet<EntryId>,
     /// Waiting messages whose state it lacks.
@@ -41,6 +43,7 @@ pub(super) struct Peer {
 impl Peer {
     /// Returns whether it had a copy.
     pub(super) fn remove(&mut self, id: EntryId) -> bool {
+        self.unconfirmed.remove(&id);
         self.unannounced.remove(&id);
         self.outdated.remove(&id);
         self.unchanged.remove(&id);
@@ -57,7 +60,7 @@ impl Peer {
     /// It has deleted a copy for this reason.
     pub(super) fn confirm(&mut self, id: EntryId, why: Release) {
         match self.released.get(&id) {
-            Some(now) if *now == why => drop(self.released.remove(&id)),
+            Some(now) if *now == why => self.forget_release(id),
             // It has ended meanwhile, and the host lacks the tombstone.
             Some(_) => {}
             // A copy was stored there meanwhile, perhaps after this release: repeat it.
@@ -65,6 +68,11 @@ impl Peer {
             // It was copied there again meanwhile, and that copy may be deleted, too.
             None => drop(self.remove(id)),
         }
+    }
+
+    pub(super) fn forget_release(&mut self, id: EntryId) {
+        self.released.remove(&id);
+        self.unconfirmed.remove(&id);
     }
 
     pub(super) fn may_hold(&self, id: EntryId) -> bool {

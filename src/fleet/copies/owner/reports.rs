@@ -127,7 +127,7 @@ impl Owner {
             }
         }
         for id in departed {
-            self.peer(holder).released.remove(&id);
+            self.peer(holder).forget_release(id);
             self.list_again(holder); // its copy may be the only one now
         }
         releases
@@ -138,6 +138,7 @@ impl Owner {
         let peer = self.peer(holder);
         releases.surplus.iter().for_each(|id| peer.confirm(*id, Release::Surplus));
         releases.ended.iter().for_each(|id| peer.confirm(*id, Release::Ended));
+        self.wake.deliveries |= !releases.surplus.is_empty();
     }
 
     /// The next messages of which a host only needs to learn that they wait. Until then, a takeover

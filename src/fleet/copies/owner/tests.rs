@@ -59,7 +59,7 @@ fn a_tombstone_reaches_the_holder_or_else_a_witness() {
 #[test]
 fn a_copy_that_is_stored_during_its_release_counts_as_missing_or_is_released_again() {
     let mut owner = Owner::default();
-    owner.copy_unconfirmed(3, id(1));
+    owner.copy_unconfirmed(3, id(1), false);
     owner.ended(&[id(2)], HOSTS);
     let releases = owner.releases_for(3, |_| true);
     (1..=2).for_each(|micros| owner.copied(3, id(micros), false, Instant::now()));
@@ -133,7 +133,7 @@ fn a_holder_that_has_restarted_first_learns_which_copies_only_wait() {
 fn a_listing_is_repeated_if_a_copy_may_have_arrived_meanwhile() {
     let mut owner = Owner::default();
     assert!(owner.answered(2, 7, 0).is_some());
-    owner.copy_unconfirmed(2, id(1));
+    owner.copy_unconfirmed(2, id(1), false);
     owner.reconciled(2, 7);
     assert_eq!([7, 7, 8].map(|it| owner.answered(2, it, 0).is_some()), [true, false, true]);
 }
@@ -176,6 +176,20 @@ fn a_message_whose_copy_is_missing_waits_and_is_marked_if_a_host_cannot_be_asked
     assert_eq!(declare(&mut owner, 1, false), Step::Done(DeliveryPermit::Wait));
     owner.verified(&verdicts.cleared);
     assert_eq!(declare(&mut owner, 1, false), SEND);
+}
+
+#[test]
+fn a_host_that_is_cut_off_marks_a_message_whose_unconfirmed_copy_lacks_the_intent() {
+    let mut owner = owner();
+    owner.copy_unconfirmed(3, id(4), false);
+    owner.copy_unconfirmed(3, id(5), true);
+    let steps = [(5, false), (4, false), (4, true), (4, false)].map(|(micros, is_late)| {
+        let intent = Intent { id: id(micros), to: &"a.test".into(), is_late, may_copy: true };
+        let standing = || Standing { is_current: false, is_sole_owner: false };
+        owner.declare_intent(intent, standing, Instant::now())
+    });
+    let mark = Step::Done(DeliveryPermit::Mark(DuplicateCause::HostUnreachable));
+    assert_eq!(steps, [SEND, Step::Await, mark, SEND]);
 }
 
 #[test]

@@ -156,11 +156,11 @@ impl Context {
     ) -> Result<(), NotStored> {
         let (id, start) = (message.id, Instant::now());
         let limit = SLOW + timeout_of(message.bytes).saturating_sub(timeout_of(0));
-        let mut copy = Unconfirmed { cx: self, holder, id: Some(id) };
         let envelope = &message.envelope;
         let mut destinations = envelope.recipients.iter().map(|to| envelope.destination(to));
         let is_active = !message.held
             && self.owner(|owner| destinations.any(|to| owner.destinations.works(&to)));
+        let mut copy = Unconfirmed { cx: self, holder, id: Some(id), is_active };
         let stored = self.batcher.store_at(holder, message, !is_active, source).await;
         match &stored {
             Ok(()) => {
@@ -205,12 +205,13 @@ struct Unconfirmed<'a> {
     cx: &'a Context,
     holder: HostId,
     id: Option<EntryId>,
+    is_active: bool,
 }
 
 impl Drop for Unconfirmed<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.cx.owner(|owner| owner.copy_unconfirmed(self.holder, id));
+            self.cx.owner(|owner| owner.copy_unconfirmed(self.holder, id, self.is_active));
         }
     }
 }

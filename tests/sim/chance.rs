@@ -1,12 +1,29 @@
 //! The random choices of a run.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use mxfleet_spool::sim_fs::Random;
 use parking_lot::Mutex;
 
 static RANDOM: Mutex<Random> = Mutex::new(Random(0));
+
+pub(crate) static PROFILE: LazyLock<Profile> = LazyLock::new(|| {
+    one_of(&[Profile::Mixed, Profile::Mixed, Profile::Maintenance, Profile::Crashes])
+});
+
+/// What a run concentrates on. Faults that need several coincidences are too rare in an even mix
+/// (Groce et al., "Swarm Testing", 2012).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Profile {
+    /// All faults.
+    Mixed,
+    /// No host fails, and mail moves between hosts all the time.
+    Maintenance,
+    /// Processes end in quick succession, and servers greet late, so that attempts are under way.
+    Crashes,
+}
 
 pub(crate) fn seed(seed: u64) {
     *RANDOM.lock() = Random(seed);

@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
 use mxfleet_cluster::{HostCommand, HostState, State};
 use strum::{EnumIter, IntoEnumIterator as _};
 use tokio::time::{sleep, timeout};
 
-use crate::chance::{number, one_of, percent, wait};
-use crate::host::{Disk, Host};
+use crate::chance::{PROFILE, Profile, number, one_of, percent, wait};
+use crate::host::{Disk, HOSTS, Host};
 use crate::network::{Link, OUTSIDE, disturb};
 use crate::{fleet, history, oracle};
 
 /// A fleet that has recovered must have replaced all missing copies after this time.
 const REPAIR: Duration = Duration::from_secs(15);
+/// Without a transfer in this time, none is interrupted.
+const TRANSFER_WAIT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, EnumIter)]
 pub(crate) enum Fault {
@@ -22,6 +24,8 @@ pub(crate) enum Fault {
     PowerLoss,
     /// The next process ends within seconds, too.
     SecondRestart,
+    /// The next host that transfers a message restarts between the steps.
+    InterruptedTransfer,
     LostDisk,
     RevertedDisk,
     FullDisk,
@@ -41,7 +45,14 @@ pub(crate) enum Fault {
 impl Fault {
     /// Whether no host fails, so that it must cause no duplicate, not even a marked one.
     fn is_gentle(self) -> bool {
-        matches!(self, Self::Restart | Self::SlowDisk | Self::SlowNetwork | Self::Drain)
+        matches!(
+            self,
+            Self::Restart
+                | Self::InterruptedTransfer
+                | Self::SlowDisk
+                | Self::SlowNetwork
+                | Self::Drain
+        )
     }
 
     /// Whether the fleet loses a disk or a member. It survives only one of these at a time.
@@ -50,14 +61,28 @@ impl Fault {
     }
 }
 
+/// The faults of this run, the frequent ones several times.
+fn kinds() -> Vec<Fault> {
+    use Fault::*;
+    match *PROFILE {
+        Profile::Mixed => Fault::iter().collect(),
+        Profile::Maintenance => {
+            Fault::iter().filter(|one| one.is_gentle()).chain([InterruptedTransfer]).collect()
+        }
+        Profile::Crashes => {
+            [SecondRestart; 6].into_iter().chain([PowerLoss, RevertedDisk, SlowDisk]).collect()
+        }
+    }
+}
+
 pub(crate) async fn episodes() {
-    let is_gentle = percent(20);
+    history::note(None, format!("the profile is {:?}", *PROFILE));
     for episode in 0..one_of(&[1, 1, 2]) {
         if episode > 0 {
             sleep(REPAIR).await;
             oracle::expect_copies();
         }
-        let mut kinds = Vec::from_iter(Fault::iter().filter(|one| one.is_gentle() || !is_gentle));
+        let mut kinds = kinds();
         let draw = |_| {
             let fault = one_of(&kinds);
             kinds.retain(|other| !(fault.is_final() && other.is_final()));
@@ -68,8 +93,13 @@ pub(crate) async fn episodes() {
     }
 }
 
-async fn inject(fault: Fault, host: &'static Host) {
+async fn inject(fault: Fault, mut host: &'static Host) {
     wait(2000..20_000).await;
+    if fault == Fault::InterruptedTransfer {
+        let transfers = select_all(HOSTS.iter().map(|host| Box::pin(host.transfer.notified())));
+        let Ok(((), sender, _)) = timeout(TRANSFER_WAIT, transfers).await else { return };
+        host = &HOSTS[sender];
+    }
     if !fault.is_gentle() {
         oracle::allow_duplicates();
     }
@@ -78,7 +108,9 @@ async fn inject(fault: Fault, host: &'static Host) {
     let others = || host.others().into_iter().map(|other| other.ip);
     let held = |to| Link::Held(host.ip, to);
     match fault {
-        Fault::Restart | Fault::Crash | Fault::PowerLoss => restart(host, &[fault]).await,
+        Fault::Restart | Fault::InterruptedTransfer | Fault::Crash | Fault::PowerLoss => {
+            restart(host, &[fault]).await
+        }
         Fault::SecondRestart => {
             let ends = [Fault::Crash, Fault::PowerLoss, Fault::Restart];
             restart(host, &[one_of(&ends[..2]), one_of(&ends)]).await;
@@ -146,13 +178,15 @@ async fn stall(host: &Host) {
 async fn restart(host: &Host, ends: &[Fault]) {
     let _turn = host.power.lock().await;
     for end in ends {
-        a_bad_moment(host).await;
-        match end {
-            Fault::Restart => host.stop().await,
-            Fault::Crash => host.kill(),
-            _ => host.cut_power(),
+        if *end != Fault::InterruptedTransfer {
+            a_bad_moment(host).await;
         }
-        if *end == Fault::Restart || percent(30) {
+        match end {
+            Fault::Crash => host.kill(),
+            Fault::PowerLoss => host.cut_power(),
+            _ => host.stop().await,
+        }
+        if end.is_gentle() || percent(if *PROFILE == Profile::Crashes { 80 } else { 30 }) {
             wait(20..3000).await
         } else {
             a_while().await

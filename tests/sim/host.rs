@@ -31,6 +31,8 @@ pub(crate) struct Host {
     pub(crate) power: tokio::sync::Mutex<()>,
     /// It has just accepted, received, marked or delivered a message: a bad moment for a fault.
     pub(crate) activity: Notify,
+    /// It has just begun to transfer a message.
+    pub(crate) transfer: Notify,
 }
 
 #[derive(Default)]
@@ -84,13 +86,14 @@ impl Disk {
 
 impl Host {
     fn new(number: u8) -> Self {
-        let (state, power, activity) = Default::default();
+        let (state, power, activity, transfer) = Default::default();
         Self {
             name: format!("mx{number}"),
             ip: [192, 168, 0, number].into(),
             state,
             power,
             activity,
+            transfer,
         }
     }
 

@@ -16,6 +16,8 @@ use crate::servers::{Server, UNKNOWN};
 
 /// A delivery that has begun goes on if its message is put on hold. It takes at most this long.
 const DELIVERY_MAX: Duration = Duration::from_secs(40);
+/// How the delivery log begins the text of a transfer.
+pub(crate) const MOVED: &str = "moved to";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -156,7 +158,7 @@ pub(crate) fn logged(attempt: &Attempt<'_>) {
         Some(DuplicateCause::DiskRollback) => reach(Situation::MarkedAfterRollback),
         Some(DuplicateCause::HostUnreachable) => reach(Situation::MarkedInIsolation),
         Some(DuplicateCause::Takeover) => reach(Situation::MarkedAfterTakeover),
-        None if reply.starts_with("moved to") => reach(Situation::MovedToAnotherHost),
+        None if reply.starts_with(MOVED) => reach(Situation::MovedToAnotherHost),
         None => {}
     }
     let is_true = match status {

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::chance::{one_of, percent, wait};
-use crate::host::Host;
+use crate::chance::{PROFILE, Profile, one_of, percent, wait};
+use crate::host::{HOSTS, Host};
 use crate::network::OUTSIDE;
 use crate::{history, oracle};
 
@@ -21,8 +21,8 @@ pub(crate) static SERVERS: LazyLock<[Server; 3]> = LazyLock::new(|| {
         customer,
         address: (OUTSIDE, port).into(),
         condition: Mutex::new(Condition::Working),
-        refusal: (customer == "cedar" && percent(25))
-            .then(|| (Host::any(), one_of(&[Stage::Connect, Stage::Greeting, Stage::Rcpt]))),
+        refused: if customer == "cedar" { draw_refused() } else { Vec::new() },
+        refuses_at: one_of(&[Stage::Connect, Stage::Greeting, Stage::Rcpt]),
     })
 });
 
@@ -30,8 +30,9 @@ pub(crate) struct Server {
     pub(crate) customer: &'static str,
     pub(crate) address: SocketAddr,
     condition: Mutex<Condition>,
-    /// A host that it refuses for the whole run. Other hosts must deliver its mail.
-    refusal: Option<(&'static Host, Stage)>,
+    /// The hosts that it refuses for the whole run. Others must deliver their mail.
+    refused: Vec<&'static Host>,
+    refuses_at: Stage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,10 +57,17 @@ enum Condition {
     Hangs(Stage),
 }
 
+/// If a host and its holder are refused, mail moves to a third host, and leaves a copy behind.
+fn draw_refused() -> Vec<&'static Host> {
+    let count = if *PROFILE == Profile::Maintenance { 2 } else { usize::from(percent(20)) };
+    let first = Host::any().ip;
+    HOSTS.iter().cycle().skip_while(|host| host.ip != first).take(count).collect()
+}
+
 pub(crate) async fn start() -> io::Result<()> {
     for server in SERVERS.iter() {
-        if let Some((host, stage)) = server.refusal {
-            host.note(&format!("is refused by {} at {stage:?}", server.customer));
+        for host in &server.refused {
+            host.note(&format!("is refused by {} at {:?}", server.customer, server.refuses_at));
         }
         let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, server.address.port())).await?;
         tokio::spawn(async move {
@@ -113,7 +121,7 @@ impl Server {
     }
 
     fn refuses(&self, host: &Host, stage: Stage) -> bool {
-        self.refusal.is_some_and(|(refused, at)| refused.ip == host.ip && at == stage)
+        stage == self.refuses_at && self.refused.iter().any(|refused| refused.ip == host.ip)
     }
 }
 
@@ -125,6 +133,9 @@ struct Session {
 
 impl Session {
     async fn run(mut self) -> io::Result<()> {
+        if *PROFILE == Profile::Crashes {
+            wait(0..2000).await;
+        }
         if !self.reply(Stage::Greeting, "220 mail.test ESMTP", || ()).await? {
             return Ok(());
         }

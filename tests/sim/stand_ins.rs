@@ -39,6 +39,8 @@ impl Observer for Log {
         oracle::logged(attempt);
         if attempt.status != Status::Deferred || attempt.duplicate.is_some() {
             self.0.activity.notify_waiters();
+        } else if attempt.reply.starts_with(oracle::MOVED) {
+            self.0.transfer.notify_waiters();
         }
     }
 

@@ -47,6 +47,9 @@ pub(crate) async fn resolve_orphans(
         return Err(why.clone());
     }
     holds.retain(|(id, hold)| !hold.is_some_and(Hold::is_ours) && !cx.spool.owns(*id));
+    if holds.len() < ids.len() {
+        cx.owner(|owner| owner.list_again(holder)); // a transfer has brought them meanwhile
+    }
     let decide = |(id, hold)| (id, evidence::of_this_host(findings.of(id), holder, hold));
     let Plan { release, assign, deliver, mark } =
         Plan::new(holds.into_iter().map(decide), !findings.missing.is_empty());

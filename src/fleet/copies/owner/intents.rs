@@ -59,8 +59,10 @@ pub(super) struct Isolation {
     pub(super) is_cut_off: bool,
     /// How long it has been running without contact.
     waited: Duration,
-    /// Set after `spool.isolation_wait`: the messages that were marked since.
-    marked: Option<HashSet<EntryId>>,
+    /// That is longer than `spool.isolation_wait`.
+    is_over: bool,
+    /// The deliveries that were marked meanwhile. A mark is for the recipients at one destination.
+    marked: HashSet<(EntryId, Destination)>,
 }
 
 impl Owner {
@@ -89,15 +91,16 @@ impl Owner {
             may_be_lost = !is_sole_owner;
         }
         // A holder that is down does not stop mail, unless this host may be lost.
-        if is_unanswered && may_be_lost && self.isolation.marked.is_none() {
+        if is_unanswered && may_be_lost && !self.isolation.is_over {
             return Step::Done(DeliveryPermit::Wait);
         }
         self.destinations.sending(to, now);
+        let needs_mark = may_be_lost && (self.isolation.is_over || is_unconfirmed);
         if is_unanswered && !may_be_lost && may_copy && self.lacks_holder(id) {
             Step::Copy
         } else if self.destinations.is_recorded(to) {
             Step::Checkpoint
-        } else if may_be_lost && self.take_mark(id) {
+        } else if needs_mark && self.isolation.marked.insert((id, to.clone())) {
             Step::Done(DeliveryPermit::Mark(DuplicateCause::HostUnreachable))
         } else {
             Step::Done(DeliveryPermit::Send)
@@ -107,16 +110,6 @@ impl Owner {
     /// Whether no host that answers has a copy of a message.
     fn lacks_holder(&self, id: EntryId) -> bool {
         self.peers.values().all(|peer| peer.is_silent || !peer.held.contains(&id))
-    }
-
-    /// Whether a message is sent although another host may take it over without its intent. This is
-    /// true once for each message.
-    fn take_mark(&mut self, id: EntryId) -> bool {
-        let mut is_due = self.isolation.marked.as_mut().is_some_and(|all| all.insert(id));
-        for peer in self.peers.values_mut() {
-            is_due |= peer.unconfirmed.remove(&id);
-        }
-        is_due
     }
 
     /// `None` if each holder has the intent, or does not answer.
@@ -163,13 +156,12 @@ impl Owner {
     /// What to do with the messages that have a copy, and whether `spool.isolation_wait` is over.
     /// `contact` gets the time that this host has waited.
     pub(crate) fn assess(&mut self, contact: impl FnOnce(Duration) -> Contact) -> (Duty, bool) {
-        let Isolation { waited, marked, .. } = &mut self.isolation;
+        let Isolation { waited, is_over, marked, .. } = &mut self.isolation;
         let contact = contact(*waited);
-        let is_late = *waited >= contact.isolation_wait;
-        *marked = is_late.then(|| marked.take().unwrap_or_default());
+        *is_over = *waited >= contact.isolation_wait;
         if contact.is_current && contact.loss.is_none() {
-            *waited = Duration::ZERO;
+            (*waited, *marked) = Default::default();
         }
-        (protocol::duty(contact), is_late)
+        (protocol::duty(contact), *is_over)
     }
 }

@@ -183,13 +183,15 @@ fn a_host_that_is_cut_off_marks_a_message_whose_unconfirmed_copy_lacks_the_inten
     let mut owner = owner();
     owner.copy_unconfirmed(3, id(4), false);
     owner.copy_unconfirmed(3, id(5), true);
-    let steps = [(5, false), (4, false), (4, true), (4, false)].map(|(micros, is_late)| {
-        let intent = Intent { id: id(micros), to: &"a.test".into(), is_late, may_copy: true };
+    let intents =
+        [(5, "a", false), (4, "a", false), (4, "a", true), (4, "a", false), (4, "b", false)];
+    let steps = intents.map(|(micros, to, is_late)| {
+        let intent = Intent { id: id(micros), to: &to.into(), is_late, may_copy: true };
         let standing = || Standing { is_current: false, is_sole_owner: false };
         owner.declare_intent(intent, standing, Instant::now())
     });
-    let mark = Step::Done(DeliveryPermit::Mark(DuplicateCause::HostUnreachable));
-    assert_eq!(steps, [SEND, Step::Await, mark, SEND]);
+    let mark = || Step::Done(DeliveryPermit::Mark(DuplicateCause::HostUnreachable));
+    assert_eq!(steps, [SEND, Step::Await, mark(), SEND, mark()]);
 }
 
 #[test]

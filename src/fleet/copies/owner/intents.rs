@@ -84,7 +84,9 @@ impl Owner {
         // The holders of an older message may be unknown.
         if is_unanswered || is_unconfirmed || self.previous.is_older(id) {
             let Standing { is_current, is_sole_owner } = standing();
-            if self.isolation.is_cut_off && is_current {
+            if is_current
+                && (self.isolation.is_cut_off || !is_sole_owner && !self.isolation.is_over)
+            {
                 self.wake.anti_entropy = true; // it is back, but has not asked the others yet
                 return Step::Done(DeliveryPermit::Wait);
             }

@@ -195,6 +195,18 @@ fn a_host_that_is_cut_off_marks_a_message_whose_unconfirmed_copy_lacks_the_inten
 }
 
 #[test]
+fn a_host_that_is_declared_lost_during_its_start_delivers_only_new_mail() {
+    let mut owner = Owner::new(Previous { gap_us: 2..3, ..Previous::default() }.into());
+    owner.checked(&[], Vec::new());
+    let steps = [1, 3].map(|micros| {
+        let intent = Intent { id: id(micros), to: &"a".into(), is_late: false, may_copy: true };
+        let standing = || Standing { is_current: true, is_sole_owner: false };
+        owner.declare_intent(intent, standing, Instant::now())
+    });
+    assert_eq!(steps, [Step::Done(DeliveryPermit::Wait), SEND]);
+}
+
+#[test]
 fn a_destination_works_from_a_message_until_no_server_accepts_a_connection() {
     let (mut owner, to, now) = (owner(), &"a.test".into(), Instant::now());
     owner.destinations.sending(to, now);

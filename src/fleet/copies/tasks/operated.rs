@@ -39,7 +39,9 @@ impl Copies {
             released: with(Some(Hold::No)).collect(),
             ended: ended.into_iter().collect(),
         };
-        let may_have = |host, id| cx.owner(|owner| owner.may_hold(host, id));
+        // A host that has taken a message over confirms its release, too.
+        let may_be_lost = !cx.is_sole_owner();
+        let may_have = |host, id| may_be_lost || cx.owner(|owner| owner.may_hold(host, id));
         let mut hosts = cx.others();
         hosts.retain(|host| !silent.contains(host) && ids.iter().any(|id| may_have(*host, *id)));
         let inform = async |host| {

@@ -14,7 +14,7 @@ use super::placement::Candidate;
 use crate::copies::messages::IDS_MAX;
 
 /// A message counts as active until it was not delivered for this long. By then the spool has
-/// recorded the results.
+/// usually synced the results.
 pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(1);
 /// Waiting messages in one report. Each must be read.
 const STATES_MAX: usize = 200;

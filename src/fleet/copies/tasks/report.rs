@@ -184,6 +184,11 @@ impl Reporter<'_> {
         }
         let mut ids = cx.owner(|owner| owner.take_outdated(holder));
         ids.retain(|id| cx.spool.owns(*id));
+        // A slow disk may not have the results yet. Those of one that fails are reported later.
+        if !ids.is_empty() && cx.flush().await.is_err() {
+            cx.owner(|owner| owner.outdate(&ids));
+            return Ok(());
+        }
         let mut all = bulk::states(&cx.spool, ids.clone()).await;
         while !all.is_empty() {
             let messages = first_part(&mut all, IDS_MAX, |message| message.states.len());

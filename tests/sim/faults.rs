@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::chance::{PROFILE, Profile, number, one_of, percent, wait};
 use crate::host::{Disk, HOSTS, Host};
 use crate::network::{Link, OUTSIDE, disturb};
-use crate::{fleet, history, oracle};
+use crate::{fleet, history, network, oracle};
 
 /// A fleet that has recovered must have replaced all missing copies after this time.
 const REPAIR: Duration = Duration::from_secs(15);
@@ -196,10 +196,17 @@ async fn restart(host: &Host, ends: &[Fault]) {
     }
 }
 
-async fn revert(host: &Host) {
-    let _turn = host.power.lock().await;
+async fn revert(host: &'static Host) {
+    let turn = host.power.lock().await;
     let (snapshot, taken) = (host.disk().snapshot(), history::now());
     host.note("has a snapshot taken of its disk");
+    let queued = oracle::stored_on(&snapshot);
+    let watch = tokio::spawn(async move {
+        while network::is_intact() && host.others().iter().all(|other| other.is_healthy()) {
+            wait(10..11).await;
+        }
+        oracle::lose_evidence(&queued);
+    });
     wait(100..15_000).await;
     host.cut_power();
     host.note("is reverted to that snapshot");
@@ -207,6 +214,11 @@ async fn revert(host: &Host) {
     host.state.lock().disk = snapshot;
     a_while().await;
     host.start();
+    drop(turn);
+    while !host.node().is_some_and(|node| node.copies.is_settled()) {
+        wait(100..200).await;
+    }
+    watch.abort();
 }
 
 async fn replace(host: &'static Host, fault: Fault) {

@@ -122,6 +122,12 @@ impl Host {
         self.state.lock().node.upgrade()
     }
 
+    /// Whether it answers calls in time.
+    pub(crate) fn is_healthy(&self) -> bool {
+        let HostState { node, stop, stalls, disk_delay_ms, .. } = &*self.state.lock();
+        node.strong_count() > 0 && !stop.is_cancelled() && *stalls == 0 && *disk_delay_ms < 1000
+    }
+
     /// Do work in its process; `None` if that does not run, or ends meanwhile.
     pub(crate) async fn run<F>(&self, work: impl FnOnce(Arc<Node>) -> F) -> Option<F::Output>
     where

@@ -48,6 +48,10 @@ pub(crate) async fn disturb(links: Vec<Link>, end: impl Future<Output = ()>) {
     apply();
 }
 
+pub(crate) fn is_intact() -> bool {
+    FAULTS.lock().is_empty()
+}
+
 fn apply() {
     for host in HOSTS.iter() {
         turmoil::release(host.ip, OUTSIDE);

@@ -11,7 +11,7 @@ use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
 use crate::history::{Situation, fail, note, now, reach};
-use crate::host::{HOSTS, Host};
+use crate::host::{Disk, HOSTS, Host};
 use crate::servers::{Server, UNKNOWN};
 
 /// A delivery that has begun goes on if its message is put on hold. It takes at most this long.
@@ -37,6 +37,8 @@ struct Mail {
     may_be_lost: bool,
     /// A disk with its copy was lost before its client got the reply.
     has_lost_copy: bool,
+    /// See [`lose_evidence`].
+    lacks_evidence: bool,
     /// What operators have asked for, and when the command succeeded without a warning.
     orders: Vec<(Order, Option<Duration>)>,
 }
@@ -92,6 +94,7 @@ pub(crate) fn submitted(host: &Host, id: EntryId, recipients: &[String]) -> usiz
         is_exposed: false,
         may_be_lost: false,
         has_lost_copy: false,
+        lacks_evidence: false,
         orders: Vec::new(),
     });
     all.len() - 1
@@ -139,7 +142,7 @@ pub(crate) fn delivered(number: usize, to: &str, received: &str, (host, server):
         Some((Order::Delete, Some(_))) => true,
         Some((Order::Release, _) | (_, None)) | None => false,
     };
-    if is_forbidden && recipient.marks.is_empty() && !mail.may_be_lost {
+    if is_forbidden && recipient.marks.is_empty() && !mail.may_be_lost && !mail.lacks_evidence {
         fail(Some(number), "it is delivered against the order of an operator");
     }
 }
@@ -222,6 +225,18 @@ pub(crate) fn revert(host: &Host, snapshot: Duration) {
     }
 }
 
+/// The numbers of the messages on a disk.
+pub(crate) fn stored_on(disk: &Disk) -> Vec<usize> {
+    let all = 0..ORACLE.lock().mail.len();
+    all.filter(|number| disk.files.is_durable(last_line(*number).as_bytes())).collect()
+}
+
+/// These messages are in a snapshot, and another host fails before the reverted one has asked it.
+/// As documented, they may then be delivered again without a mark.
+pub(crate) fn lose_evidence(numbers: &[usize]) {
+    numbers.iter().for_each(|number| ORACLE.lock().mail[*number].lacks_evidence = true);
+}
+
 /// Whether a server has failed to confirm a message twice, after which its retries are far apart.
 pub(crate) fn is_backing_off(id: EntryId) -> bool {
     let number = number_with(id);
@@ -243,7 +258,7 @@ pub(crate) fn check_all() {
             let unconfirmed = marks.iter().filter(|cause| **cause == DuplicateCause::Unconfirmed);
             if outcome.is_none() && mail.is_acknowledged && !mail.may_be_lost {
                 fail(Some(number), format!("it is lost: no host has an outcome for {to}"));
-            } else if *deliveries > 1 + marks.len() {
+            } else if *deliveries > 1 + marks.len() + usize::from(mail.lacks_evidence) {
                 fail(Some(number), format!("a duplicate has no mark, for {to}"));
             } else if *deliveries > 1 + unconfirmed.count() && !oracle.has_host_failed {
                 fail(

@@ -82,6 +82,10 @@ async fn script() -> turmoil::Result {
     }
     servers::repair();
     history::note(None, "all faults have ended");
+    tokio::spawn(async {
+        sleep(HEALING_MAX / 3).await;
+        traffic::send_through_all();
+    });
     let heal = async {
         while !traffic::release_all().await {
             sleep(Duration::from_secs(1)).await;

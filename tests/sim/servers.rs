@@ -31,7 +31,7 @@ pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     condition: Mutex<Condition>,
     /// The hosts that it refuses for the whole run. Others must deliver their mail.
-    refused: Vec<&'static Host>,
+    pub(crate) refused: Vec<&'static Host>,
     refuses_at: Stage,
 }
 

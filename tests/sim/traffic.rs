@@ -24,22 +24,35 @@ pub(crate) async fn send() {
         let host = Host::any();
         let Some(node) = host.node() else { continue };
         for _ in 0..one_of(&[1, 1, 1, 4]) {
-            node.tasks.spawn_on(session(host, Arc::clone(&node)), &node.runtime);
+            let recipients = (0..one_of(&[1, 1, 2, 3])).map(recipient).collect();
+            node.tasks.spawn_on(session(host, Arc::clone(&node), recipients), &node.runtime);
+        }
+    }
+}
+
+fn recipient(at: usize) -> String {
+    let local = if percent(5) { UNKNOWN } else { "user" };
+    format!("{local}{at}@{}", one_of(&SERVERS.each_ref()).domain())
+}
+
+/// Send a message through each host to a server that refuses some of them. Without new mail, a host
+/// may report an old failure of that server for longer than a run lasts, and no mail moves to it.
+pub(crate) fn send_through_all() {
+    for server in SERVERS.iter().filter(|server| !server.refused.is_empty()) {
+        for (host, node) in HOSTS.iter().filter_map(|host| Some((host, host.node()?))) {
+            let recipients = vec![format!("user0@{}", server.domain())];
+            node.tasks.spawn_on(session(host, Arc::clone(&node), recipients), &node.runtime);
         }
     }
 }
 
 /// What `src/inbound` does with a message that it accepts.
-async fn session(host: &'static Host, node: Arc<Node>) {
+async fn session(host: &'static Host, node: Arc<Node>, recipients: Vec<String>) {
     if !node.is_serving() || node.stop.is_cancelled() {
         return;
     }
     let Ok(mut draft) = node.spool.begin(0) else { return };
-    let address = |at| {
-        let local = if percent(5) { UNKNOWN } else { "user" };
-        format!("{local}{at}@{}", one_of(&SERVERS.each_ref()).domain())
-    };
-    let recipients: Vec<String> = (0..one_of(&[1, 1, 2, 3])).map(address).collect();
+
     let number = oracle::submitted(host, draft.id(), &recipients);
     let mut envelope = envelope(&Vec::from_iter(recipients.iter().map(String::as_str)))
         .with_owners(&node.cluster.view(), None);

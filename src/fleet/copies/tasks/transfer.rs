@@ -182,6 +182,7 @@ impl<'a> Transfer<'a> {
         cx.flush().await?;
         if !is_complete || !missing.is_empty() {
             cx.holder(Holder::request_listing); // it finds out what has happened to them
+            cx.owner(|this| this.list_again(owner)); // it may still have them as copies
         }
         Ok(())
     }

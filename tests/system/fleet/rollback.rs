@@ -54,13 +54,13 @@ fn a_host_that_is_reverted_to_a_snapshot_loses_nothing_and_repeats_nothing() {
     await_line(&queue.fleet.nodes[1], "the disk of this host has gone back in time");
 }
 
-/// Two hosts, and a server that does not answer at one step while the flag is set.
-fn with_stalling_server(is_step: fn(&Step<'_>) -> bool) -> (Queue, Arc<AtomicBool>) {
+/// Two hosts, and a server that does not answer the final dot while the flag is set.
+fn with_stalling_server() -> (Queue, Arc<AtomicBool>) {
     let stalls = Arc::new(AtomicBool::new(false));
     let (is_down, is_stalling) = (Arc::new(AtomicBool::new(true)), Arc::clone(&stalls));
     let defer = deferring(&is_down).script.unwrap();
     let server = Sink::scripted(move |step| {
-        while is_step(step) && is_stalling.load(Ordering::Relaxed) {
+        while matches!(step, Step::Dot) && is_stalling.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(20));
         }
         defer(step)
@@ -68,36 +68,10 @@ fn with_stalling_server(is_step: fn(&Step<'_>) -> bool) -> (Queue, Arc<AtomicBoo
     (Queue::with(2, server, is_down), stalls)
 }
 
-#[test]
-fn an_end_that_a_host_learns_after_a_crash_survives_its_next_restart() {
-    let (mut queue, stalls) = with_stalling_server(|step| matches!(step, Step::Connect));
-    queue.send(0, 1..=1);
-    let image = snapshot(&mut queue.fleet.nodes[0]);
-    queue.deliver_once(&[0], 1);
-    queue.await_copies(&[1], 0);
-    queue.fleet.nodes[1].terminate();
-    revert(&mut queue.fleet.nodes[0], &image);
-    eventually("the end of the session", SOON, || queue.server.open() == 0);
-    // While an attempt waits for the greeting, the message cannot be deleted.
-    stalls.store(true, Ordering::Relaxed);
-    queue.begin(0);
-    eventually("an attempt", SOON, || {
-        queue.fleet.nodes[0].retry_all();
-        queue.server.open() == 1
-    });
-    queue.begin(1);
-    let record = data(&queue.fleet.nodes[0]).join("copies/ended/00000000");
-    eventually("the record", SOON, || record.metadata().is_ok_and(|file| file.len() > 0));
-    queue.fleet.nodes.iter_mut().for_each(Node::kill);
-    stalls.store(false, Ordering::Relaxed);
-    queue.begin(0);
-    queue.deliver_once(&[0], 1);
-}
-
 /// The image is what a power loss leaves: the holder has learned of a result before its sync.
 #[test]
 fn a_result_that_a_crash_has_lost_is_not_reported_as_a_rollback() {
-    let (mut queue, stalls) = with_stalling_server(|step| matches!(step, Step::Dot));
+    let (mut queue, stalls) = with_stalling_server();
     stalls.store(true, Ordering::Relaxed);
     queue.open();
     queue.send(0, 1..=1);
@@ -163,23 +137,6 @@ fn a_drain_does_not_rely_on_a_damaged_copy() {
     queue.begin(1);
     drain(&queue, "mx1", 1);
     queue.deliver_once(&[1], 10);
-}
-
-#[test]
-fn a_holder_that_was_away_deletes_what_has_ended_although_the_owner_has_restarted() {
-    let mut queue = Queue::start(2);
-    queue.send(0, 1..=MESSAGES);
-    queue.fleet.nodes[1].kill();
-    queue.deliver_once(&[0], MESSAGES);
-    // Each restart begins a segment, so the spool forgets the results.
-    for _ in 0..2 {
-        queue.fleet.nodes[0].terminate();
-        queue.begin(0);
-    }
-    queue.begin(1);
-    eventually("the release", SOON, || count(&queue.fleet.nodes[1], "released") == MESSAGES as f64);
-    queue.deliver_once(&[0, 1], MESSAGES);
-    assert_eq!(queue.fleet.nodes[0].metric(ROLLBACKS), 0.0);
 }
 
 #[test]

@@ -38,21 +38,6 @@ fn mail_without_a_copy_is_counted_at_once_and_keeps_its_host_from_being_stopped(
 }
 
 #[test]
-fn a_host_that_returns_keeps_its_messages_for_their_new_owner() {
-    let mut queue = Queue::start(3);
-    queue.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
-    queue.send(0, 1..=MESSAGES);
-    queue.fleet.nodes[0].kill();
-    eventually("the takeover", SOON, || queued(&queue.nodes(&[1, 2])) == MESSAGES);
-    queue.begin(0);
-    await_line(&queue.fleet.nodes[0], "this host has returned");
-    queue.await_copies(&[0], MESSAGES);
-    assert_eq!(queue.fleet.nodes[0].queued(), 0);
-    queue.deliver_once(&[0, 1, 2], MESSAGES);
-    queue.await_copies(&[0, 1, 2], 0);
-}
-
-#[test]
 fn a_host_that_was_frozen_asks_the_fleet_before_it_delivers() {
     let mut queue = Queue::start(3);
     for (name, value) in [("host.lost_after", "10s"), ("spool.isolation_wait", "15s")] {

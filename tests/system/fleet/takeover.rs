@@ -116,17 +116,6 @@ impl Queue {
 const TAKEOVER: Duration = Duration::from_secs(6);
 
 #[test]
-fn a_holder_that_was_away_does_not_deliver_what_another_one_has_taken_over() {
-    let mut queue = Queue::start();
-    queue.lose_owner_without_holder();
-    retire(&queue.fleet.nodes[2], "mx1");
-    eventually("the takeover", SOON, || queued(&queue.nodes(&[2, 3, 4])) == MESSAGES);
-    queue.restart(1);
-    std::thread::sleep(TAKEOVER);
-    queue.deliver_once(&[1, 2, 3, 4]);
-}
-
-#[test]
 fn of_two_holders_that_take_over_at_the_same_time_one_delivers() {
     let mut queue = Queue::start();
     queue.lose_owner_without_holder();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write as _};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::Write as _;
 use std::time::Duration;
 
 use mxfleet_cluster::simulation::machine;
@@ -94,7 +95,7 @@ pub(crate) fn note(message: Option<usize>, text: impl Display) {
     let event = Event { at: now(), message, text };
     let mut history = HISTORY.lock();
     if history.is_printed {
-        println!("{event}");
+        print(&event);
     }
     history.events.push(event);
 }
@@ -113,9 +114,21 @@ pub(crate) fn fail(message: Option<usize>, why: impl Display) -> ! {
     let history = HISTORY.lock();
     for event in history.events.iter().filter(|_| !history.is_printed) {
         if event.message.is_none() || event.message == message {
-            println!("{event}");
+            print(event);
         }
     }
+    exit()
+}
+
+/// Print a line, or end the run if nobody reads it. `println!` would panic, and the report of the
+/// panic would wait for the lock of the history.
+fn print(line: impl Display) {
+    if writeln!(std::io::stdout(), "{line}").is_err() {
+        exit();
+    }
+}
+
+fn exit() -> ! {
     crate::run::remove_files();
     std::process::exit(1)
 }
@@ -124,8 +137,9 @@ pub(crate) fn fail(message: Option<usize>, why: impl Display) -> ! {
 pub(crate) fn print_summary() {
     let (history, mut digest) = (HISTORY.lock(), DefaultHasher::new());
     history.events.hash(&mut digest);
-    println!("history {:016x}\n{}\tsimulated seconds", digest.finish(), history.now.as_secs());
-    history.counts.iter().for_each(|(name, count)| println!("{count}\t{name}"));
+    print(format!("history {:016x}", digest.finish()));
+    print(format!("{}\tsimulated seconds", history.now.as_secs()));
+    history.counts.iter().for_each(|(name, count)| print(format!("{count}\t{name}")));
 }
 
 struct Logs;

@@ -2,8 +2,8 @@
 //!
 //! A server may refuse only some of our addresses, or only some hosts may reach it. All mail for it
 //! goes to hosts that have delivered to it since the problem began. Until there is one, a few
-//! messages at a time try a host that reports no problem. So a server that fails for everybody
-//! causes few moves or none.
+//! messages at a time try a host that reports no problem, or only slowness. So a server that fails
+//! for everybody causes few moves or none.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};

@@ -46,6 +46,10 @@ impl<'a> IncidentsView<'a> {
             // Customers' servers may not know the addresses of a new host yet.
             let is_allowed = self.state.allowed_from(other) <= now.time();
             match report(other.id).map(|report| &report.finding) {
+                // A late delivery is better than none.
+                Some(Finding::Fails(problem)) if problem.kind == ProblemKind::Slow => {
+                    detour.untried.push(other.id);
+                }
                 Some(Finding::Fails(_)) => {}
                 Some(Finding::Works { at }) if *at > row.since => detour.proven.push(other.id),
                 Some(Finding::Greets { at }) if *at > row.since && is_allowed => {

@@ -337,6 +337,7 @@ fn mail_takes_a_detour_only_where_it_may_help() {
     assert_eq!(after(2, Finding::Greets { at }), Some((vec![], vec![2])));
     assert_eq!(after(1, Finding::Works { at }), Some((vec![1], vec![2])));
     assert_eq!(after(1, fails(ProblemKind::Down)), Some((vec![], vec![2])));
+    assert_eq!(after(1, fails(ProblemKind::Slow)), Some((vec![], vec![1, 2])));
     assert_eq!(after(3, Finding::Works { at }), None);
 }
 

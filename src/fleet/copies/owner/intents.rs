@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_cluster::HostId;
 use mxfleet_delivery::worker::DeliveryPermit;
 use mxfleet_spool::EntryId;
 
@@ -44,12 +45,14 @@ pub(crate) enum Step {
 }
 
 /// What the replicated state shows about this host.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Standing {
     /// A quorum confirms that state.
     pub(crate) is_current: bool,
     /// No other host can have taken over its messages.
     pub(crate) is_sole_owner: bool,
+    /// The hosts that could take them over.
+    pub(crate) others: Vec<HostId>,
 }
 
 /// The contact of this host with the fleet.
@@ -77,13 +80,13 @@ impl Owner {
         if let Some(step) = self.inform_holders(intent, now) {
             return step;
         }
-        let is_unanswered = self.peers.values().any(|peer| peer.unannounced.contains(&id));
+        let mut is_unanswered = self.peers.values().any(|peer| peer.unannounced.contains(&id));
         let is_unconfirmed =
             self.peers.values().any(|peer| peer.unconfirmed.contains(&id)) && self.lacks_holder(id);
         let mut may_be_lost = false;
         // The holders of an older message may be unknown.
         if is_unanswered || is_unconfirmed || self.previous.is_older(id) {
-            let Standing { is_current, is_sole_owner } = standing();
+            let Standing { is_current, is_sole_owner, others } = standing();
             if is_current
                 && (self.isolation.is_cut_off || !is_sole_owner && !self.isolation.is_over)
             {
@@ -91,6 +94,8 @@ impl Owner {
                 return Step::Done(DeliveryPermit::Wait);
             }
             may_be_lost = !is_sole_owner;
+            is_unanswered |=
+                self.lacks_holder(id) && others.iter().any(|host| self.is_unlisted(*host, id));
         }
         // A holder that is down does not stop mail, unless this host may be lost.
         if is_unanswered && may_be_lost && !self.isolation.is_over {

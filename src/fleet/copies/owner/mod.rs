@@ -134,9 +134,14 @@ impl Owner {
 
     /// Whether a host has a copy of a message, or has not confirmed that it has none.
     pub(crate) fn may_hold(&self, holder: HostId, id: EntryId) -> bool {
-        let peer = self.peers.get(&holder);
-        peer.is_some_and(|peer| peer.may_hold(id))
-            || self.previous.is_older(id) && peer.is_none_or(|peer| peer.process.is_none())
+        self.peers.get(&holder).is_some_and(|peer| peer.may_hold(id))
+            || self.is_unlisted(holder, id)
+    }
+
+    /// Whether the last process may have stored a copy on a host that has not listed its copies.
+    fn is_unlisted(&self, host: HostId, id: EntryId) -> bool {
+        self.previous.is_older(id)
+            && self.peers.get(&host).is_none_or(|peer| peer.process.is_none())
     }
 
     /// The messages that have copies, but none on these hosts.

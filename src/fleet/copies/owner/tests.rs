@@ -32,7 +32,7 @@ fn owner() -> Owner {
 
 fn declare(owner: &mut Owner, micros: u64, is_late: bool) -> Step {
     let intent = Intent { id: id(micros), to: &"a.test".into(), is_late, may_copy: true };
-    let standing = || Standing { is_current: true, is_sole_owner: true };
+    let standing = || Standing { is_current: true, is_sole_owner: true, others: vec![2] };
     owner.declare_intent(intent, standing, Instant::now())
 }
 
@@ -187,7 +187,7 @@ fn a_host_that_is_cut_off_marks_a_message_whose_unconfirmed_copy_lacks_the_inten
         [(5, "a", false), (4, "a", false), (4, "a", true), (4, "a", false), (4, "b", false)];
     let steps = intents.map(|(micros, to, is_late)| {
         let intent = Intent { id: id(micros), to: &to.into(), is_late, may_copy: true };
-        let standing = || Standing { is_current: false, is_sole_owner: false };
+        let standing = || Standing { is_current: false, is_sole_owner: false, others: vec![2] };
         owner.declare_intent(intent, standing, Instant::now())
     });
     let mark = || Step::Done(DeliveryPermit::Mark(DuplicateCause::HostUnreachable));
@@ -200,10 +200,25 @@ fn a_host_that_is_declared_lost_during_its_start_delivers_only_new_mail() {
     owner.checked(&[], Vec::new());
     let steps = [1, 3].map(|micros| {
         let intent = Intent { id: id(micros), to: &"a".into(), is_late: false, may_copy: true };
-        let standing = || Standing { is_current: true, is_sole_owner: false };
+        let standing = || Standing { is_current: true, is_sole_owner: false, others: vec![2] };
         owner.declare_intent(intent, standing, Instant::now())
     });
     assert_eq!(steps, [Step::Done(DeliveryPermit::Wait), SEND]);
+}
+
+#[test]
+fn a_host_that_has_not_listed_its_copies_counts_as_a_silent_holder_of_older_mail() {
+    let mut owner = Owner::new(Previous { gap_us: 2..3, ..Previous::default() }.into());
+    owner.checked(&[], Vec::new());
+    let cut_off = |owner: &mut Owner| {
+        let intent = Intent { id: id(1), to: &"a".into(), is_late: false, may_copy: true };
+        let standing = || Standing { is_current: false, is_sole_owner: false, others: vec![2] };
+        owner.declare_intent(intent, standing, Instant::now())
+    };
+    assert_eq!(cut_off(&mut owner), Step::Done(DeliveryPermit::Wait));
+    assert_eq!(declare(&mut owner, 1, false), Step::Copy);
+    owner.reconciled(2, 7);
+    assert_eq!([cut_off(&mut owner), declare(&mut owner, 1, false)], [SEND, SEND]);
 }
 
 #[test]

@@ -43,8 +43,11 @@ impl Holders for Copies {
 
 /// Take the steps that the owner requires before a delivery.
 async fn declare(cx: &Context, mut intent: Intent<'_>) -> DeliveryPermit {
-    let standing =
-        || Standing { is_sole_owner: cx.is_sole_owner(), is_current: cx.cluster.is_current() };
+    let standing = || Standing {
+        is_sole_owner: cx.is_sole_owner(),
+        is_current: cx.cluster.is_current(),
+        others: cx.others(),
+    };
     let mut deadline = None;
     loop {
         let (answered, now) = (cx.wake.deliveries.notified(), Instant::now());

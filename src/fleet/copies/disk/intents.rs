@@ -57,6 +57,11 @@ impl IntentLog {
         }
     }
 
+    /// Whether a delivery to a destination may still lack its result on stable storage.
+    pub(crate) fn has_any(&self, to: &Destination) -> bool {
+        self.parts.iter().flat_map(|part| &part.intents).any(|intent| intent.1 == *to)
+    }
+
     /// The intents in the older file. Those of running deliveries must be added again.
     pub(crate) fn older(&self) -> Vec<(EntryId, Destination)> {
         self.parts[1].intents.iter().cloned().collect()
@@ -93,6 +98,7 @@ mod tests {
         let mut log = open().0;
         log.add(one, &to);
         log.erase_older();
+        assert!(log.has_any(&to) && !log.has_any(&"other.test".into()));
         log.add(two, &to);
         assert_eq!((open().1, log.older()), ([one, two].into(), vec![(one, to)]));
         log.erase_older();

@@ -24,7 +24,10 @@ impl Holders for Copies {
     }
 
     fn unreachable(&self, to: &Destination) {
-        self.cx.owner(|owner| owner.destinations.unreachable(to, Instant::now()));
+        // Another connection may be sending, and its message must stay active.
+        if !self.cx.intents.lock().has_any(to) {
+            self.cx.owner(|owner| owner.destinations.unreachable(to, Instant::now()));
+        }
     }
 
     /// A process that has just started does not know its holders yet, so it calls all hosts.

@@ -285,7 +285,7 @@ impl Node {
         let health = self.admin.health.clone();
         let mover = Mover::new(cluster, queue.clone(), move || health.receivers(), moves);
         spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
-        spawn(Box::pin(self.copies.clone().run(queue, is_leaving, wanted, stop.clone())));
+        self.copies.start(queue, is_leaving, wanted, stop.clone());
     }
 
     fn serve_pages(

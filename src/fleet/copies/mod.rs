@@ -43,6 +43,7 @@ use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Recovered, Replica, Spool};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use self::context::Context;
 use self::tasks::replicate::Replicator;
@@ -60,6 +61,9 @@ pub struct Copies {
     cx: Arc<Context>,
     /// The spool has only a weak reference to it.
     replicator: Arc<Replicator>,
+    tasks: TaskTracker,
+    /// Ends the tasks.
+    finishing: CancellationToken,
 }
 
 /// What copies need.
@@ -101,7 +105,7 @@ impl Copies {
         let replica: Weak<Replicator> = Arc::downgrade(&replicator);
         let replica: Weak<dyn Replica> = replica;
         cx.spool.replicate_with(replica);
-        Self { cx, replicator }
+        Self { cx, replicator, tasks: TaskTracker::new(), finishing: CancellationToken::new() }
     }
 
     /// Schedule the messages that were in the spool at start, unless another host may have taken
@@ -140,45 +144,49 @@ impl Copies {
         self.cx.owner(|owner| owner.is_settled())
     }
 
-    /// Run until `stop`. The messages of lost hosts are added to `queue`. While this host
-    /// `is_leaving`, its messages are transferred to others, and so are those of `moves`.
-    pub async fn run(
-        self,
+    /// Start the tasks. The messages of lost hosts are added to `queue`. Until `stop`, the messages
+    /// of `moves` are transferred to other hosts, and all messages while this one `is_leaving`.
+    ///
+    /// The rest runs until [`Copies::finish`]: a host that did not answer during its last
+    /// transactions would be declared lost.
+    pub fn start(
+        &self,
         queue: QueueManager,
-        is_leaving: impl Fn() -> bool,
+        is_leaving: impl Fn() -> bool + Send + Sync + 'static,
         moves: mpsc::Receiver<Move>,
         stop: CancellationToken,
     ) {
-        let cx = &self.cx;
-        let responder = Responder::new(Arc::clone(cx), queue.clone());
-        let handler: Weak<Responder> = Arc::downgrade(&responder);
-        cx.cluster.answer_peers(Topic::COPIES, handler);
         // In a task of its own: deliveries wait for reports, and the others scan the whole queue.
-        let reports = {
-            let (cx, queue, stop) = (Arc::clone(cx), queue.clone(), stop.clone());
-            tokio::spawn(async move {
-                stop.run_until_cancelled(Reporter { cx: &cx, queue: &queue }.run()).await
-            })
-        };
-        let work = async {
+        let (cx, reported) = (Arc::clone(&self.cx), queue.clone());
+        self.spawn(async move { Reporter { cx: &cx, queue: &reported }.run().await });
+        let (cx, replicator) = (Arc::clone(&self.cx), Arc::clone(&self.replicator));
+        self.spawn(async move {
+            let responder = Responder::new(Arc::clone(&cx), queue.clone());
+            let handler: Weak<Responder> = Arc::downgrade(&responder);
+            cx.cluster.answer_peers(Topic::COPIES, handler);
             tokio::join!(
-                anti_entropy::run(cx, &queue),
-                Transfer::new(cx, &queue).run(is_leaving, moves),
-                probe::run(cx),
-                checkpoint::run(cx, &queue),
-                isolation::run(cx, &queue),
+                anti_entropy::run(&cx, &queue),
+                stop.run_until_cancelled(Transfer::new(&cx, &queue).run(is_leaving, moves)),
+                probe::run(&cx),
+                checkpoint::run(&cx, &queue),
+                isolation::run(&cx, &queue),
                 cx.watch_hosts(),
                 responder.watch_owners(),
-            )
-        };
-        stop.run_until_cancelled(work).await;
-        let _ = reports.await; // a panic ends the process
-        drop(self.replicator); // copies are made until here
+            );
+            drop(replicator); // copies are made until here
+        });
     }
 
-    /// Report and record the last results. Deliveries must have stopped, and the spool must be
-    /// open.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.finishing.clone().run_until_cancelled_owned(Box::pin(task)));
+    }
+
+    /// End the tasks, and report and record the last results. Deliveries must have stopped, and the
+    /// spool must be open.
     pub async fn finish(&self, queue: &QueueManager) {
+        self.finishing.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
         Reporter { cx: &self.cx, queue }.finish().await;
         checkpoint::finish(&self.cx, queue).await;
     }

@@ -1,9 +1,12 @@
 //! Messages are copied to a second host before they are acknowledged.
 
-use crate::support::fixtures::copies::{MESSAGES, count, deliver};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::support::fixtures::copies::{MESSAGES, await_line, count, deliver};
 use crate::support::fleet::Fleet;
 use crate::support::node::Node;
-use crate::support::sink::Sink;
+use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
 
 #[test]
@@ -30,4 +33,29 @@ fn without_a_second_host_mail_is_accepted_only_if_copies_are_optional() {
     deliver(&node, 1, &["info@acme.test"]);
     node.await_empty_queue(SOON);
     assert_eq!(server.received().iter().filter_map(|m| m.number()).collect::<Vec<_>>(), [1]);
+}
+
+#[test]
+fn a_host_answers_others_until_its_last_transaction_has_ended() {
+    let is_hanging = Arc::new(AtomicBool::new(false));
+    let hanging = Arc::clone(&is_hanging);
+    let server = Sink::scripted(move |step| {
+        if matches!(step, Step::Rcpt(to) if to.contains("slow")) {
+            hanging.store(true, Ordering::Relaxed);
+            eventually("the end of the test", SOON, || !hanging.load(Ordering::Relaxed));
+        }
+        Action::Default
+    });
+    let mut fleet = Fleet::start(2);
+    fleet.nodes[0].serve("acme.test", &server.route());
+    fleet.nodes[0].admin(&["settings", "set", "spool.copies", "require"]);
+    fleet.await_same_state();
+    let [one, two] = &mut fleet.nodes[..] else { panic!("two nodes") };
+    deliver(two, 1, &["slow@acme.test"]);
+    eventually("the delivery", SOON, || is_hanging.load(Ordering::Relaxed));
+    two.process().signal("TERM");
+    await_line(two, "shutting down");
+    deliver(one, 2, &["info@acme.test"]); // it needs a copy on the host that stops
+    is_hanging.store(false, Ordering::Relaxed);
+    eventually("the stop", SOON, || !two.is_running());
 }

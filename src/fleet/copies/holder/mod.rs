@@ -8,7 +8,6 @@ use std::collections::HashMap;
 use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, Hold};
 
-use self::takeover::Postponed;
 use super::evidence::{Activity, Found};
 use super::messages::Takeover;
 
@@ -30,7 +29,6 @@ pub(crate) struct Holder {
     takeovers: Vec<Takeover>,
     /// Takeovers in a row in which another host has not answered.
     failed_takeovers: u32,
-    postponed: Vec<Postponed>,
 }
 
 impl Holder {

@@ -38,8 +38,6 @@ impl Responder {
             if self.cx.spool.is_writable() {
                 self.note_skipped();
             }
-            let due = self.cx.holder(|holder| holder.take_postponed(|id| self.cx.spool.owns(id)));
-            bulk::schedule(&self.cx, &self.queue, &due).await;
             let count = self.cx.spool.stats().copies;
             METRICS.message_copies.set(i64::try_from(count).unwrap_or(i64::MAX));
             if count == 0 {
@@ -189,7 +187,7 @@ impl Responder {
     }
 
     /// Schedule messages that were taken over, and log those that are not `marked` yet. Possible
-    /// duplicates come last.
+    /// duplicates come last: most of them have arrived already.
     async fn schedule(
         &self,
         from: String,
@@ -206,19 +204,17 @@ impl Responder {
             if !is_possible {
                 queue.adopt(&message);
             }
-            Some((message.id, is_possible))
+            is_possible.then_some(message.id)
         };
-        let (taken, unread) = bulk::read(cx, &ids, take_over).await;
+        let (possible, unread) = bulk::read(cx, &ids, take_over).await;
         cx.owner(|owner| owner.suspended.extend(unread));
-        let [possible, others] = [true, false]
-            .map(|kind| Vec::from_iter(taken.iter().filter(|it| it.1 == kind).map(|it| it.0)));
+        bulk::schedule(cx, &self.queue, &possible).await;
         let (by, possible_duplicates) = (cx.name_of(cx.node), possible.len() as u64);
         tracing::warn!(
             "{from} may have delivered {possible_duplicates} of these {messages} messages already"
         );
         let takeover = Takeover { from, by, at: wall_time(), messages, possible_duplicates };
-        let due = cx.holder(|holder| holder.taken_over(takeover, possible, others));
-        bulk::schedule(cx, &self.queue, &due).await;
+        cx.holder(|holder| holder.taken_over(takeover));
         let events = &METRICS.message_copies_total;
         events.with_label_values(&["possible_duplicate"]).inc_by(possible_duplicates);
         events.with_label_values(&["taken_over"]).inc_by(messages);

@@ -71,7 +71,9 @@ impl Context {
         }
         let gap_us = newest_us..spool.newest_id_time().us + 1;
         let former = former_hosts(&cluster.view(), &dir, node, writers);
-        let previous = Arc::new(Previous { boot, crashed, interrupted, gap_us, former });
+        let is_log_damaged = intents.was_damaged;
+        let previous =
+            Arc::new(Previous { boot, crashed, interrupted, is_log_damaged, gap_us, former });
         let cx = Self {
             owner: Mutex::new(Owner::new(Arc::clone(&previous))),
             holder: Mutex::new(Holder::new(node, dir.load().unwrap_or_default())),

@@ -103,7 +103,7 @@ pub(crate) enum Activity {
 pub(crate) struct Survivor {
     /// It is in the log of delivery intents.
     pub(crate) was_being_sent: bool,
-    /// The machine has crashed, so that log may lack it, and its servers were reachable.
+    /// That log may be incomplete, and its servers were reachable.
     pub(crate) may_lack_intent: bool,
     /// Other hosts know of something that this disk has lost.
     pub(crate) disk_went_back: bool,

@@ -29,6 +29,8 @@ pub(crate) struct Previous {
     pub(crate) crashed: Option<Running>,
     /// The messages that it may have been sending.
     pub(crate) interrupted: HashSet<EntryId>,
+    /// Their log could not be read completely.
+    pub(crate) is_log_damaged: bool,
     /// From the newest message on the disk until the first one of this process: microseconds since
     /// 1970, UTC.
     pub(crate) gap_us: Range<u64>,
@@ -37,9 +39,10 @@ pub(crate) struct Previous {
 }
 
 impl Previous {
-    /// Whether the machine has crashed, so that writes without a sync are lost.
-    pub(crate) fn has_machine_crashed(&self) -> bool {
-        self.crashed.as_ref().is_some_and(|last| last.boot.is_empty() || last.boot != self.boot)
+    /// Whether `interrupted` may be incomplete. Its log does not survive a crash of the machine.
+    pub(crate) fn may_lack_intents(&self) -> bool {
+        let is_other_boot = |last: &Running| last.boot.is_empty() || last.boot != self.boot;
+        self.is_log_damaged || self.crashed.as_ref().is_some_and(is_other_boot)
     }
 
     /// Whether the last process certainly sent nothing to the servers of a message when it ended.

@@ -24,6 +24,8 @@ pub(crate) struct IntentLog {
     parts: [Part; 2],
     /// The last write has failed.
     is_failing: bool,
+    /// Entries of the last process could not be read.
+    pub(crate) was_damaged: bool,
 }
 
 #[derive(Default)]
@@ -41,9 +43,14 @@ impl IntentLog {
         for (part, name) in [0, 1].into_iter().zip(["sending.0", "sending.1"]) {
             let opened = IdLog::open(dir, name, writer).map(|(log, contents)| {
                 interrupted.extend(contents.ids);
+                this.was_damaged |= contents.damaged > 0;
                 this.parts[part].log.insert(log).reserve(RESERVED_BYTES);
             });
+            this.was_damaged |= opened.is_err();
             this.note(opened);
+        }
+        if this.was_damaged {
+            tracing::warn!("the log of delivery intents is damaged; more messages may be marked");
         }
         (this, interrupted)
     }
@@ -105,6 +112,8 @@ mod tests {
         let (mut next, interrupted) = open();
         assert_eq!(interrupted, [two].into());
         (0..2).for_each(|_| next.erase_older());
-        assert!(open().1.is_empty());
+        assert!(open().1.is_empty() && !open().0.was_damaged);
+        Folder::real(dir.path()).replace("sending.1", &[1; 16]).unwrap();
+        assert!(open().0.was_damaged);
     }
 }

@@ -119,7 +119,7 @@ impl Owner {
         let copy = self.startup.copies.get(&id);
         let survivor = Survivor {
             was_being_sent: self.previous.interrupted.contains(&id),
-            may_lack_intent: self.previous.has_machine_crashed(),
+            may_lack_intent: self.previous.may_lack_intents(),
             disk_went_back: self.startup.went_back,
             activity: copy.map(|(activity, _)| *activity),
             lacks_results: copy.is_some_and(|(_, has_more_results)| *has_more_results),

@@ -140,7 +140,7 @@ fn older_messages(cx: &Context) -> Vec<EntryId> {
 async fn not_being_sent(cx: &Context, mut ids: Vec<EntryId>) -> HashSet<EntryId> {
     let previous = Arc::clone(&cx.previous);
     ids.retain(|id| !previous.interrupted.contains(id));
-    let may_lack_intent = |id: &EntryId| previous.is_older(*id) && previous.has_machine_crashed();
+    let may_lack_intent = |id: &EntryId| previous.is_older(*id) && previous.may_lack_intents();
     let (unknown, certain): (Vec<_>, Vec<_>) = ids.into_iter().partition(may_lack_intent);
     let unreachable = move |message| previous.was_unreachable(&message).then_some(message.id);
     bulk::read(cx, &unknown, unreachable).await.0.into_iter().chain(certain).collect()

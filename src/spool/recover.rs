@@ -360,8 +360,9 @@ impl Recovery<'_> {
         for bad in &tail.unfinished {
             let bytes = place(file, *bad).map_err(io_error("read", self.dir))?;
             let name = format!("{segment:08x}-{:08x}.torn", bad.at);
-            let path = self.quarantine.join(name);
-            write_file(self.fs, &path, &bytes).map_err(io_error("write", &path))?;
+            if let Err(error) = write_file(self.fs, &self.quarantine.join(name), &bytes) {
+                self.keep_segment(segment, &error);
+            }
         }
         Ok(())
     }
@@ -424,13 +425,17 @@ impl Recovery<'_> {
         let kept = place(file, bad)
             .and_then(|bytes| quarantine::keep(self.fs, &self.quarantine, &name, &bytes));
         if let Err(error) = kept {
-            tracing::error!(segment, %error, "cannot copy to the quarantine; the segment is kept");
-            if let Some(segment) = self.index.segments.get_mut(segment) {
-                segment.kept = true;
-            }
+            self.keep_segment(segment, &error);
         }
         self.count_quarantined();
         Ok(())
+    }
+
+    fn keep_segment(&mut self, segment: u32, error: &io::Error) {
+        tracing::error!(segment, %error, "cannot copy to the quarantine; the segment is kept");
+        if let Some(segment) = self.index.segments.get_mut(segment) {
+            segment.kept = true;
+        }
     }
 
     fn count_quarantined(&mut self) {

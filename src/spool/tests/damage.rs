@@ -139,6 +139,20 @@ async fn an_unfinished_write_is_removed_and_counted() {
 }
 
 #[tokio::test]
+async fn an_unfinished_write_does_not_prevent_a_start_on_a_full_disk() {
+    let (fs, ids) = three().await;
+    fs.damage(&segments(&fs)[0], |content| {
+        let at = find(content, b"third text");
+        content[at..].fill(0);
+    });
+    let fs = fs.kill();
+    fs.set_capacity(Some(0));
+    let (_spool, recovered) = open(&fs);
+    assert_eq!(recovered.report().torn_tails, 1);
+    assert_eq!(recovered_ids(recovered), ids[..2]);
+}
+
+#[tokio::test]
 async fn a_segment_with_a_damaged_header_is_quarantined() {
     let (fs, _) = three().await;
     fs.damage(&segments(&fs)[0], |content| content[..4096].fill(0));

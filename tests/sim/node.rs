@@ -91,8 +91,12 @@ pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
     host.state.lock().node = Arc::downgrade(&node);
     node.start();
     node.stop.cancelled().await;
+    let asked_at = tokio::time::Instant::now();
     node.tasks.close();
     node.tasks.wait().await;
+    if asked_at.elapsed() >= limits().shutdown_timeout {
+        crate::oracle::allow_duplicates(); // it has aborted deliveries
+    }
     node.copies.finish(&node.queue).await;
     if let Err(error) = node.spool.close().await {
         host.note(&format!("cannot close its spool: {error}"));

@@ -149,9 +149,7 @@ impl Owner {
         }
         for peer in self.peers.values_mut().filter(|peer| peer.held.contains(&id)) {
             self.active.insert(id, now);
-            peer.outdated.remove(&id);
-            peer.unchanged.remove(&id);
-            peer.unannounced.insert(id);
+            peer.announce(id);
         }
     }
 

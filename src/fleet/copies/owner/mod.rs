@@ -117,6 +117,15 @@ impl Owner {
         }
     }
 
+    /// A holder is about to become the owner of a message. It does not know of the other holders,
+    /// so they get the delivery intent from this host.
+    pub(crate) fn handing_over(&mut self, receiver: HostId, id: EntryId) {
+        for holder in self.holders_of(id).into_iter().filter(|holder| *holder != receiver) {
+            self.peer(holder).announce(id);
+            self.wake.reporter = true;
+        }
+    }
+
     /// A holder has become the owner of a message.
     pub(crate) fn handed_over(&mut self, holder: HostId, id: EntryId) {
         self.peer(holder).remove(id);

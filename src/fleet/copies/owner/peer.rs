@@ -50,6 +50,13 @@ impl Peer {
         self.held.remove(&id)
     }
 
+    /// It needs the delivery intent of a message, instead of its state.
+    pub(super) fn announce(&mut self, id: EntryId) {
+        self.outdated.remove(&id);
+        self.unchanged.remove(&id);
+        self.unannounced.insert(id);
+    }
+
     /// It should delete a copy that it has, or may have.
     pub(super) fn release(&mut self, id: EntryId, why: Release) {
         self.remove(id);

@@ -154,6 +154,14 @@ fn a_copy_on_a_host_that_leaves_is_kept_until_there_is_another() {
 }
 
 #[test]
+fn a_transfer_is_a_delivery_intent_for_the_other_holders() {
+    let mut owner = owner();
+    owner.copied(3, id(1), false, Instant::now());
+    owner.handing_over(3, id(1));
+    assert_eq!([2, 3].map(|host| owner.intents_for(host)), [Some(vec![id(1)]), None]);
+}
+
+#[test]
 fn deliveries_wait_for_a_silent_holder_only_once() {
     let mut owner = owner();
     assert_eq!([false, true].map(|late| declare(&mut owner, 1, late)), [Step::Await, Step::Copy]);

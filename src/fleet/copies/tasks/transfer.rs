@@ -171,6 +171,7 @@ impl<'a> Transfer<'a> {
         cx.holder(|holder| messages.retain(|one| holder.activity(one.id) != Activity::Active));
         let is_complete = messages.len() == holds.len();
         let is_due = purpose == Purpose::Move;
+        cx.owner(|this| messages.iter().for_each(|one| this.handing_over(owner, one.id)));
         let reply = cx.ask(owner, &Call::HandOver { messages, is_due }).await?;
         let CallAnswer::Missing { missing, queued } = reply else { return Err(reply.unexpected()) };
         self.queued.insert(owner, queued);

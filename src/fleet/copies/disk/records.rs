@@ -49,10 +49,29 @@ impl Folder {
 
     /// Replace a file on stable storage. Blocks.
     pub(crate) fn save<T: Record>(&self, record: &T) {
-        let json = serde_json::to_vec(record).map_err(io::Error::from);
-        if let Err(error) = json.and_then(|json| self.replace(T::FILE, &json)) {
+        if let Err(error) = self.try_save(record) {
             tracing::warn!(%error, "cannot record {}", T::WHAT);
         }
+    }
+
+    /// The same for a checkpoint. An old one would claim that nothing is sent to a destination, so
+    /// on a full disk its list is erased in place. A torn write has the same effect. Blocks.
+    pub(crate) fn save_checkpoint(&self, running: &Running) {
+        let erase_list = |_| {
+            let file = self.open(Running::FILE)?;
+            let mut json =
+                serde_json::to_vec(&Running { boot: running.boot.clone(), ..Running::default() })?;
+            json.resize(json.len().max(self.read(Running::FILE)?.len()), b' ');
+            file.write_at(0, &json)?;
+            file.sync_data()
+        };
+        if let Err(error) = self.try_save(running).or_else(erase_list) {
+            tracing::warn!(%error, "cannot record {}", Running::WHAT);
+        }
+    }
+
+    fn try_save<T: Record>(&self, record: &T) -> io::Result<()> {
+        self.replace(T::FILE, &serde_json::to_vec(record)?)
     }
 }
 
@@ -70,5 +89,16 @@ mod tests {
         assert_eq!(dir.load(), Some(running));
         dir.replace(Running::FILE, b"{").unwrap();
         assert_eq!(dir.load(), Some(Running::default()));
+    }
+
+    #[test]
+    fn a_checkpoint_that_cannot_be_replaced_loses_its_list() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = Folder::real(dir.path());
+        let running = |to: &str| Running { boot: "1".into(), unreachable: [to.into()].into() };
+        dir.save_checkpoint(&running("a.test"));
+        std::fs::create_dir(dir.path.join("running.tmp")).unwrap();
+        dir.save_checkpoint(&running("b.test"));
+        assert_eq!(dir.load(), Some(Running { boot: "1".into(), ..Running::default() }));
     }
 }

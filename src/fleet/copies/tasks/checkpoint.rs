@@ -43,7 +43,7 @@ pub(crate) async fn write(cx: &Context) {
     let records = cx.records.lock().await;
     if let Some(running) = cx.owner(|owner| owner.checkpoint(Instant::now())) {
         let (dir, record) = (records.clone(), running.clone());
-        let _ = spawn_blocking(move || dir.save(&record)).await; // or the node stops
+        let _ = spawn_blocking(move || dir.save_checkpoint(&record)).await; // or the node stops
         cx.owner(|owner| owner.destinations.recorded(running));
     }
 }

@@ -1,6 +1,7 @@
 //! Compares the queue, the copies that the owner knows of, and those that the holders have.
 
 use std::collections::{BTreeMap, HashSet};
+use std::time::{Duration, Instant};
 
 use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
@@ -82,14 +83,29 @@ impl Owner {
         listing.orphans
     }
 
-    /// This host has decided about all copies that a process of another one has listed.
-    pub(crate) fn reconciled(&mut self, holder: HostId, process: u64) {
-        self.peer(holder).process = Some(process);
+    /// A host that does not answer may own the messages of orphans at `holder`. Returns whether they
+    /// wait for another listing, which they do for `limit` at most.
+    pub(crate) fn postpone(&mut self, holder: HostId, limit: Duration, now: Instant) -> bool {
+        let waits = now - *self.peer(holder).postponed_since.get_or_insert(now) < limit;
+        if waits {
+            self.list_again(holder);
+        }
+        waits
     }
 
-    /// The hosts for which that was done, with their process at that time.
+    /// This host has compared all copies that a process of another one has listed. Returns whether
+    /// it has decided about all of them.
+    pub(crate) fn reconciled(&mut self, holder: HostId, process: u64) -> bool {
+        let peer = self.peer(holder);
+        peer.process = Some(process);
+        peer.postponed_since.take_if(|_| peer.version.is_some());
+        peer.postponed_since.is_none()
+    }
+
+    /// The hosts for which it has, with their process at that time.
     pub(crate) fn reconciled_with(&self) -> Vec<(HostId, u64)> {
-        self.peers.iter().filter_map(|(host, peer)| Some((*host, peer.process?))).collect()
+        let decided = self.peers.iter().filter(|(_, peer)| peer.postponed_since.is_none());
+        decided.filter_map(|(host, peer)| Some((*host, peer.process?))).collect()
     }
 
     /// List the copies on a host in the next survey, even if a listing is in progress.

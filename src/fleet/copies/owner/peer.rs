@@ -1,6 +1,7 @@
 //! What the owner knows about one other host, and what that host has yet to learn.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Instant;
 
 use mxfleet_spool::EntryId;
 
@@ -35,6 +36,8 @@ pub(super) struct Peer {
     pub(super) process: Option<u64>,
     /// `Status::version` when the last listing began; `None` if another one is needed.
     pub(super) version: Option<u64>,
+    /// Since when it has orphans that wait for the answer of a third host.
+    pub(super) postponed_since: Option<Instant>,
     /// The messages of the last process were checked against its first listing.
     pub(super) is_checked: bool,
     pub(super) fitness: Fitness,

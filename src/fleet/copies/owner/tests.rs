@@ -139,6 +139,20 @@ fn a_listing_is_repeated_if_a_copy_may_have_arrived_meanwhile() {
 }
 
 #[test]
+fn orphans_wait_for_a_silent_host_until_the_limit() {
+    let (mut owner, start, limit) = (Owner::default(), Instant::now(), Duration::from_secs(60));
+    for (waited, waits) in [(Duration::ZERO, true), (limit / 2, true), (limit, false)] {
+        assert!(owner.answered(2, 7, 0).is_some(), "the holder is listed again");
+        assert_eq!(owner.postpone(2, limit, start + waited), waits);
+        assert_eq!(owner.reconciled(2, 7), !waits);
+        assert_eq!(owner.reconciled_with().is_empty(), waits, "the holder is not safe to stop");
+        assert_eq!(owner.check_due(), Some(vec![2]), "the rest of the queue is checked meanwhile");
+    }
+    assert!(owner.answered(2, 7, 0).is_none());
+    assert!(owner.postpone(2, limit, start + limit), "later orphans wait anew");
+}
+
+#[test]
 fn a_copy_on_a_host_that_leaves_is_kept_until_there_is_another() {
     let mut owner = owner();
     owner.copied(3, id(1), false, Instant::now());

@@ -100,7 +100,7 @@ async fn survey(cx: &Arc<Context>, queue: &QueueManager, hosts: &mut Vec<HostId>
                 is_complete = false;
                 continue;
             }
-            cx.owner(|owner| owner.reconciled(host.id, process));
+            is_complete &= cx.owner(|owner| owner.reconciled(host.id, process));
         }
         hosts.extend(host.is_in_service().then_some(host.id));
     }

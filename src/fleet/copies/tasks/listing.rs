@@ -2,8 +2,9 @@
 //! moved on, or this disk has lost them. The owner finds out which, and instructs the holder.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use mxfleet_cluster::HostId;
+use mxfleet_cluster::{HostId, settings};
 use mxfleet_spool::{EntryId, Hold};
 
 use super::{find, verify};
@@ -11,6 +12,7 @@ use crate::copies::context::Context;
 use crate::copies::evidence;
 use crate::copies::findings::Plan;
 use crate::copies::messages::{Call, CallAnswer, IDS_MAX};
+use crate::copies::owner::Owner;
 use crate::copies::owner::anti_entropy::Listing;
 
 /// List all copies on a host, and decide about them.
@@ -59,6 +61,9 @@ pub(crate) async fn resolve_orphans(
             cx.ask(holder, &Call::Assign { to, ids: ids.to_vec() }).await?;
         }
     }
+    if !findings.missing.is_empty() && !mark.is_empty() && postpone(cx, holder, &mark) {
+        return Ok(());
+    }
     report(cx, holder, &[&deliver[..], &mark[..]].concat());
     for (ids, is_possible) in [(deliver, false), (mark, true)] {
         for ids in ids.chunks(IDS_MAX) {
@@ -68,6 +73,25 @@ pub(crate) async fn resolve_orphans(
     Ok(())
 }
 
+/// Let orphans wait until every host has answered or is declared lost: a transfer may have brought
+/// their messages to any of them. Returns `false` if they have waited long enough.
+fn postpone(cx: &Context, holder: HostId, ids: &[EntryId]) -> bool {
+    if !is_explained(cx, ids) {
+        cx.owner(Owner::disk_went_back); // only a suspicion, but the rest of the queue does not wait
+    }
+    let limit = cx.cluster.view().settings().get(settings::spool::ISOLATION_WAIT);
+    cx.owner(|owner| owner.postpone(holder, limit, Instant::now()))
+}
+
+/// Whether this host can lack these messages although its disk has not gone back in time.
+fn is_explained(cx: &Context, ids: &[EntryId]) -> bool {
+    ids.iter().all(|id| {
+        cx.spool.is_damaged(*id)
+            || cx.spool.hold_of(*id).is_some()
+            || cx.previous.may_have_been_storing(*id)
+    })
+}
+
 /// Log the messages that this host has lost.
 fn report(cx: &Context, holder: HostId, lost: &[EntryId]) {
     if lost.is_empty() {
@@ -75,12 +99,7 @@ fn report(cx: &Context, holder: HostId, lost: &[EntryId]) {
     }
     let (host, count) = (cx.name_of(holder), lost.len());
     tracing::warn!("{host} delivers {count} messages that this host does not have any more");
-    let is_explained = |id: &EntryId| {
-        cx.spool.is_damaged(*id)
-            || cx.spool.hold_of(*id).is_some()
-            || cx.previous.may_have_been_storing(*id)
-    };
-    if !lost.iter().all(is_explained) {
+    if !is_explained(cx, lost) {
         verify::note_rollback(cx, &format!("{host} has copies of messages that it lacks"));
     }
 }

@@ -13,6 +13,8 @@ pub(crate) struct Findings {
     found: HashMap<EntryId, Found>,
     /// The messages with a tombstone on this host.
     pub(crate) recorded: HashSet<EntryId>,
+    /// The messages that a host is handing over.
+    pub(crate) in_transfer: HashSet<EntryId>,
     /// The hosts whose answer was needed, and is missing.
     pub(crate) missing: HashSet<HostId>,
     /// Why hosts that are up have not answered.
@@ -24,7 +26,21 @@ impl Findings {
         self.found.get(&id).copied().unwrap_or_default()
     }
 
-    pub(crate) fn add(&mut self, found: Vec<(EntryId, Found)>) {
+    /// Whether a message that no host has claimed may still get an owner, or have one.
+    pub(crate) fn may_have_owner(&self, id: EntryId) -> bool {
+        !self.missing.is_empty() || self.in_transfer.contains(&id)
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        let Self { found, recorded, in_transfer, missing, failures } = other;
+        self.add(found);
+        self.recorded.extend(recorded);
+        self.in_transfer.extend(in_transfer);
+        self.missing.extend(missing);
+        self.failures.extend(failures);
+    }
+
+    pub(crate) fn add(&mut self, found: impl IntoIterator<Item = (EntryId, Found)>) {
         for (id, found) in found {
             self.found.insert(id, self.of(id).max(found));
         }

@@ -152,6 +152,9 @@ pub(crate) enum CallAnswer {
     /// The messages of which something is known.
     Found {
         found: Vec<(EntryId, Found)>,
+        /// Those that the host is handing over. They may have no owner at the moment.
+        #[serde(default)]
+        in_transfer: Vec<EntryId>,
     },
     /// The answer to a question.
     Answer {

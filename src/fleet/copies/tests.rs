@@ -101,10 +101,28 @@ async fn copies_are_stored_once_and_deleted_only_for_their_owner() {
     assert_eq!((world.spool.hold_of(one.id), world.spool.hold_of(two.id)), (None, Some(Hold::No)));
     wait_until("it is scheduled", || world.deliveries.ids(None) == [two.id]).await;
     let asked = Call::Find { owner: 2, ids: vec![one.id, two.id, message(3, 0).id] };
-    let Ok(CallAnswer::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+    let Ok(CallAnswer::Found { found, .. }) = call(&holder, 2, &asked, &[]).await else {
         panic!("no answer")
     };
     assert_eq!(found, [(two.id, Found::Owner(1)), (one.id, Found::End)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_names_the_messages_that_it_is_handing_over() {
+    let (holder, world) = holder().await;
+    let sent = [1, 2].map(|n| message(n, TEXT.len() as u64));
+    let holds = [Hold::Outgoing { to: 3, held: false }, Hold::Copy { owner: 3, held: false }];
+    for (sent, hold) in sent.iter().zip(holds) {
+        let mut texts = Texts::new(Bytes::from_static(TEXT).into());
+        let text = texts.receive(&world.spool, sent.id, sent.bytes).await.unwrap();
+        sent.clone().store(text, hold).await.unwrap();
+    }
+    let asked = Call::Find { owner: 2, ids: sent.each_ref().map(|sent| sent.id).into() };
+    let Ok(CallAnswer::Found { found, in_transfer }) = call(&holder, 2, &asked, &[]).await else {
+        panic!("no answer")
+    };
+    assert_eq!(in_transfer, [sent[0].id]);
+    assert_eq!(found, sent.map(|sent| (sent.id, Found::Doubt)));
 }
 
 /// A frozen host has tried this when it woke up, after the holder had taken over the message.
@@ -216,7 +234,7 @@ async fn a_copy_that_is_found_to_be_damaged_is_not_an_end() {
     holder.take_over_from(2, lose_host_2(&world).await).await.unwrap();
     wait_until("the quarantine", || holder.cx.entries(Hold::is_ours) == [sent[1].id]).await;
     let asked = Call::Find { owner: 2, ids: sent.each_ref().map(|sent| sent.id).into() };
-    let Ok(CallAnswer::Found { found }) = call(&holder, 2, &asked, &[]).await else {
+    let Ok(CallAnswer::Found { found, .. }) = call(&holder, 2, &asked, &[]).await else {
         panic!("no answer")
     };
     assert_eq!(found, [(sent[1].id, Found::Owner(1))], "the owner keeps the other one");

@@ -83,8 +83,8 @@ impl Owner {
         listing.orphans
     }
 
-    /// A host that does not answer may own the messages of orphans at `holder`. Returns whether they
-    /// wait for another listing, which they do for `limit` at most.
+    /// A third host may own the messages of orphans at `holder`. Returns whether they wait for
+    /// another listing, which they do for `limit` at most.
     pub(crate) fn postpone(&mut self, holder: HostId, limit: Duration, now: Instant) -> bool {
         let waits = now - *self.peer(holder).postponed_since.get_or_insert(now) < limit;
         if waits {

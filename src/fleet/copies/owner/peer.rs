@@ -36,7 +36,7 @@ pub(super) struct Peer {
     pub(super) process: Option<u64>,
     /// `Status::version` when the last listing began; `None` if another one is needed.
     pub(super) version: Option<u64>,
-    /// Since when it has orphans that wait for the answer of a third host.
+    /// Since when it has orphans that wait for a third host.
     pub(super) postponed_since: Option<Instant>,
     /// The messages of the last process were checked against its first listing.
     pub(super) is_checked: bool,

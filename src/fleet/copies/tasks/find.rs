@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use mxfleet_cluster::{HostId, spawn_blocking};
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, Hold};
 
 use crate::copies::context::Context;
 use crate::copies::evidence::Found;
@@ -39,7 +39,7 @@ pub(crate) async fn ask(
     for (host, answer) in join_all(hosts.iter().copied().map(ask)).await.into_iter().flatten() {
         match answer {
             Ok(found) => {
-                findings.add(found);
+                findings.merge(found);
                 findings.missing.remove(&host);
             }
             Err(why) => findings.failures.push(format!("{}: {why}", cx.name_of(host))),
@@ -48,17 +48,31 @@ pub(crate) async fn ask(
     findings
 }
 
+/// Look for the owners of messages that this host had. Hosts answer at different moments, so the
+/// receiver of a transfer may answer before it, and the sender after it. A second round finds those.
+pub(crate) async fn locate(cx: &Arc<Context>, ids: &[EntryId]) -> Findings {
+    let mut findings = ask(cx, &cx.others(), cx.node, ids).await;
+    let is_unclaimed =
+        |id: &EntryId| findings.of(*id) <= Found::Doubt && !findings.may_have_owner(*id);
+    let unclaimed: Vec<EntryId> = ids.iter().copied().filter(is_unclaimed).collect();
+    findings.merge(ask(cx, &cx.others(), cx.node, &unclaimed).await);
+    findings
+}
+
 async fn ask_host(
     cx: &Context,
     host: HostId,
     owner: HostId,
     ids: &[EntryId],
-) -> Result<Vec<(EntryId, Found)>, String> {
-    let mut all = Vec::new();
+) -> Result<Findings, String> {
+    let mut all = Findings::default();
     for ids in ids.chunks(IDS_MAX) {
         let reply = cx.ask(host, &Call::Find { owner, ids: ids.to_vec() }).await?;
-        let CallAnswer::Found { found } = reply else { return Err(reply.unexpected()) };
-        all.extend(found);
+        let CallAnswer::Found { found, in_transfer } = reply else {
+            return Err(reply.unexpected());
+        };
+        all.add(found);
+        all.in_transfer.extend(in_transfer);
     }
     Ok(all)
 }
@@ -70,13 +84,18 @@ pub(crate) async fn answer(
     owner: HostId,
     ids: Vec<EntryId>,
 ) -> CallAnswer {
+    let mut in_transfer = Vec::new();
     let in_spool = |id| {
-        cx.holder(|holder| Some((id, holder.asked(id, cx.spool.hold_of(id)?, caller, owner)?)))
+        cx.holder(|holder| {
+            let hold = cx.spool.hold_of(id)?;
+            in_transfer.extend(matches!(hold, Hold::Outgoing { .. }).then_some(id));
+            Some((id, holder.asked(id, hold, caller, owner)?))
+        })
     };
     // In this order, because a message has a tombstone when it has left the spool.
     let mut found: Vec<(EntryId, Found)> = ids.iter().copied().filter_map(in_spool).collect();
     found.extend(in_tombstones(cx, ids).await);
-    CallAnswer::Found { found }
+    CallAnswer::Found { found, in_transfer }
 }
 
 /// Those of `ids` that have a tombstone on this host.

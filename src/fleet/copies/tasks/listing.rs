@@ -44,7 +44,7 @@ pub(crate) async fn resolve_orphans(
     // Before the others answer. Later, a transfer may be complete that its receiver did not know
     // about when it answered, and the holder would become a second owner.
     let mut holds: Vec<_> = ids.iter().map(|id| (*id, cx.spool.hold_of(*id))).collect();
-    let findings = find::ask(cx, &cx.others(), cx.node, ids).await;
+    let findings = find::locate(cx, ids).await;
     if let Some(why) = findings.failures.first() {
         return Err(why.clone());
     }
@@ -61,10 +61,13 @@ pub(crate) async fn resolve_orphans(
             cx.ask(holder, &Call::Assign { to, ids: ids.to_vec() }).await?;
         }
     }
-    if !findings.missing.is_empty() && !mark.is_empty() && postpone(cx, holder, &mark) {
+    let mut lost = [&deliver[..], &mark[..]].concat();
+    let may_have_owner = lost.iter().any(|id| findings.may_have_owner(*id));
+    lost.retain(|id| !findings.in_transfer.contains(id));
+    if may_have_owner && postpone(cx, holder, &lost) {
         return Ok(());
     }
-    report(cx, holder, &[&deliver[..], &mark[..]].concat());
+    report(cx, holder, &lost);
     for (ids, is_possible) in [(deliver, false), (mark, true)] {
         for ids in ids.chunks(IDS_MAX) {
             cx.ask(holder, &Call::Deliver { ids: ids.to_vec(), is_possible }).await?;
@@ -73,10 +76,10 @@ pub(crate) async fn resolve_orphans(
     Ok(())
 }
 
-/// Let orphans wait until every host has answered or is declared lost: a transfer may have brought
-/// their messages to any of them. Returns `false` if they have waited long enough.
-fn postpone(cx: &Context, holder: HostId, ids: &[EntryId]) -> bool {
-    if !is_explained(cx, ids) {
+/// Let orphans wait until their transfers are complete, and every host has answered or is declared
+/// lost. Returns `false` if they have waited long enough.
+fn postpone(cx: &Context, holder: HostId, lost: &[EntryId]) -> bool {
+    if !is_explained(cx, lost) {
         cx.owner(Owner::disk_went_back); // only a suspicion, but the rest of the queue does not wait
     }
     let limit = cx.cluster.view().settings().get(settings::spool::ISOLATION_WAIT);

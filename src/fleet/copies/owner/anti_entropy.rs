@@ -40,6 +40,8 @@ impl Owner {
         version: u64,
     ) -> Option<Listing> {
         let peer = self.peers.entry(holder).or_default();
+        peer.version.take_if(|_| peer.surveys_left == 1);
+        peer.surveys_left = peer.surveys_left.saturating_sub(1);
         if (peer.process, peer.version.replace(version)) == (Some(process), Some(version)) {
             return None;
         }

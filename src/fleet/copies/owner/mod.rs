@@ -94,6 +94,7 @@ impl Owner {
             peer.release(id, Release::Surplus);
             peer.unconfirmed.extend(may_be_at_rest.then_some(id));
         }
+        peer.surveys_left = peer::LATE_COPY_SURVEYS;
         self.list_again(holder);
     }
 

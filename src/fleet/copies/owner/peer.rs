@@ -7,6 +7,10 @@ use mxfleet_spool::EntryId;
 
 use super::placement::Fitness;
 
+/// A call that has timed out may still store its copies, after their release and after the next
+/// listing. So the host is listed again when it has answered this many surveys, some 20 seconds.
+pub(super) const LATE_COPY_SURVEYS: u8 = 10;
+
 /// Why a copy is not needed, the weaker reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Release {
@@ -36,6 +40,8 @@ pub(super) struct Peer {
     pub(super) process: Option<u64>,
     /// `Status::version` when the last listing began; `None` if another one is needed.
     pub(super) version: Option<u64>,
+    /// The surveys that remain of [`LATE_COPY_SURVEYS`].
+    pub(super) surveys_left: u8,
     /// Since when it has orphans that wait for a third host.
     pub(super) postponed_since: Option<Instant>,
     /// The messages of the last process were checked against its first listing.

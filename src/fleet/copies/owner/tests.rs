@@ -136,6 +136,8 @@ fn a_listing_is_repeated_if_a_copy_may_have_arrived_meanwhile() {
     owner.copy_unconfirmed(2, id(1), false);
     owner.reconciled(2, 7);
     assert_eq!([7, 7, 8].map(|it| owner.answered(2, it, 0).is_some()), [true, false, true]);
+    let later = (0..2 * peer::LATE_COPY_SURVEYS).filter_map(|_| owner.answered(2, 7, 0));
+    assert_eq!(later.count(), 1, "a listing may overtake the call that stores the copy");
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub(super) fn grouped(program: Command) -> Command {
 mod tests {
     #[test]
     fn the_help_lists_each_command_once_in_a_line_of_80_columns() {
-        let mut program = crate::cli::command();
+        let mut program = crate::command();
         let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
         let starts: Vec<_> = visible.map(|command| format!("  {} ", command.get_name())).collect();
         let help = program.render_help().to_string();

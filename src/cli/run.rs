@@ -12,8 +12,7 @@ use mxfleet_fleet::FleetError;
 
 use super::output::counted;
 use super::{EXIT_CONFIG, EXIT_FAILED};
-use crate::cli::dev;
-use crate::node;
+use crate::dev;
 
 /// Arguments of `mxfleet run`.
 #[derive(Debug, Args)]
@@ -64,7 +63,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
             return ExitCode::from(EXIT_FAILED);
         }
     };
-    let ended = node::run(config, &args.config, inherited);
+    let ended = mxfleet_node::run(config, &args.config, inherited);
     if let Err(error) = &ended {
         // Not directly to standard error, which may block or fail.
         log.line(&format!("mxfleet: {}", super::output::error_text(error)));
@@ -76,7 +75,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
         Err(error) if error.downcast_ref().is_some_and(FleetError::is_permanent) => {
             EXIT_CONFIG.into()
         }
-        Err(error) if error.is::<node::Permanent>() => EXIT_CONFIG.into(),
+        Err(error) if error.is::<mxfleet_node::Permanent>() => EXIT_CONFIG.into(),
         Err(_) => EXIT_FAILED.into(),
     }
 }
@@ -84,7 +83,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
 pub(super) fn check_config(args: &CheckArgs) -> ExitCode {
     match load(&args.file) {
         Ok(config) => {
-            let problems = node::files::problems(&config);
+            let problems = mxfleet_node::files::problems(&config);
             if problems.is_empty() {
                 eprintln!("{}: no problem found", args.file.display());
                 return ExitCode::SUCCESS;

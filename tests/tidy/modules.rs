@@ -56,10 +56,6 @@ fn modules(sources: &[Source], folder: &str) -> BTreeMap<String, Module> {
         if file == "main.rs" || only_tests.iter().any(|test| source.path.starts_with(test)) {
             continue;
         }
-        let root = format!("{folder}{}/lib.rs", file.split('/').next().unwrap());
-        if sources.iter().any(|other| other.path == root) {
-            continue; // another crate
-        }
         let path = module_path(file);
         let module = read(&path, source);
         modules.insert(path, module);

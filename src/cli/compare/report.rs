@@ -7,7 +7,7 @@ use mxfleet_cluster::domain_of;
 use serde::Serialize;
 
 use super::judge::{Judgment, OUTGOING, explanation};
-use crate::cli::output::counted;
+use crate::output::counted;
 
 /// Recipients, and domains, that are remembered for each cause. Others are only counted.
 const DISTINCT_MAX: usize = 20_000;

@@ -32,7 +32,7 @@ const ITEMIZED_MAX: usize = 100;
     mxfleet export > fleet.toml\n  \
     mxfleet apply fleet.toml --dry-run\n  \
     mxfleet apply fleet.toml --prune --yes")]
-pub(in crate::cli) struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     /// A TOML file as `mxfleet export` prints it; `-` is standard input
     file: PathBuf,
     /// Only print what differs; exit with 3 if anything does
@@ -72,7 +72,7 @@ struct Check<'a> {
     problems: Vec<(usize, String)>,
 }
 
-pub(in crate::cli) fn apply(
+pub(crate) fn apply(
     args: &ApplyArgs,
     client: &AdminClient,
     output: Output,

@@ -17,7 +17,7 @@ const LINE_BYTES_MAX: usize = 80;
 
 /// Nothing is printed unless all of it could be read: `apply --prune` of a part would remove the
 /// rest.
-pub(in crate::cli) fn export(client: &AdminClient) -> anyhow::Result<()> {
+pub(crate) fn export(client: &AdminClient) -> anyhow::Result<()> {
     let Begun { draft, is_current, secret_settings } = call(client, DesiredCall::Begin)?;
     let mut rows: Vec<Row> = Vec::new();
     loop {
@@ -98,13 +98,13 @@ fn lines(text: &str) -> String {
 }
 
 /// A key of TOML, with quotes if it needs them.
-pub(in crate::cli) fn key(name: &str) -> String {
+pub(crate) fn key(name: &str) -> String {
     let is_bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_bare { name.to_owned() } else { toml(&name.into()) }
 }
 
 /// Strings, numbers and booleans are written in TOML as in JSON.
-pub(in crate::cli) fn toml(value: &Value) -> String {
+pub(crate) fn toml(value: &Value) -> String {
     let Value::Array(entries) = value else { return value.to_string() };
     let entries: Vec<String> = entries.iter().map(toml).collect();
     match entries.iter().map(|entry| entry.len() + 2).sum::<usize>() > LINE_BYTES_MAX {

@@ -13,7 +13,7 @@ use super::report;
 use super::senders::Rules;
 use super::settings::Values;
 use super::survey::Row;
-use crate::cli::desired::{key, toml};
+use crate::desired::{key, toml};
 
 /// The desired state, and what it lacks.
 #[derive(Debug)]

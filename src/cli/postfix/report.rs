@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::address::parts;
 use super::notes::{Note, Notes, Risk};
-use crate::cli::output::{brief, clean, counted};
+use crate::output::{brief, clean, counted};
 
 /// Lines of the summary: two screens.
 const LINES_MAX: usize = 44;

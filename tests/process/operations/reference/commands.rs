@@ -16,10 +16,10 @@ a failure, 2 for wrong usage, and 78 for a wrong configuration or a clone of a r
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let mut program = mxfleet::cli::command();
+    let mut program = mxfleet_cli::command();
     program.build();
     let mut page = INTRODUCTION.to_owned() + &columns(&["Task", "Commands"]);
-    for (task, names) in mxfleet::cli::TASKS {
+    for (task, names) in mxfleet_cli::TASKS {
         let links: Vec<_> = names.iter().map(|name| format!("[{name}](#mxfleet-{name})")).collect();
         page += &row(&[task, &links.join(", ")]);
     }

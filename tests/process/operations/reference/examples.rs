@@ -26,7 +26,7 @@ fn commands_in_documents_exist() {
         }
     }
     assert!(examples.len() > 100, "{examples:?}");
-    let mut program = mxfleet::cli::command();
+    let mut program = mxfleet_cli::command();
     let faults = examples.iter().filter_map(|example| {
         let error = program.try_get_matches_from_mut(words(example)).err()?;
         (!INCOMPLETE.contains(&error.kind())).then(|| format!("{example}: {error}"))

@@ -170,7 +170,7 @@ fn play(text: &str) -> String {
 
 #[test]
 fn delivery_follows_the_scenarios() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/delivery");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/delivery");
     let paths: Vec<_> = folder.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     assert!(paths.len() > 10);
     let mut differences = String::new();

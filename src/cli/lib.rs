@@ -65,7 +65,7 @@ pub const EXIT_CONFIG: u8 = 78;
 
 /// A fleet of MX hosts that behaves as one mail relay
 #[derive(Debug, Parser)]
-#[command(name = "mxfleet", version, about, long_about = LONG_ABOUT, max_term_width = 100)]
+#[command(name = "mxfleet", version, long_about = LONG_ABOUT, max_term_width = 100)]
 struct Cli {
     /// Admin socket of the node [env: MXFLEET_ADMIN]
     // If clap read the variable, usage errors would show the option as required.

@@ -1,7 +1,7 @@
 //! Runs a node: builds all stages, starts them, waits for a signal, and shuts down in order.
 
 mod build;
-pub(crate) mod delivery;
+mod delivery;
 pub mod files;
 mod last_exit;
 mod listen;

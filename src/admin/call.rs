@@ -111,10 +111,16 @@ pub enum Call {
 #[derive(Debug)]
 pub struct PostedCall(pub Call);
 
+impl PostedCall {
+    /// This is not generic, so that the code that reads all calls is compiled only once.
+    fn from_fields(fields: Vec<(String, serde_json::Value)>) -> serde_json::Result<Self> {
+        Call::deserialize(MapDeserializer::new(fields.into_iter())).map(Self)
+    }
+}
+
 impl<'de> Deserialize<'de> for PostedCall {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let fields = deserializer.deserialize_map(Fields)?.into_iter();
-        Call::deserialize(MapDeserializer::new(fields)).map(Self).map_err(D::Error::custom)
+        Self::from_fields(deserializer.deserialize_map(Fields)?).map_err(D::Error::custom)
     }
 }
 

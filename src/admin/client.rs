@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::{Request, StatusCode};
@@ -63,30 +64,45 @@ impl AdminClient {
 
     /// Send a call and wait for the answer.
     pub fn call<T: DeserializeOwned + 'static>(&self, call: &Call) -> anyhow::Result<T> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(runtime.block_on(self.call_async(call))?)
+        Ok(decode(call, &self.send_blocking(call)?)?)
     }
 
-    /// The same inside of a runtime.
+    /// Like [`Self::call`], for callers inside of a runtime.
     pub async fn call_async<T: DeserializeOwned + 'static>(
         &self,
         call: &Call,
     ) -> Result<T, ClientError> {
-        check_answer_type::<T>(call);
-        let stream = UnixStream::connect(&self.socket)
-            .await
-            .map_err(|source| ClientError::Connect { socket: self.socket.clone(), source })?;
-        let body = serde_json::to_vec(call).map_err(|e| broken(&e))?;
-        let (status, bytes) =
-            post(stream, body, &self.options).await.map_err(|e| broken(&format!("{e:#}")))?;
-        if status.is_success() {
-            return serde_json::from_slice(&bytes).map_err(|e| broken(&e));
-        }
-        match serde_json::from_slice::<ApiError>(&bytes) {
-            Ok(error) => Err(error.into()),
-            Err(_) => Err(broken(&format!("{status}: {}", String::from_utf8_lossy(&bytes)))),
-        }
+        decode(call, &self.send(call).await?)
     }
+
+    fn send_blocking(&self, call: &Call) -> anyhow::Result<Bytes> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        Ok(runtime.block_on(self.send(call))?)
+    }
+
+    /// Returns the answer as JSON, so that only [`decode`] is compiled for each type of answer.
+    fn send<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Bytes, ClientError>> {
+        Box::pin(async move {
+            let stream = UnixStream::connect(&self.socket)
+                .await
+                .map_err(|source| ClientError::Connect { socket: self.socket.clone(), source })?;
+            let body = serde_json::to_vec(call).map_err(|e| broken(&e))?;
+            let (status, bytes) =
+                post(stream, body, &self.options).await.map_err(|e| broken(&format!("{e:#}")))?;
+            if status.is_success() {
+                return Ok(bytes);
+            }
+            match serde_json::from_slice::<ApiError>(&bytes) {
+                Ok(error) => Err(error.into()),
+                Err(_) => Err(broken(&format!("{status}: {}", String::from_utf8_lossy(&bytes)))),
+            }
+        })
+    }
+}
+
+fn decode<T: DeserializeOwned + 'static>(call: &Call, answer: &[u8]) -> Result<T, ClientError> {
+    check_answer_type::<T>(call);
+    serde_json::from_slice(answer).map_err(|e| broken(&e))
 }
 
 async fn post(

@@ -30,7 +30,9 @@ use crate::raft::{self, Peer, Raft};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, NewHost, Request};
 use crate::tasks::spawn_blocking;
-use crate::transport::{Credentials, EndpointConfig, EndpointError, Expulsion, Port, QuicEndpoint};
+use crate::transport::{
+    BoxFuture, Credentials, EndpointConfig, EndpointError, Expulsion, Port, QuicEndpoint,
+};
 use crate::{codec, housekeeping};
 
 /// Why a node did not start.
@@ -122,8 +124,8 @@ impl Cluster {
 
     /// Start the node whose folder is in `config`. The last applied state is available at once,
     /// also without a quorum.
-    pub async fn start(config: ClusterConfig) -> Result<Self, StartError> {
-        Self::start_with(config, Substitutes::default()).await
+    pub fn start(config: ClusterConfig) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start_with(config, Substitutes::default()))
     }
 
     pub(crate) async fn start_with(

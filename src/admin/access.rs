@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_cluster::settings::{self, SettingKind};
 use mxfleet_cluster::{CustomerStatus, OperatorRole, domain_of, random_id};
 use serde_json::Value;
@@ -233,24 +234,27 @@ fn domain(call: &DomainCall) -> Permission {
 impl Admin {
     /// Answer a call of an operator, as far as its role and its quota allow.
     /// The audit log gets what is forbidden, and changes that contradict the state.
-    pub async fn answer_to(
-        &self,
-        credential: &Credential,
+    pub fn answer_to<'a>(
+        &'a self,
+        credential: &'a Credential,
         call: Call,
-        options: &CallOptions,
-    ) -> Answer<Value> {
-        let (what, is_change) = (describe(&call), needed(&call).is_change());
-        let id = options.request_id.unwrap_or_else(random_id);
-        let options = &CallOptions { request_id: Some(id), ..options.clone() };
-        let answer = self.answer_within_role(credential, call, options).await;
-        // The state machine records what it refuses itself.
-        let is_unrecorded = || is_change && !self.view().knows_request(id);
-        if let Err(ApiError { kind, error, .. }) = &answer
-            && (*kind == ErrorKind::Forbidden || (*kind == ErrorKind::Conflict && is_unrecorded()))
-        {
-            self.record(&options.actor, Event::Denied { what, why: error.clone() });
-        }
-        answer
+        options: &'a CallOptions,
+    ) -> BoxFuture<'a, Answer<Value>> {
+        Box::pin(async move {
+            let (what, is_change) = (describe(&call), needed(&call).is_change());
+            let id = options.request_id.unwrap_or_else(random_id);
+            let options = &CallOptions { request_id: Some(id), ..options.clone() };
+            let answer = self.answer_within_role(credential, call, options).await;
+            // The state machine records what it refuses itself.
+            let is_unrecorded = || is_change && !self.view().knows_request(id);
+            if let Err(ApiError { kind, error, .. }) = &answer
+                && (*kind == ErrorKind::Forbidden
+                    || (*kind == ErrorKind::Conflict && is_unrecorded()))
+            {
+                self.record(&options.actor, Event::Denied { what, why: error.clone() });
+            }
+            answer
+        })
     }
 
     async fn change_turn(&self, customer: &str) -> Answer<Turn> {

@@ -10,6 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Json, Router};
+use futures_util::future::BoxFuture;
 use mxfleet_cluster::random_id;
 use serde_json::Value;
 use tokio::net::UnixListener;
@@ -44,17 +45,19 @@ pub fn bind(socket: &Path) -> std::io::Result<UnixListener> {
 }
 
 /// Serve until `stop`.
-pub async fn serve(
+pub fn serve(
     listener: UnixListener,
     admin: Arc<Admin>,
     stop: CancellationToken,
-) -> std::io::Result<()> {
-    let router = Router::new()
-        .route(CALL_PATH, post(answer))
-        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .with_state(admin);
-    let server = axum::serve(listener, router.into_make_service_with_connect_info::<Caller>());
-    until_stopped(server.with_graceful_shutdown(stop.clone().cancelled_owned()), stop).await
+) -> BoxFuture<'static, std::io::Result<()>> {
+    Box::pin(async move {
+        let router = Router::new()
+            .route(CALL_PATH, post(answer))
+            .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+            .with_state(admin);
+        let server = axum::serve(listener, router.into_make_service_with_connect_info::<Caller>());
+        until_stopped(server.with_graceful_shutdown(stop.clone().cancelled_owned()), stop).await
+    })
 }
 
 async fn answer(

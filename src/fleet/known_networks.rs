@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::known_networks::{KNOWN_FOR, KnownNetwork, KnownNetworks};
@@ -53,15 +54,17 @@ impl NetworkKeeper {
     }
 
     /// Run until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        let work = async {
-            self.load().await;
-            tokio::join!(self.fetch(), self.save_periodically())
-        };
-        stop.run_until_cancelled(work).await;
-        if timeout(LAST_SAVE_TIMEOUT, self.save()).await.is_err() {
-            tracing::debug!("the newest known senders are not saved");
-        }
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let work = async {
+                self.load().await;
+                tokio::join!(self.fetch(), self.save_periodically())
+            };
+            stop.run_until_cancelled(work).await;
+            if timeout(LAST_SAVE_TIMEOUT, self.save()).await.is_err() {
+                tracing::debug!("the newest known senders are not saved");
+            }
+        })
     }
 
     fn known(&self) -> &KnownNetworks {

@@ -9,6 +9,7 @@ mod tests;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use mxfleet_cluster::{Cluster, HostId, HostState, PeerError, PeerHandler, PeerTail, Topic};
 use serde::de::DeserializeOwned;
@@ -169,7 +170,7 @@ impl<H: QueryHandler> QueryAll<H> {
         let mut tasks = JoinSet::new();
         for (id, node) in nodes.iter().cloned() {
             let (inner, query, sender) = (Arc::clone(&self.inner), query.clone(), sender.clone());
-            tasks.spawn(async move {
+            let ask = async move {
                 let answer = async {
                     match id {
                         Some(id) => tokio::select! {
@@ -183,14 +184,17 @@ impl<H: QueryHandler> QueryAll<H> {
                 let answer = timeout(within, answer).await.unwrap_or(Err(late));
                 // There is room for every reply; an error means that the query was cancelled.
                 let _ = sender.send(NodeAnswer { node, answer }).await;
-            });
+            };
+            // Boxed, so that tokio's code for tasks is not compiled again for each handler.
+            tasks.spawn(ask.boxed());
         }
-        tokio::spawn(async move {
+        let supervise = async move {
             tokio::select! {
                 () = async { while tasks.join_next().await.is_some() {} } => {}
                 () = sender.closed() => {}
             }
-        });
+        };
+        tokio::spawn(supervise.boxed());
         NodeAnswers { nodes: nodes.into_iter().map(|(_, name)| name).collect(), receiver }
     }
 }

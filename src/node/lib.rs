@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use axum::Router;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use mxfleet_admin::http::metrics::{self, Sources};
@@ -202,32 +201,37 @@ impl Node {
         };
         self.start_queue(stop, &mut spawn);
         let (cluster, spool) = (self.cluster.clone(), self.spool.clone());
-        spawn(Box::pin(self.blacklist.clone().run(cluster.clone(), spool, stop.clone())));
-        spawn(Box::pin(self.mx.clone().run(stop.clone())));
-        spawn(Box::pin(self.trace_log.clone().run(stop.clone())));
-        spawn(Box::pin(self.networks.clone().run(stop.clone())));
-        spawn(Box::pin(mxfleet_fleet::stats::run(
-            self.admin.stats.clone(),
-            self.node_id,
-            stop.clone(),
-        )));
+        spawn(self.blacklist.clone().run(cluster.clone(), spool, stop.clone()));
+        spawn(self.mx.clone().run(stop.clone()));
+        spawn(self.trace_log.clone().run(stop.clone()));
+        spawn(self.networks.clone().run(stop.clone()));
+        spawn(mxfleet_fleet::stats::run(self.admin.stats.clone(), self.node_id, stop.clone()));
         let last_quorum = self.data_dir.join("last-quorum");
         spawn(Box::pin(mxfleet_fleet::quorum::watch(cluster.clone(), last_quorum, stop.clone())));
         spawn(Box::pin(verp::rotate(cluster.clone(), stop.clone())));
-        spawn(Box::pin(self.site.clone().run(stop.clone())));
-        spawn(Box::pin(self.admin.audit.clone().run(stop.clone())));
+        spawn(self.site.clone().run(stop.clone()));
+        spawn(self.admin.audit.clone().run(stop.clone()));
         spawn(Box::pin(self.retention.clone().run(stop.clone())));
-        spawn(Box::pin(self.incidents.clone().run(stop.clone())));
+        spawn(self.incidents.clone().run(stop.clone()));
         let announce = announcement::run(self.admin.mailer.clone());
         spawn(Box::pin(stop.clone().run_until_cancelled_owned(announce).map(drop)));
         let (monitor, serving) = (self.admin.health.clone(), self.serving.clone());
-        spawn(Box::pin(monitor.clone().run(stop.clone())));
+        spawn(monitor.clone().run(stop.clone()));
         let health = Health { monitor, draining: stop.clone(), serving, cluster };
+        let serve_pages = |endpoint, pages| {
+            public::serve_public(
+                endpoint,
+                pages,
+                health.clone(),
+                Arc::clone(&self.limits),
+                stop.clone(),
+            )
+        };
         if let Some(listener) = listeners.http {
             let pages = self.site.clone().router();
             let networks = listeners.http_networks.clone();
             let endpoint = Endpoint { listener, networks, tls: None };
-            spawn(self.serve_pages(endpoint, pages, health.clone(), stop));
+            spawn(serve_pages(endpoint, pages));
         }
         if let Some(listener) = listeners.console {
             let tls = self.console.https.then(|| Arc::clone(&self.tls));
@@ -235,7 +239,7 @@ impl Node {
             networks.proxies.extend(&self.console.proxies);
             let console = Console::new(Arc::clone(&self.admin), self.console.clone());
             let endpoint = Endpoint { listener, networks, tls };
-            spawn(self.serve_pages(endpoint, console.router(), health.clone(), stop));
+            spawn(serve_pages(endpoint, console.router()));
         }
         if let Some(listener) = listeners.metrics {
             let (limits, token) = (Arc::clone(&self.limits), stop.clone());
@@ -248,9 +252,7 @@ impl Node {
                 inbound: listeners.inbound.clone(),
             };
             let exempt = listeners.http_networks.exempt;
-            spawn(Box::pin(async move {
-                metrics::serve(listener, sources, exempt, &limits, token).await;
-            }));
+            spawn(metrics::serve(listener, sources, exempt, limits, token));
         }
         let shedding = stop.clone().run_until_cancelled_owned(self.admission.clone().run());
         tasks.spawn_on(shedding.map(|_| Ok(())), &listeners.inbound);
@@ -285,20 +287,7 @@ impl Node {
         let health = self.admin.health.clone();
         let mover = Mover::new(cluster, queue.clone(), move || health.receivers(), moves);
         spawn(Box::pin(stop.clone().run_until_cancelled_owned(mover.run()).map(drop)));
-        self.copies.start(queue, is_leaving, wanted, stop.clone());
-    }
-
-    fn serve_pages(
-        &self,
-        endpoint: Endpoint,
-        pages: Router,
-        health: Health,
-        stop: &CancellationToken,
-    ) -> BoxFuture<'static, ()> {
-        let (limits, stop) = (Arc::clone(&self.limits), stop.clone());
-        Box::pin(async move {
-            public::serve_public(endpoint, pages, health, &limits, stop).await;
-        })
+        self.copies.start(queue, Box::new(is_leaving), wanted, stop.clone());
     }
 
     /// Write the last lines of all logs, unless their readers or disks stall.

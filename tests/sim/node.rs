@@ -178,7 +178,7 @@ impl Node {
         self.tasks.spawn(async move { node.queue.run(node.stop.clone()).await });
         let (node, (moves, wanted)) = (Arc::clone(self), mpsc::channel(Mover::REQUESTS_MAX));
         let is_leaving = move || !node.is_serving();
-        self.copies.start(queue(), is_leaving, wanted, stop());
+        self.copies.start(queue(), Box::new(is_leaving), wanted, stop());
         let mover = Mover::new(self.cluster.clone(), queue(), stand_ins::running_hosts, moves);
         self.tasks.spawn(stop().run_until_cancelled_owned(mover.run()));
         self.tasks.spawn(self.incidents.clone().run(stop()));

@@ -30,6 +30,7 @@ use crate::raft::halt::HaltReason;
 use crate::raft::view::View;
 use crate::random::random_id;
 use crate::state::{Command, CommandError, HostId, Outcome, Request, State};
+use crate::transport::BoxFuture;
 use crate::transport::Expulsion;
 
 /// A handle on the replicated state. Clones share the same state.
@@ -122,31 +123,33 @@ impl Cluster {
 
     /// Apply the command of a request. With `Ok`, the outcome is durable on a majority, and this
     /// node's view includes it unless the node is far behind. Returns within five seconds.
-    pub async fn propose(&self, request: Request) -> Result<Outcome, ProposeError> {
-        if let Err(refusal) = self.check_budget(request.id, &request.command).await {
-            return Ok(Err(refusal));
-        }
-        match &self.shared.mode {
-            Mode::Node(node) => {
-                let started = std::time::Instant::now();
-                let answer = node.forwarder.propose(request).await;
-                let result = match &answer {
-                    Ok(Ok(_)) => Proposed::Done,
-                    Err(ProposeError::NoQuorum | ProposeError::Halted) => Proposed::NoQuorum,
-                    Err(ProposeError::Unknown { .. }) => Proposed::Unknown,
-                    Ok(Err(_)) | Err(_) => Proposed::Refused,
-                };
-                (node.config.observer)(Event::Proposed(result, started.elapsed()));
-                answer
+    pub fn propose(&self, request: Request) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+        Box::pin(async move {
+            if let Err(refusal) = self.check_budget(request.id, &request.command).await {
+                return Ok(Err(refusal));
             }
-            Mode::Detached(memory) => {
-                let _changing = memory.changing.lock();
-                let mut state = State::clone(&self.view());
-                let outcome = state.apply(state.applied_index() + 1, &request);
-                self.shared.view.publish(state);
-                Ok(outcome)
+            match &self.shared.mode {
+                Mode::Node(node) => {
+                    let started = std::time::Instant::now();
+                    let answer = node.forwarder.propose(request).await;
+                    let result = match &answer {
+                        Ok(Ok(_)) => Proposed::Done,
+                        Err(ProposeError::NoQuorum | ProposeError::Halted) => Proposed::NoQuorum,
+                        Err(ProposeError::Unknown { .. }) => Proposed::Unknown,
+                        Ok(Err(_)) | Err(_) => Proposed::Refused,
+                    };
+                    (node.config.observer)(Event::Proposed(result, started.elapsed()));
+                    answer
+                }
+                Mode::Detached(memory) => {
+                    let _changing = memory.changing.lock();
+                    let mut state = State::clone(&self.view());
+                    let outcome = state.apply(state.applied_index() + 1, &request);
+                    self.shared.view.publish(state);
+                    Ok(outcome)
+                }
             }
-        }
+        })
     }
 
     /// Waits until this node must not continue: its program is too old, it was removed from the

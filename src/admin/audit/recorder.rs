@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::{ticks, wall_time};
 use mxfleet_cluster::{AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, random_id};
 use parking_lot::Mutex;
@@ -110,24 +111,26 @@ impl Recorder {
     }
 
     /// Send events and log records until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        let (mut logged, mut ticks) = (self.cluster.view().applied_index(), ticks(PAUSE));
-        let follow = async {
-            while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-                self.summarize(false);
-                logged = self.log_after(logged);
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut logged, mut ticks) = (self.cluster.view().applied_index(), ticks(PAUSE));
+            let follow = async {
+                while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+                    self.summarize(false);
+                    logged = self.log_after(logged);
+                }
+                self.summarize(true);
+                self.settled().await;
+                self.log_after(logged);
+            };
+            tokio::select! {
+                () = follow => {}
+                () = self.send() => {}
             }
-            self.summarize(true);
-            self.settled().await;
-            self.log_after(logged);
-        };
-        tokio::select! {
-            () = follow => {}
-            () = self.send() => {}
-        }
-        if !self.is_settled() {
-            tracing::warn!("the last events are only in this log, and not in the audit log");
-        }
+            if !self.is_settled() {
+                tracing::warn!("the last events are only in this log, and not in the audit log");
+            }
+        })
     }
 
     /// Never ends.

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
 use mxfleet_base::system::clock::wall_time;
@@ -54,18 +55,21 @@ struct Scrapes {
 
 /// Serve `/metrics` and the health pages until `stop`; `exempt` networks have no limit of
 /// their own.
-pub async fn serve(
+pub fn serve(
     listener: TcpListener,
     sources: Sources,
     exempt: Vec<IpNet>,
-    limits: &Limits,
+    limits: Arc<Limits>,
     stop: CancellationToken,
-) {
-    telemetry::cluster::begin();
-    let health = sources.health.clone().router();
-    let scrapes = Arc::new(Scrapes { sources, one: Mutex::default() });
-    let router = Router::new().route("/metrics", get(answer)).with_state(scrapes).merge(health);
-    listener::serve(listener, None, router, listener::rules(limits, exempt), limits, stop).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        telemetry::cluster::begin();
+        let health = sources.health.clone().router();
+        let scrapes = Arc::new(Scrapes { sources, one: Mutex::default() });
+        let router = Router::new().route("/metrics", get(answer)).with_state(scrapes).merge(health);
+        listener::serve(listener, None, router, listener::rules(&limits, exempt), &limits, stop)
+            .await;
+    })
 }
 
 async fn answer(State(scrapes): State<Arc<Scrapes>>) -> Response {

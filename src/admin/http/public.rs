@@ -12,6 +12,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use ipnet::IpNet;
 use mxfleet_base::config::Limits;
@@ -83,21 +84,23 @@ pub struct Endpoint {
 }
 
 /// Serve pages until `stop`.
-pub async fn serve_public(
+pub fn serve_public(
     endpoint: Endpoint,
     pages: Router,
     health: Health,
-    limits: &Limits,
+    limits: Arc<Limits>,
     stop: CancellationToken,
-) {
-    let Endpoint { listener, networks: Networks { proxies, exempt }, tls } = endpoint;
-    // The total is limited by connections; this limits the share of each client.
-    let requests = Rules { replaces_idle: false, ..listener::rules(limits, exempt.clone()) };
-    let rules = listener::rules(limits, [exempt, proxies.clone()].concat());
-    let forwarded = Forwarded { proxies, requests: Arc::new(Gate::new(requests, None)) };
-    let router = health.router().merge(pages).layer(map_response(add_security_headers));
-    let router = router.layer(from_fn_with_state(Arc::new(forwarded), find_visitor));
-    listener::serve(listener, tls, router, rules, limits, stop).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let Endpoint { listener, networks: Networks { proxies, exempt }, tls } = endpoint;
+        // The total is limited by connections; this limits the share of each client.
+        let requests = Rules { replaces_idle: false, ..listener::rules(&limits, exempt.clone()) };
+        let rules = listener::rules(&limits, [exempt, proxies.clone()].concat());
+        let forwarded = Forwarded { proxies, requests: Arc::new(Gate::new(requests, None)) };
+        let router = health.router().merge(pages).layer(map_response(add_security_headers));
+        let router = router.layer(from_fn_with_state(Arc::new(forwarded), find_visitor));
+        listener::serve(listener, tls, router, rules, &limits, stop).await;
+    })
 }
 
 async fn add_security_headers(mut response: Response) -> Response {

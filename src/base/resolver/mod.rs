@@ -20,6 +20,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use hickory_proto::op::Query;
 use hickory_proto::rr::{Name, RecordType};
 use tokio::sync::Semaphore;
@@ -305,12 +306,14 @@ impl Dns {
 
     /// [`Self::look_up`], which goes on for the cache if the caller stops waiting. Otherwise a name
     /// whose server is slower than the caller's deadline would never be found.
-    async fn look_up_to_end(&self, name: &str, key: Key) -> Outcome {
-        let (dns, name) = (self.clone(), name.to_owned());
-        // In a box, because this large future would be copied for each cached answer, too.
-        let lookup = Box::pin(async move { dns.look_up(&name, key).await });
-        let background = self.cache.is_some().then_some(&self.background);
-        background::finish(lookup, background).await
+    fn look_up_to_end<'a>(&'a self, name: &'a str, key: Key) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            let (dns, name) = (self.clone(), name.to_owned());
+            // In a box, because this large future would be copied for each cached answer, too.
+            let lookup = Box::pin(async move { dns.look_up(&name, key).await });
+            let background = self.cache.is_some().then_some(&self.background);
+            background::finish(lookup, background).await
+        })
     }
 
     /// Ask the name servers, and cache the result.

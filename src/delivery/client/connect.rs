@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use mxfleet_base::system::clock;
 use mxfleet_base::system::source_address::{connect, source_for};
@@ -95,61 +96,63 @@ impl Client {
 
     /// Connect with these workarounds, and others that prove necessary. `client`: the original
     /// client, for servers that want its address.
-    pub(super) async fn open_any(
-        &self,
-        hop: &Hop,
+    pub(super) fn open_any<'a>(
+        &'a self,
+        hop: &'a Hop,
         first: Workarounds,
         client: Option<IpAddr>,
-        observer: Observer<'_>,
-    ) -> Result<Opened, Failure> {
-        let is_opportunistic = hop.tls == TlsPolicy::Opportunistic;
-        let (mut workarounds, mut no_tls, mut no_ehlo) = (first, None, None);
-        loop {
-            match self.open(hop, workarounds, client, observer).await {
-                Ok(opened) => {
-                    let no_tls = no_tls.filter(|_| workarounds.lacks(StartTls));
-                    return Ok(Opened { no_tls, is_trial: workarounds != first, ..opened });
-                }
-                Err(OpenError::Ehlo(failure)) if is_opportunistic && no_ehlo.is_none() => {
-                    no_ehlo = Some(failure);
-                    workarounds = workarounds.without(Ehlo);
-                }
-                // EHLO may have failed only once, and some servers do not accept HELO.
-                Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
-                    if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
-                {
-                    self.health.forget_workarounds(&hop.key());
-                    workarounds = workarounds.with(Ehlo);
-                }
-                Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
-                    // Some servers allow one connection, and notice late that the last one ended.
-                    let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
-                    if failure.stage <= Stage::Banner && is_new {
-                        self.health.suppose(&hop.key(), workarounds, clock::now());
+        observer: Observer<'a>,
+    ) -> BoxFuture<'a, Result<Opened, Failure>> {
+        Box::pin(async move {
+            let is_opportunistic = hop.tls == TlsPolicy::Opportunistic;
+            let (mut workarounds, mut no_tls, mut no_ehlo) = (first, None, None);
+            loop {
+                match self.open(hop, workarounds, client, observer).await {
+                    Ok(opened) => {
+                        let no_tls = no_tls.filter(|_| workarounds.lacks(StartTls));
+                        return Ok(Opened { no_tls, is_trial: workarounds != first, ..opened });
                     }
-                    return Err(no_ehlo.unwrap_or(failure));
-                }
-                Err(OpenError::Tls(fault)) => {
-                    let why = match no_tls.take() {
-                        Some(first) if first != fault.why => format!("{first}; {}", fault.why),
-                        _ => fault.why,
-                    };
-                    if fault.is_old && !workarounds.old_tls {
-                        workarounds.old_tls = true;
-                    } else if is_opportunistic {
-                        tracing::debug!(server = %hop.name, why, "TLS failed; retrying without it");
-                        observer(Progress::TlsFailed(&why));
-                        workarounds =
-                            Workarounds { old_tls: false, ..workarounds.without(StartTls) };
-                    } else {
-                        // Next time, begin with the best version again.
+                    Err(OpenError::Ehlo(failure)) if is_opportunistic && no_ehlo.is_none() => {
+                        no_ehlo = Some(failure);
+                        workarounds = workarounds.without(Ehlo);
+                    }
+                    // EHLO may have failed only once, and some servers do not accept HELO.
+                    Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
+                        if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
+                    {
                         self.health.forget_workarounds(&hop.key());
-                        return Err(tls_required(hop, Enhanced(4, 7, 5), &why));
+                        workarounds = workarounds.with(Ehlo);
                     }
-                    no_tls = Some(why);
+                    Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
+                        // Some servers allow one connection, and notice late that the last one ended.
+                        let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
+                        if failure.stage <= Stage::Banner && is_new {
+                            self.health.suppose(&hop.key(), workarounds, clock::now());
+                        }
+                        return Err(no_ehlo.unwrap_or(failure));
+                    }
+                    Err(OpenError::Tls(fault)) => {
+                        let why = match no_tls.take() {
+                            Some(first) if first != fault.why => format!("{first}; {}", fault.why),
+                            _ => fault.why,
+                        };
+                        if fault.is_old && !workarounds.old_tls {
+                            workarounds.old_tls = true;
+                        } else if is_opportunistic {
+                            tracing::debug!(server = %hop.name, why, "TLS failed; retrying without it");
+                            observer(Progress::TlsFailed(&why));
+                            workarounds =
+                                Workarounds { old_tls: false, ..workarounds.without(StartTls) };
+                        } else {
+                            // Next time, begin with the best version again.
+                            self.health.forget_workarounds(&hop.key());
+                            return Err(tls_required(hop, Enhanced(4, 7, 5), &why));
+                        }
+                        no_tls = Some(why);
+                    }
                 }
             }
-        }
+        })
     }
 
     /// One attempt.

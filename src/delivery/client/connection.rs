@@ -61,8 +61,7 @@ impl Client {
         self.health.recall().await;
         let verified = self.login_for(hop).map(|_| Hop { tls: TlsPolicy::Require, ..hop.clone() });
         let hop = verified.as_ref().unwrap_or(hop);
-        // In a box: this future is large, and most messages are sent over an open connection.
-        let opening = Box::pin(self.open_any(hop, self.known_workarounds(hop), None, IGNORE));
+        let opening = self.open_any(hop, self.known_workarounds(hop), None, IGNORE);
         let connection = Connection::new(self.clone(), hop.clone(), opening.await?);
         if hop.smtp.xclient
             && let Err(failure) = require_xclient(connection.capabilities.xclient.as_deref())

@@ -25,6 +25,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::smtp::{Cause, Destination, Enhanced, Failure, Stage};
@@ -247,32 +248,36 @@ impl Router {
 
     /// The servers of a customer's `domain`, with the options of the row that matches it. Generated
     /// mail has no original client.
-    async fn by_route(
-        &self,
-        matched: &Domain,
-        domain: &str,
+    fn by_route<'a>(
+        &'a self,
+        matched: &'a Domain,
+        domain: &'a str,
         has_client: bool,
-        fleet: &State,
-    ) -> Result<Vec<Hop>, RouteFailure> {
-        let row = fleet.domains().target(matched);
-        let targets = match self.source(matched, domain, fleet) {
-            Source::Fixed(servers) => self.fixed(&row.name, servers, fleet).await?,
-            Source::Mx(name, port) => self.by_mx(name, port, fleet).await.map_err(|why| {
-                // The name is a mistake in the configuration, which can be repaired.
-                match (&why, &row.route) {
-                    (RouteFailure::NullMx, Route::MxOf { .. }) => {
-                        RouteFailure::NoAddress(name.into())
+        fleet: &'a State,
+    ) -> BoxFuture<'a, Result<Vec<Hop>, RouteFailure>> {
+        Box::pin(async move {
+            let row = fleet.domains().target(matched);
+            let targets = match self.source(matched, domain, fleet) {
+                Source::Fixed(servers) => self.fixed(&row.name, servers, fleet).await?,
+                Source::Mx(name, port) => self.by_mx(name, port, fleet).await.map_err(|why| {
+                    // The name is a mistake in the configuration, which can be repaired.
+                    match (&why, &row.route) {
+                        (RouteFailure::NullMx, Route::MxOf { .. }) => {
+                            RouteFailure::NoAddress(name.into())
+                        }
+                        _ => why,
                     }
-                    _ => why,
-                }
-            })?,
-        };
-        let smtp =
-            SmtpOptions { xclient: has_client && row.options.smtp().xclient, ..row.options.smtp() };
-        let alias_of: Option<Arc<str>> = matched.alias_of().map(Arc::from);
-        let hop =
-            |target| Hop { alias_of: alias_of.clone(), ..hop(target, &row.options.tls, smtp) };
-        Ok(targets.into_iter().map(hop).collect())
+                })?,
+            };
+            let smtp = SmtpOptions {
+                xclient: has_client && row.options.smtp().xclient,
+                ..row.options.smtp()
+            };
+            let alias_of: Option<Arc<str>> = matched.alias_of().map(Arc::from);
+            let hop =
+                |target| Hop { alias_of: alias_of.clone(), ..hop(target, &row.options.tls, smtp) };
+            Ok(targets.into_iter().map(hop).collect())
+        })
     }
 
     /// Where the servers of `domain` are named, which the row `matched` matches.

@@ -34,6 +34,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Destination, Enhanced};
 use mxfleet_base::system::clock::{self, micros, wall_time};
@@ -165,44 +166,46 @@ impl QueueManager {
     }
 
     /// Deliver until `stop`; then let running transactions end, within `shutdown_timeout`.
-    pub async fn run(&self, stop: CancellationToken) {
-        let engine = &self.engine;
-        self.report_suspects().await;
-        self.complete_interrupted().await;
-        engine.update(|state, _| (state.is_running, state.is_recovered) = (true, true));
-        let expiry = tokio::spawn(Expiry(Arc::clone(engine)).run(stop.clone()));
-        let delays = tokio::spawn(DelaySearch(Arc::clone(engine)).run(stop.clone()));
-        let suspended = tokio::spawn(SuspendedSearch(Arc::clone(engine)).run(stop.clone()));
-        let mut tables = engine.parts.cluster.watch();
-        let mut known = engine.parts.cluster.view();
-        let mut reread = tokio::time::interval(REREAD_PAUSE);
-        let mut scan_at = clock::now();
-        loop {
-            let may_scan = scan_at <= clock::now();
-            let alarm = engine.lock().arm().unwrap_or_else(|| clock::now() + REREAD_PAUSE);
-            tokio::select! {
-                () = stop.cancelled() => break,
-                () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
-                () = engine.alarm.notified() => {}
-                _ = reread.tick() => {
-                    self.reread().await;
-                    self.forget_suspects();
-                    engine.health().expire(wall_time());
-                    self.save_clock().await;
-                }
-                () = tokio::time::sleep_until(scan_at.into()), if !may_scan => {}
-                Ok(()) = tables.changed(), if may_scan => {
-                    engine.apply_limits();
-                    known = engine.retry_rerouted(&known);
-                    scan_at = clock::now() + self.schedule(crate::schedule::scan_pause);
+    pub fn run(&self, stop: CancellationToken) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let engine = &self.engine;
+            self.report_suspects().await;
+            self.complete_interrupted().await;
+            engine.update(|state, _| (state.is_running, state.is_recovered) = (true, true));
+            let expiry = tokio::spawn(Expiry(Arc::clone(engine)).run(stop.clone()));
+            let delays = tokio::spawn(DelaySearch(Arc::clone(engine)).run(stop.clone()));
+            let suspended = tokio::spawn(SuspendedSearch(Arc::clone(engine)).run(stop.clone()));
+            let mut tables = engine.parts.cluster.watch();
+            let mut known = engine.parts.cluster.view();
+            let mut reread = tokio::time::interval(REREAD_PAUSE);
+            let mut scan_at = clock::now();
+            loop {
+                let may_scan = scan_at <= clock::now();
+                let alarm = engine.lock().arm().unwrap_or_else(|| clock::now() + REREAD_PAUSE);
+                tokio::select! {
+                    () = stop.cancelled() => break,
+                    () = tokio::time::sleep_until(alarm.into()) => engine.update(|_, _| ()),
+                    () = engine.alarm.notified() => {}
+                    _ = reread.tick() => {
+                        self.reread().await;
+                        self.forget_suspects();
+                        engine.health().expire(wall_time());
+                        self.save_clock().await;
+                    }
+                    () = tokio::time::sleep_until(scan_at.into()), if !may_scan => {}
+                    Ok(()) = tables.changed(), if may_scan => {
+                        engine.apply_limits();
+                        known = engine.retry_rerouted(&known);
+                        scan_at = clock::now() + self.schedule(crate::schedule::scan_pause);
+                    }
                 }
             }
-        }
-        engine.stop().await;
-        self.save_clock().await;
-        let _ = expiry.await;
-        let _ = delays.await;
-        let _ = suspended.await;
+            engine.stop().await;
+            self.save_clock().await;
+            let _ = expiry.await;
+            let _ = delays.await;
+            let _ = suspended.await;
+        })
     }
 
     /// In place of [`QueueManager::run`]: process no message until `stop`. Operators can still

@@ -152,7 +152,7 @@ impl Copies {
     pub fn start(
         &self,
         queue: QueueManager,
-        is_leaving: impl Fn() -> bool + Send + Sync + 'static,
+        is_leaving: Box<dyn Fn() -> bool + Send + Sync>,
         moves: mpsc::Receiver<Move>,
         stop: CancellationToken,
     ) {

@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_cluster::{Host, HostId};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -38,9 +39,15 @@ const SAMPLE_PAUSE_MAX: Duration = Duration::from_secs(50);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Write, copy and measure until `stop`. `node`: the ID of this host.
-pub async fn run(hosts: QueryAll<StatsHandler>, node: HostId, stop: CancellationToken) {
-    let work = async { tokio::join!(write(&hosts), copy(&hosts, node), sample(&hosts)) };
-    stop.run_until_cancelled(work).await;
+pub fn run(
+    hosts: QueryAll<StatsHandler>,
+    node: HostId,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let work = async { tokio::join!(write(&hosts), copy(&hosts, node), sample(&hosts)) };
+        stop.run_until_cancelled(work).await;
+    })
 }
 
 async fn write(hosts: &QueryAll<StatsHandler>) {

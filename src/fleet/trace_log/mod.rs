@@ -16,7 +16,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_cluster::{Cluster, HostId, Topic};
 use mxfleet_reports::stats::Stats;
@@ -77,18 +77,20 @@ impl TraceReplicator {
     }
 
     /// Run until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        let inner = &self.inner;
-        let handler: Weak<Inner> = Arc::downgrade(inner);
-        inner.cluster.answer_peers(Topic::TRACE_LOG, handler);
-        let work = async {
-            tokio::join!(
-                round::run(inner),
-                housekeeping::watch_owners(inner),
-                housekeeping::tidy(inner)
-            )
-        };
-        stop.run_until_cancelled(work).await;
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let inner = &self.inner;
+            let handler: Weak<Inner> = Arc::downgrade(inner);
+            inner.cluster.answer_peers(Topic::TRACE_LOG, handler);
+            let work = async {
+                tokio::join!(
+                    round::run(inner),
+                    housekeeping::watch_owners(inner),
+                    housekeeping::tidy(inner)
+                )
+            };
+            stop.run_until_cancelled(work).await;
+        })
     }
 
     /// What this host waits for until others have all records that it had at `since`; `None` if

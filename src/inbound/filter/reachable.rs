@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use mxfleet_cluster::settings::{self, DnsList, FilterKind, Value as _};
 
 use super::breaker::answer;
@@ -14,22 +14,29 @@ const TEST_WAIT: Duration = Duration::from_secs(1);
 
 impl Filters {
     /// Why filters in the new value of a setting do not work on this host.
-    pub async fn problem(&self, setting: &str, value: &str) -> Option<String> {
-        let is_named = |kind: &&FilterKind| kind.servers().is_some_and(|of| of.name == setting);
-        let kind = *FilterKind::ALL.iter().find(is_named)?;
-        let describe =
-            |filter: &str, why: &str| format!("{filter} does not work on this host: {why}");
-        let problems: Vec<String> = if kind == FilterKind::DnsList {
-            let problems = self.dns_lists.problems(&<Vec<DnsList>>::read(value)?).await;
-            problems.iter().map(|(list, why)| describe(list, why)).collect()
-        } else {
-            let filters = value.split(',').map(str::trim).filter(|filter| !filter.is_empty());
-            let problems = join_all(
-                filters.map(async |filter| Some(describe(filter, &self.test(kind, filter).await?))),
-            );
-            problems.await.into_iter().flatten().collect()
-        };
-        (!problems.is_empty()).then(|| problems.join("; "))
+    pub fn problem<'a>(
+        &'a self,
+        setting: &'a str,
+        value: &'a str,
+    ) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let is_named = |kind: &&FilterKind| kind.servers().is_some_and(|of| of.name == setting);
+            let kind = *FilterKind::ALL.iter().find(is_named)?;
+            let describe =
+                |filter: &str, why: &str| format!("{filter} does not work on this host: {why}");
+            let problems: Vec<String> = if kind == FilterKind::DnsList {
+                let problems = self.dns_lists.problems(&<Vec<DnsList>>::read(value)?).await;
+                problems.iter().map(|(list, why)| describe(list, why)).collect()
+            } else {
+                let filters = value.split(',').map(str::trim).filter(|filter| !filter.is_empty());
+                let problems =
+                    join_all(filters.map(async |filter| {
+                        Some(describe(filter, &self.test(kind, filter).await?))
+                    }));
+                problems.await.into_iter().flatten().collect()
+            };
+            (!problems.is_empty()).then(|| problems.join("; "))
+        })
     }
 
     /// Why configured DNS lists do not work on this host.

@@ -3,6 +3,7 @@
 mod report;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::channel::{Channel, Sender};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -81,17 +82,20 @@ impl Rspamd {
         read(&answer.map_err(|error| FilterError::invalid(error.to_string()))?.to_bytes())
     }
 
-    async fn ask(
+    fn ask(
         &self,
         request: Builder,
         body: Channel<Bytes>,
-    ) -> Result<Response<Incoming>, FilterError> {
-        let request = request.body(body).map_err(|error| no_connection(&error))?;
-        let response = self.client.request(request).await.map_err(|error| no_connection(&error))?;
-        match response.status() {
-            StatusCode::OK => Ok(response),
-            status => Err(FilterError::Status(status)),
-        }
+    ) -> BoxFuture<'_, Result<Response<Incoming>, FilterError>> {
+        Box::pin(async move {
+            let request = request.body(body).map_err(|error| no_connection(&error))?;
+            let response =
+                self.client.request(request).await.map_err(|error| no_connection(&error))?;
+            match response.status() {
+                StatusCode::OK => Ok(response),
+                status => Err(FilterError::Status(status)),
+            }
+        })
     }
 }
 

@@ -82,22 +82,28 @@ impl Filters {
     }
 
     /// Test whether a filter answers, and `with_sample`, whether it judges a message.
-    pub async fn examine(&self, filter: &Filter, with_sample: bool) -> Result<(), FilterFault> {
-        // As long as mail waits: a slow filter still works.
-        let wait = self.cluster.view().settings().get(settings::filter::TIMEOUT);
-        let greeted = match filter {
-            Filter::Milter(address) => answer(wait, self.milter(address).test()).await,
-            Filter::Rspamd(url) => answer(wait, self.rspamd.test(url)).await,
-        };
-        greeted.map_err(|error| FilterFault::Down(error.to_string()))?;
-        if !with_sample {
-            return Ok(());
-        }
-        match answer(wait, Box::pin(self.deferral(filter))).await {
-            Ok(None) => Ok(()),
-            Ok(Some(reply)) => Err(FilterFault::Defers(reply)),
-            Err(error) => Err(FilterFault::Defers(error.to_string())),
-        }
+    pub fn examine<'a>(
+        &'a self,
+        filter: &'a Filter,
+        with_sample: bool,
+    ) -> BoxFuture<'a, Result<(), FilterFault>> {
+        Box::pin(async move {
+            // As long as mail waits: a slow filter still works.
+            let wait = self.cluster.view().settings().get(settings::filter::TIMEOUT);
+            let greeted = match filter {
+                Filter::Milter(address) => answer(wait, self.milter(address).test()).await,
+                Filter::Rspamd(url) => answer(wait, self.rspamd.test(url)).await,
+            };
+            greeted.map_err(|error| FilterFault::Down(error.to_string()))?;
+            if !with_sample {
+                return Ok(());
+            }
+            match answer(wait, Box::pin(self.deferral(filter))).await {
+                Ok(None) => Ok(()),
+                Ok(Some(reply)) => Err(FilterFault::Defers(reply)),
+                Err(error) => Err(FilterFault::Defers(error.to_string())),
+            }
+        })
     }
 
     /// The words with which a filter defers the sample, if it does.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::Recipient;
 use mxfleet_base::system::clock;
@@ -196,13 +197,20 @@ impl EventRecorder {
     }
 
     /// Send events and observations to the fleet until `stop`. The next run sends the rest.
-    pub async fn run(self, cluster: Cluster, spool: Spool, stop: CancellationToken) {
-        tokio::select! {
-            () = self.send(&cluster, &spool) => {}
-            () = self.observations.run(&cluster) => {}
-            () = gauges::run(&cluster) => {}
-            () = stop.cancelled() => {}
-        }
+    pub fn run(
+        self,
+        cluster: Cluster,
+        spool: Spool,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                () = self.send(&cluster, &spool) => {}
+                () = self.observations.run(&cluster) => {}
+                () = gauges::run(&cluster) => {}
+                () = stop.cancelled() => {}
+            }
+        })
     }
 
     async fn send(&self, cluster: &Cluster, spool: &Spool) {

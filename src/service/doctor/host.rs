@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::{moment, wall_time};
 use mxfleet_cluster::UnixTime;
 use mxfleet_cluster::duration::days;
@@ -20,34 +21,41 @@ const CERTIFICATE_NOTICE: Duration = days(21);
 const ROOM_MIN: u64 = 3;
 
 /// Run all checks of this host.
-pub(super) async fn examine(parts: &Parts) -> Examination {
-    let local = parts.health.local();
-    let (disk, filters, files, lists, mut found) = tokio::join!(
-        in_time(Check::Disk, "a write to the disk", local.test_disk()),
-        in_time(Check::Filter, "the test of the filters", local.test_filters(true)),
-        in_time(Check::Configuration, "reading the configuration", local.test_files()),
-        in_time(Check::Filter, "the test of the DNS lists", local.parts.filters.failing_lists()),
-        with_resolver(parts),
-    );
-    let mut problems = parts.health.own().problems;
-    let late = [disk.err(), filters.err(), files.err(), lists.clone().err()].into_iter().flatten();
-    let list = |why| {
-        Degraded.of(
-            Check::Filter,
-            why,
-            "Check the terms of the list; most refuse public resolvers.",
-        )
-    };
-    let others: Vec<_> = late
-        .chain(found.problems.extract_if(.., |problem| problem.check == Check::Resolver))
-        .filter(|new| problems.iter().all(|known| known.check != new.check))
-        .collect();
-    problems.extend(others);
-    problems.extend(lists.unwrap_or_default().into_iter().map(list));
-    problems.extend(quick_checks(parts));
-    found.problems.extend(problems);
-    found.problems.sort();
-    found
+pub(super) fn examine(parts: &Parts) -> BoxFuture<'_, Examination> {
+    Box::pin(async move {
+        let local = parts.health.local();
+        let (disk, filters, files, lists, mut found) = tokio::join!(
+            in_time(Check::Disk, "a write to the disk", local.test_disk()),
+            in_time(Check::Filter, "the test of the filters", local.test_filters(true)),
+            in_time(Check::Configuration, "reading the configuration", local.test_files()),
+            in_time(
+                Check::Filter,
+                "the test of the DNS lists",
+                local.parts.filters.failing_lists()
+            ),
+            with_resolver(parts),
+        );
+        let mut problems = parts.health.own().problems;
+        let late =
+            [disk.err(), filters.err(), files.err(), lists.clone().err()].into_iter().flatten();
+        let list = |why| {
+            Degraded.of(
+                Check::Filter,
+                why,
+                "Check the terms of the list; most refuse public resolvers.",
+            )
+        };
+        let others: Vec<_> = late
+            .chain(found.problems.extract_if(.., |problem| problem.check == Check::Resolver))
+            .filter(|new| problems.iter().all(|known| known.check != new.check))
+            .collect();
+        problems.extend(others);
+        problems.extend(lists.unwrap_or_default().into_iter().map(list));
+        problems.extend(quick_checks(parts));
+        found.problems.extend(problems);
+        found.problems.sort();
+        found
+    })
 }
 
 /// The checks that wait for nothing, without what the health of the host already reports.

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{HostCommand, Topic};
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
@@ -107,13 +107,16 @@ impl Monitor {
     }
 
     /// Run until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        let is_reported = |check| {
-            self.fleet().values().flat_map(|host| &host.problems).any(|one| one.check == check)
-        };
-        let work =
-            async { tokio::join!(self.local().run(is_reported), self.watch_port(), self.poll()) };
-        stop.run_until_cancelled(work).await;
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let is_reported = |check| {
+                self.fleet().values().flat_map(|host| &host.problems).any(|one| one.check == check)
+            };
+            let work = async {
+                tokio::join!(self.local().run(is_reported), self.watch_port(), self.poll())
+            };
+            stop.run_until_cancelled(work).await;
+        })
     }
 
     async fn poll(&self) {

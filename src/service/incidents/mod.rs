@@ -19,6 +19,7 @@ mod waited;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_cluster::{Cluster, State, settings};
 use tokio_util::sync::CancellationToken;
 
@@ -74,10 +75,13 @@ impl Incidents {
     }
 
     /// Run until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        let work =
-            async { tokio::join!(self.reporter.run(), self.notifier.run(), self.counter.run()) };
-        stop.run_until_cancelled(work).await;
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let work = async {
+                tokio::join!(self.reporter.run(), self.notifier.run(), self.counter.run())
+            };
+            stop.run_until_cancelled(work).await;
+        })
     }
 }
 

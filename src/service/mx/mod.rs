@@ -15,6 +15,7 @@ mod traffic;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use mxfleet_cluster::{Cluster, HostId};
 use rustls::ClientConfig;
 use tokio_util::sync::CancellationToken;
@@ -137,21 +138,23 @@ impl MxControllers {
     }
 
     /// Run until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        let work = async {
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let work = async {
+                tokio::join!(
+                    self.service.run(),
+                    self.notifier.run(),
+                    self.surveyor.run(),
+                    self.certificates.run(),
+                    self.mta_sts.run(),
+                    self.issuer.run()
+                )
+            };
             tokio::join!(
-                self.service.run(),
-                self.notifier.run(),
-                self.surveyor.run(),
-                self.certificates.run(),
-                self.mta_sts.run(),
-                self.issuer.run()
-            )
-        };
-        tokio::join!(
-            self.traffic.run(stop.clone()),
-            self.dns.run(stop.clone()),
-            stop.run_until_cancelled(work),
-        );
+                self.traffic.run(stop.clone()),
+                self.dns.run(stop.clone()),
+                stop.run_until_cancelled(work),
+            );
+        })
     }
 }

@@ -20,6 +20,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::{Address, Response};
@@ -131,31 +132,34 @@ impl Prober {
     }
 
     /// Test all servers of a customer's domain at once, until the future is dropped.
-    async fn look(&self, request: TestRequest) -> Result<Report, RouteFailure> {
-        let domain = &request.domain;
-        let servers = self.router.servers(domain).await?.into_iter();
-        let local_part = request.local_part.as_deref().unwrap_or(POSTMASTER);
-        let view = self.cluster.view();
-        let recipient = Address::parse(&format!("{local_part}@{}", tested_domain(domain)), true)
-            .map_err(|_| RouteFailure::NotServed(domain.clone()))?;
-        let recipient = resolve(&view, recipient).address;
-        let tls = view.target_of(domain).map(|row| row.options.tls.clone());
-        let tls = tls.unwrap_or(TlsPolicy::Opportunistic);
-        let look = Arc::new(Look { request, recipient, tls });
-        let places = servers.flat_map(|server| match server.addresses {
-            Ok(all) => all.into_iter().map(|at| (server.name.clone(), Ok(at))).collect(),
-            Err(why) => vec![(server.name, Err(why))],
-        });
-        let mut looks = JoinSet::new();
-        for (place, (server, address)) in places.take(ADDRESSES_MAX).enumerate() {
-            let (prober, look) = (self.clone(), Arc::clone(&look));
-            looks.spawn(async move { (place, prober.look_at(server, address, &look).await) });
-        }
-        let mut seen = mxfleet_cluster::results_of(looks).await;
-        seen.sort_by_key(|(place, _)| *place);
-        let mut servers: Vec<_> = seen.into_iter().map(|(_, seen)| seen).collect();
-        report::excuse_unneeded_addresses(&mut servers);
-        Ok(Report { servers })
+    fn look(&self, request: TestRequest) -> BoxFuture<'_, Result<Report, RouteFailure>> {
+        Box::pin(async move {
+            let domain = &request.domain;
+            let servers = self.router.servers(domain).await?.into_iter();
+            let local_part = request.local_part.as_deref().unwrap_or(POSTMASTER);
+            let view = self.cluster.view();
+            let recipient =
+                Address::parse(&format!("{local_part}@{}", tested_domain(domain)), true)
+                    .map_err(|_| RouteFailure::NotServed(domain.clone()))?;
+            let recipient = resolve(&view, recipient).address;
+            let tls = view.target_of(domain).map(|row| row.options.tls.clone());
+            let tls = tls.unwrap_or(TlsPolicy::Opportunistic);
+            let look = Arc::new(Look { request, recipient, tls });
+            let places = servers.flat_map(|server| match server.addresses {
+                Ok(all) => all.into_iter().map(|at| (server.name.clone(), Ok(at))).collect(),
+                Err(why) => vec![(server.name, Err(why))],
+            });
+            let mut looks = JoinSet::new();
+            for (place, (server, address)) in places.take(ADDRESSES_MAX).enumerate() {
+                let (prober, look) = (self.clone(), Arc::clone(&look));
+                looks.spawn(async move { (place, prober.look_at(server, address, &look).await) });
+            }
+            let mut seen = mxfleet_cluster::results_of(looks).await;
+            seen.sort_by_key(|(place, _)| *place);
+            let mut servers: Vec<_> = seen.into_iter().map(|(_, seen)| seen).collect();
+            report::excuse_unneeded_addresses(&mut servers);
+            Ok(Report { servers })
+        })
     }
 
     async fn look_at(

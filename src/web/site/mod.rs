@@ -30,6 +30,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use mxfleet_admin::audit::Recorder;
 use mxfleet_admin::quotas::Quotas;
@@ -119,8 +120,10 @@ impl Site {
     }
 
     /// Render documents until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        self.shared.pages.run(stop).await;
+    pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.shared.pages.run(stop).await;
+        })
     }
 
     /// All pages.

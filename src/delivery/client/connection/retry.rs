@@ -204,7 +204,7 @@ impl Connection {
         let (was_trial, no_tls) = (self.is_trial, self.no_tls.clone());
         let introduced = self.introduced.clone();
         let ip = introduced.as_ref().map(|introduced| introduced.ip);
-        let opened = Box::pin(client.open_any(&hop, next, ip, IGNORE)).await.inspect_err(|_| {
+        let opened = client.open_any(&hop, next, ip, IGNORE).await.inspect_err(|_| {
             // The server may only have been restarted, which is no reason to do without TLS.
             if loses_tls {
                 client.health.forget_workarounds(&hop.key());

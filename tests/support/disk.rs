@@ -74,6 +74,12 @@ impl Disk {
         self.mount();
     }
 
+    /// Let every write hang until the result is dropped.
+    pub fn freeze(&self) -> Frozen<'_> {
+        output("fsfreeze", &["--freeze", &self.mount_point]);
+        Frozen(self)
+    }
+
     /// Use all free space.
     pub fn fill(&mut self) {
         // The second file fills the last pages.
@@ -114,5 +120,15 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         attempt("umount", &["-l", &self.mount_point]);
+    }
+}
+
+/// Thaws a disk on drop. Until then, a process that writes to it cannot even be killed.
+#[derive(Debug)]
+pub struct Frozen<'a>(&'a Disk);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        attempt("fsfreeze", &["--unfreeze", &self.0.mount_point]);
     }
 }

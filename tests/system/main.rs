@@ -56,6 +56,7 @@ mod fleet {
     mod failover;
     mod failpoints;
     mod health;
+    mod hung_disk;
     mod identity;
     mod membership;
     mod monitoring;

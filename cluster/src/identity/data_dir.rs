@@ -23,6 +23,7 @@ use crate::clocks::UnixTime;
 use crate::file::replace_file;
 use crate::identity::hosts::HostList;
 use crate::state::HostId;
+use crate::tasks::block_in_place;
 
 const IDENTITY: &str = "identity.json";
 const AUTHORITY: &str = "ca.pem";
@@ -214,8 +215,10 @@ impl DataDir {
     }
 
     fn write(&self, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
-        fs::create_dir_all(&self.dir)?;
-        replace_file(&self.dir.join(name), mode, |file| file.write_all(bytes))
+        block_in_place(|| {
+            fs::create_dir_all(&self.dir)?;
+            replace_file(&self.dir.join(name), mode, |file| file.write_all(bytes))
+        })
     }
 }
 

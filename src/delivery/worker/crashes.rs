@@ -18,6 +18,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
+use mxfleet_cluster::block_in_place;
 use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
@@ -45,7 +46,10 @@ pub struct Crashes {
     /// `None` if it cannot be opened.
     file: Option<File>,
     has_failed: AtomicBool,
+    /// Every delivery needs the table, so it is not locked during a write, which may hang.
     table: Mutex<Table>,
+    /// Keeps the writes for a suspect in the order of its changes.
+    changing: Mutex<()>,
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -73,15 +77,15 @@ impl Crashes {
         let mut bytes = Vec::new();
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
         let file = file.and_then(|mut file| file.read_to_end(&mut bytes).map(|_| file));
-        let (has_failed, table, turn) = Default::default();
-        let mut crashes = Self { file: None, has_failed, table, turn };
+        let (has_failed, table, changing, turn) = Default::default();
+        let mut crashes = Self { file: None, has_failed, table, changing, turn };
         crashes.file = file.map_err(|error| crashes.warn(&error)).ok();
         if let Some(file) = &crashes.file {
             // A file system without this call only lacks the reserve.
             let _ =
                 rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, RESERVED_BYTES);
         }
-        let mut table = crashes.table.lock();
+        let mut table = Table::default();
         for (slot, bytes) in (0..).zip(bytes.as_chunks().0) {
             table.slots += 1;
             let Some((id, count)) = decode(bytes) else {
@@ -97,11 +101,11 @@ impl Crashes {
                     crashes.write(slot, &encode(id, count));
                 }
                 table.suspects.insert(id, (count, slot));
-                crashes.clear(&mut table, unused);
+                crashes.write(unused, &[0; SLOT_BYTES]);
+                table.free.push(unused);
             }
         }
-        drop(table);
-        crashes
+        Self { table: Mutex::new(table), ..crashes }
     }
 
     /// Do work for a message. Calls must not be nested.
@@ -147,15 +151,18 @@ impl Crashes {
     }
 
     fn change(&self, id: EntryId, new: impl FnOnce(u8) -> u8) {
-        let mut table = self.table.lock();
-        let (count, slot) = table.suspects.remove(&id).unzip();
+        let _changing = block_in_place(|| self.changing.lock());
+        let (count, slot) = self.table.lock().suspects.get(&id).copied().unzip();
         match (new(count.unwrap_or(0)), slot) {
             (0, None) => {}
-            (0, Some(slot)) => self.clear(&mut table, slot),
+            (0, Some(slot)) => {
+                self.table.lock().suspects.remove(&id);
+                self.clear(slot);
+            }
             (count, slot) => {
-                let slot = slot.unwrap_or_else(|| table.allocate());
+                let slot = slot.unwrap_or_else(|| self.table.lock().allocate());
                 self.write(slot, &encode(id, count));
-                table.suspects.insert(id, (count, slot));
+                self.table.lock().suspects.insert(id, (count, slot));
             }
         }
     }
@@ -166,14 +173,15 @@ impl Crashes {
         Mark { crashes: self, slot }
     }
 
-    fn clear(&self, table: &mut Table, slot: u64) {
+    fn clear(&self, slot: u64) {
         self.write(slot, &[0; SLOT_BYTES]);
-        table.free.push(slot);
+        self.table.lock().free.push(slot);
     }
 
     fn write(&self, slot: u64, bytes: &[u8; SLOT_BYTES]) {
         if let Some(file) = &self.file
-            && let Err(error) = file.write_all_at(bytes, slot * SLOT_BYTES as u64)
+            && let Err(error) =
+                block_in_place(|| file.write_all_at(bytes, slot * SLOT_BYTES as u64))
         {
             self.warn(&error);
         }
@@ -194,9 +202,7 @@ struct Mark<'a> {
 
 impl Drop for Mark<'_> {
     fn drop(&mut self) {
-        // Not under the lock, which every delivery needs.
-        self.crashes.write(self.slot, &[0; SLOT_BYTES]);
-        self.crashes.table.lock().free.push(self.slot);
+        self.crashes.clear(self.slot);
     }
 }
 

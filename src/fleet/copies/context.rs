@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::random::random_u64;
-use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State};
+use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, block_in_place};
 use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Spool};
 use parking_lot::Mutex;
@@ -44,7 +44,7 @@ pub(crate) struct Context {
     pub(crate) trace: Option<Trace>,
     pub(crate) previous: Arc<Previous>,
     pub(crate) tombstones: Tombstones,
-    pub(crate) intents: Mutex<IntentLog>,
+    intents: Mutex<IntentLog>,
     /// Locked from the moment when a record is taken from its role until it is written.
     pub(crate) records: tokio::sync::Mutex<Folder>,
 }
@@ -113,6 +113,11 @@ impl Context {
     /// Pass an event to the holder.
     pub(crate) fn holder<T>(&self, event: impl FnOnce(&mut Holder) -> T) -> T {
         event(&mut self.holder.lock())
+    }
+
+    /// Use the log of delivery intents. Other tasks go on if its disk hangs.
+    pub(crate) fn intents<T>(&self, work: impl FnOnce(&mut IntentLog) -> T) -> T {
+        block_in_place(|| work(&mut self.intents.lock()))
     }
 
     /// The entries of the spool with such a hold, in order.

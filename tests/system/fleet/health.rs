@@ -184,12 +184,6 @@ impl Site {
     }
 }
 
-impl Drop for Site {
-    fn drop(&mut self) {
-        attempt("fsfreeze", &["--unfreeze", self.disk.path().to_str().unwrap()]);
-    }
-}
-
 #[test]
 fn each_of_ten_faults_is_named_and_shown_as_senders_find_it() {
     let mut site = Site::new();
@@ -254,10 +248,9 @@ fn break_the_disk(site: &mut Site) {
     std::fs::remove_file(filler).unwrap();
     site.await_health();
 
-    let disk = site.disk.path().display().to_string();
-    output("fsfreeze", &["--freeze", &disk]);
+    let frozen = site.disk.freeze();
     site.suffers("disk", true);
-    output("fsfreeze", &["--unfreeze", &disk]);
+    drop(frozen);
     site.await_health();
 }
 

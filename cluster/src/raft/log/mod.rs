@@ -3,6 +3,9 @@
 //! **Invariant:** a vote is returned and an append is reported only after the disk has synced it.
 //! Purged entries are hidden from reads at once and deleted from the disk later. Raft stops at the
 //! first storage error, so a write on a full disk waits for space ([`Space`]).
+//!
+//! Even a write without a sync can hang, and reads then wait for its lock. So a running node uses
+//! the disk through [`block_in_place`], and goes on answering other hosts.
 
 mod disk;
 mod file;
@@ -43,6 +46,7 @@ use crate::codec::{self, Kind};
 use crate::events::{Event, Observer};
 use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
 use crate::state::HostId;
+use crate::tasks::block_in_place;
 
 /// Bytes of log entries read for one append. An append must arrive within one heartbeat, also on a
 /// slow line.
@@ -157,7 +161,7 @@ impl LogStore {
 
     /// Repeat a write until there is space for it.
     async fn write(&self, write: impl Fn(&Self) -> io::Result<()>) -> io::Result<()> {
-        while let Err(error) = write(self) {
+        while let Err(error) = block_in_place(|| write(self)) {
             self.space.wait_for_log(error).await?;
         }
         self.space.found_for_log();
@@ -186,7 +190,7 @@ impl LogStore {
         if let Some(found) = self.newest.read(from, to, bytes_max) {
             return Ok(found);
         }
-        let found = self.disk.read(from, to, bytes_max)?;
+        let found = block_in_place(|| self.disk.read(from, to, bytes_max))?;
         found.iter().map(|(index, bytes)| decode_entry(*index, bytes)).collect()
     }
 
@@ -287,7 +291,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let Some(committed) = committed else { return Ok(()) };
         let value = codec::encode(Kind::Meta, &committed).map_err(io::Error::from);
-        match value.and_then(|value| self.disk.set_meta(MetaKey::Committed, &value)) {
+        match block_in_place(|| self.disk.set_meta(MetaKey::Committed, &value?)) {
             Err(error) if !space::is_full(&error) => Err(StorageIOError::write_logs(&error).into()),
             _ => Ok(()),
         }
@@ -343,7 +347,7 @@ impl RaftLogStorage<Types> for LogStore {
         written.map_err(|e| StorageIOError::write_logs(&e))?;
         self.purged.raise(upto.index + 1);
         self.newest.forget(upto.index);
-        self.disk.forget(upto.index);
+        block_in_place(|| self.disk.forget(upto.index));
         Ok(())
     }
 }

@@ -64,7 +64,7 @@ async fn shorten_intents(cx: &Context, queue: &QueueManager) -> bool {
     if !cx.owner(|owner| owner.is_checked()) {
         return false; // the messages of the last process are not marked yet
     }
-    let mut older = cx.intents.lock().older();
+    let mut older = cx.intents(|log| log.older());
     let has_results = !older.is_empty();
     queue.schedule(|schedule| {
         older.retain(|(id, to)| schedule.jobs.state(*id, to) == Some(JobState::Running));
@@ -74,8 +74,8 @@ async fn shorten_intents(cx: &Context, queue: &QueueManager) -> bool {
     }
     for (id, to) in &older {
         cx.owner(|owner| owner.destinations.sending(to, Instant::now()));
-        cx.intents.lock().add(*id, to);
+        cx.intents(|log| log.add(*id, to));
     }
-    cx.intents.lock().erase_older();
+    cx.intents(|log| log.erase_older());
     true
 }

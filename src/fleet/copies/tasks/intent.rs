@@ -25,7 +25,7 @@ impl Holders for Copies {
 
     fn unreachable(&self, to: &Destination) {
         // Another connection may be sending, and its message must stay active.
-        if !self.cx.intents.lock().has_any(to) {
+        if !self.cx.intents(|log| log.has_any(to)) {
             self.cx.owner(|owner| owner.destinations.unreachable(to, Instant::now()));
         }
     }
@@ -66,7 +66,7 @@ async fn declare(cx: &Context, mut intent: Intent<'_>) -> DeliveryPermit {
             Step::Checkpoint => checkpoint::write(cx).await,
             Step::Done(DeliveryPermit::Wait) => return DeliveryPermit::Wait,
             Step::Done(permit @ (DeliveryPermit::Send | DeliveryPermit::Mark(_))) => {
-                cx.intents.lock().add(intent.id, intent.to);
+                cx.intents(|log| log.add(intent.id, intent.to));
                 return permit;
             }
         }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use instant_acme::{Account, AccountCredentials, NewAccount};
 use mxfleet_base::system::{crypto, private};
+use mxfleet_cluster::block_in_place;
 use mxfleet_cluster::{State, settings};
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,7 @@ pub(super) const REJECTED: &[&str] = &["accountDoesNotExist", "unauthorized", "u
 pub(super) fn forget(acme: &Acme) -> Result<(), IssueError> {
     let path = &acme.account_file;
     let failed = |source| IssueError::Account { path: path.clone(), source };
-    std::fs::remove_file(path).map_err(failed)
+    block_in_place(|| std::fs::remove_file(path)).map_err(failed)
 }
 
 /// This host's account at the server. It is created if there is none.
@@ -63,7 +64,7 @@ pub(super) async fn open(
     let created = builder()?.create(&new, directory.to_owned(), None).await?;
     let (account, credentials) = created;
     let stored = StoredAccount { directory: directory.to_owned(), credentials };
-    private::write_json(path, &stored).map_err(failed)?;
+    block_in_place(|| private::write_json(path, &stored)).map_err(failed)?;
     Ok(account)
 }
 

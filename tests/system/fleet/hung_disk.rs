@@ -1,0 +1,58 @@
+//! A host whose disk hangs goes on answering other hosts, so that operators learn the cause.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::RwLock;
+
+use crate::support::disk::Disk;
+use crate::support::fleet::{Fleet, on_loopback};
+use crate::support::node::Setup;
+use crate::support::sink::{Action, Sink, Step};
+use crate::support::{SOON, eventually};
+
+#[test]
+fn a_host_with_one_core_reports_a_disk_that_hangs_during_deliveries_and_a_change() {
+    let disk = Disk::ext4(256);
+    let victim = Setup {
+        data_dir: Some(disk.path().join("data")),
+        limits: vec![("disk_reserve_bytes", "\"8MiB\"".into())],
+        // A single write on this thread would silence the host.
+        wrapper: vec!["env".into(), "TOKIO_WORKER_THREADS=1".into()],
+        ..on_loopback("mx3")
+    };
+    let fleet = Fleet::with(&[on_loopback("mx1"), on_loopback("mx2"), victim]);
+    let (healthy, victim) = (&fleet.nodes[0], &fleet.nodes[2]);
+    let (gate, arrived) = (Arc::new(RwLock::new(())), Arc::new(AtomicUsize::new(0)));
+    let customer = slow_server(Arc::clone(&gate), Arc::clone(&arrived));
+    victim.serve("acme.test", &customer.route());
+    let closed = gate.write();
+    for to in ["jane@acme.test", "junk@acme.test"] {
+        assert_eq!(victim.client().deliver("a@b.test", &[to], b"x\r\n").code, 250);
+    }
+    eventually("a delivery", SOON, || arrived.load(Ordering::Relaxed) > 0);
+
+    let frozen = disk.freeze();
+    drop(closed);
+    healthy.admin(&["customer", "add", "bolt", "--contact", "it@bolt.test"]);
+    let found = String::from_utf8(healthy.try_admin(&["doctor"]).stdout).unwrap();
+    let is_named = |line: &str| line.contains("  mx3: ") && line.contains("disk");
+    assert!(found.lines().any(is_named), "{found}");
+
+    drop(frozen);
+    victim.await_empty_queue(SOON);
+    assert_eq!(customer.count(), 1);
+}
+
+/// A server that counts each recipient in `arrived`, and replies once `gate` is unlocked.
+fn slow_server(gate: Arc<RwLock<()>>, arrived: Arc<AtomicUsize>) -> Sink {
+    Sink::scripted(move |step| {
+        let Step::Rcpt(to) = step else { return Action::Default };
+        arrived.fetch_add(1, Ordering::Relaxed);
+        drop(gate.read());
+        match to.contains("junk") {
+            true => Action::Reply("550 5.1.1 no such user".into()),
+            false => Action::Default,
+        }
+    })
+}

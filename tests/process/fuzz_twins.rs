@@ -12,6 +12,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 
 use crate::support::Rng;
+use mxfleet_cluster::simulation::sample_or_full;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::Union;
@@ -22,7 +23,7 @@ struct Target {
     body: fn(&[u8]),
     /// Step between the tested values of the byte that controls how a seed is split.
     step: usize,
-    /// Number of mutated seeds.
+    /// Number of mutated seeds at full size.
     rounds: usize,
 }
 
@@ -83,12 +84,11 @@ fn seeds_parse_the_same_wherever_they_are_split() {
 
 #[test]
 fn mutated_seeds_break_nothing() {
-    let chosen = std::env::var("FUZZ_SEED").map(|text| text.parse().unwrap());
-    let number = chosen.unwrap_or_else(|_| mxfleet_base::system::clock::wall_us());
+    let number = std::env::var("FUZZ_SEED").map_or(1, |text| text.parse().unwrap());
     println!("FUZZ_SEED={number} repeats this");
     for target in &TARGETS {
         let (seeds, mut rng) = (seeds(target), Rng::new(number));
-        for _ in 0..target.rounds {
+        for _ in 0..sample_or_full(target.rounds / 10, target.rounds) {
             let data = changed(&seeds, &mut rng);
             let done = catch_unwind(|| (target.body)(&data));
             let name = target.name;

@@ -7,9 +7,10 @@
 //! state.
 //!
 //! A run with an odd seed is repeatable; `runtime.rs` has the reason. `SIM_SEEDS=20000 cargo test
-//! -p mxfleet-cluster simulation` runs more than the usual 200.
+//! -p mxfleet-cluster simulation` runs more than the usual few.
 //!
-//! The public items are for `tests/sim`, which runs whole nodes with their mail.
+//! The public items are for the tests of other crates, above all `tests/sim`, which runs whole
+//! nodes with their mail.
 
 mod disk;
 #[cfg(test)]
@@ -29,6 +30,12 @@ pub use disk::SimDisk;
 pub use machine::{Machine, Stream, enter, machine};
 pub(crate) use port::save;
 pub(crate) use runtime::SeededRng;
+
+/// The size of a test that searches for faults: `sample` in the first tier, and `full` if
+/// `MXFLEET_TEST_FULL` is set, as by `tests/run release`.
+pub fn sample_or_full<T>(sample: T, full: T) -> T {
+    if std::env::var_os("MXFLEET_TEST_FULL").is_some() { full } else { sample }
+}
 
 /// A bug that is injected to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,6 +13,7 @@ use super::Bug;
 use super::fleet::Fleet;
 use super::reports::Reports;
 use super::runtime::{self, below, between, chance, disks_fill, next};
+use super::sample_or_full;
 use crate::clocks::UnixTime;
 use crate::duration::SECOND;
 use crate::node::propose::{Forwarder, ProposeError};
@@ -28,7 +29,7 @@ const RECOVERY_MAX: Duration = Duration::from_secs(30);
 const CLIENTS: u64 = 3;
 /// The number of steps between two comparisons of all states.
 const COMPARE_EVERY: u64 = 10;
-/// The default number of seeds.
+/// The number of seeds at full size.
 const SEEDS: u64 = 12;
 
 /// The outcome that a client received for the customer it added.
@@ -108,7 +109,7 @@ async fn run(size: HostId, bug: Option<Bug>) -> Result<String, String> {
     let mut fleet = Fleet::of(size, bug).await;
     let (history, trace) = (History::default(), Arc::new(Mutex::new(String::new())));
     let reports = Reports::of(size, bug);
-    let faults = if bug.is_some() { LONG_FAULTS } else { FAULTS };
+    let faults = if bug.is_some() { sample_or_full(FAULTS / 2, LONG_FAULTS) } else { FAULTS };
     let begun = Instant::now();
     let note = |what: &str| {
         let at = begun.elapsed().as_micros();
@@ -233,7 +234,8 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<String, String> {
 }
 
 fn seeds() -> u64 {
-    std::env::var("SIM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS)
+    let chosen = std::env::var("SIM_SEEDS").ok().and_then(|text| text.parse().ok());
+    chosen.unwrap_or(sample_or_full(4, SEEDS))
 }
 
 /// Run `work` for each seed on all processors. Returns the error with the lowest seed.

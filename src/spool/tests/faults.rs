@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use mxfleet_base::config::Limits;
+use mxfleet_cluster::simulation::sample_or_full;
 
 use super::support::*;
 use crate::sim_fs::{EIO, ENOSPC, Fault, SimFs};
@@ -253,7 +254,7 @@ async fn a_message_larger_than_announced_is_rejected_without_room() {
 
 #[tokio::test]
 async fn a_disk_that_fills_up_during_a_write_loses_nothing() {
-    for room in (70..200).step_by(7) {
+    for room in (70..200).step_by(sample_or_full(35, 7)) {
         let fs = SimFs::new();
         fs.set_capacity(Some(room * KIB as u64));
         let (spool, _) = open(&fs);

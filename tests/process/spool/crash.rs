@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
+use mxfleet_cluster::simulation::sample_or_full;
+
 use crate::support::Rng;
 use crate::support::fixtures::crash::{at_once, relay, settle};
 use crate::support::load::{Load, Plan};
-
-/// Lives in the test of random kills.
-const ROUNDS: usize = 30;
 
 #[test]
 fn kills_at_random_moments_lose_nothing() {
@@ -18,7 +17,7 @@ fn kills_at_random_moments_lose_nothing() {
     let load = Load::start(node.smtp(), &plan);
     let mut rng = Rng::new(0x6d78);
     let mut stops = Vec::new();
-    for round in 1..=ROUNDS {
+    for round in 1..=sample_or_full(7, 30) {
         // Some lives are long enough to show that deliveries are recorded.
         let life_ms = if round % 6 == 0 { 2000 } else { 50 + rng.roll() % 350 };
         std::thread::sleep(Duration::from_millis(life_ms));

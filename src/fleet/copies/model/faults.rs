@@ -6,12 +6,12 @@ use super::super::evidence::Activity;
 use super::{Disk, HOSTS, Host, Link, World};
 
 /// Crashes, partitions, drains and failed disks in one run.
-const FAULTS_MAX: u8 = 3;
+pub(super) const FAULTS_MAX: u8 = 3;
 /// The crashes and partitions among them.
 const OUTAGES_MAX: u8 = 2;
 
-/// The states after each fault, repair or drain.
-pub(super) fn all(world: &World) -> Vec<World> {
+/// The states after each fault, repair or drain, with at most `faults_max` faults in the run.
+pub(super) fn all(world: &World, faults_max: u8) -> Vec<World> {
     let mut next = Vec::new();
     for id in HOSTS {
         late_copies(world, id, &mut next);
@@ -25,7 +25,7 @@ pub(super) fn all(world: &World) -> Vec<World> {
         let failures = w.outages + u8::from(w.has_disk_failed);
         // A late copy misses announcements until its owner has deleted it. If the owner and the
         // real holder both fail before that, a duplicate is not marked: the guide names this limit.
-        failures + u8::from(w.has_drained) <= FAULTS_MAX && (!w.was_slow || failures <= 1)
+        failures + u8::from(w.has_drained) <= faults_max && (!w.was_slow || failures <= 1)
     });
     next
 }

@@ -8,9 +8,11 @@
 mod faults;
 mod steps;
 
+use mxfleet_cluster::simulation::sample_or_full;
 use mxfleet_spool::Hold;
 use rustc_hash::FxHashSet;
 
+use self::faults::FAULTS_MAX;
 use super::evidence::Activity;
 
 const HOSTS: [u16; 3] = [0, 1, 2];
@@ -163,7 +165,7 @@ impl World {
 
 /// The first violation that can be reached, with the states that lead to it, and the number of
 /// states that were reached.
-fn explore(bug: Option<Bug>) -> (Option<(&'static str, Vec<World>)>, usize) {
+fn explore(bug: Option<Bug>, faults_max: u8) -> (Option<(&'static str, Vec<World>)>, usize) {
     let first = World { bug, are_avoided: true, ..World::default() };
     let (mut seen, mut reached) = (FxHashSet::from_iter([first.clone()]), vec![(first, 0)]);
     let mut at = 0;
@@ -176,7 +178,7 @@ fn explore(bug: Option<Bug>) -> (Option<(&'static str, Vec<World>)>, usize) {
             path.reverse();
             return (Some((violation, path)), seen.len());
         }
-        next.extend(faults::all(world));
+        next.extend(faults::all(world, faults_max));
         // After a marked delivery, nothing can be lost or be an unmarked duplicate.
         next.retain(|next| next.deliveries == 0 || !next.is_marked);
         let new = next.into_iter().filter(|next| seen.insert(next.clone()));
@@ -188,7 +190,7 @@ fn explore(bug: Option<Bug>) -> (Option<(&'static str, Vec<World>)>, usize) {
 
 #[test]
 fn a_message_with_a_copy_is_never_lost_and_duplicates_are_marked() {
-    let (violation, seen) = explore(None);
+    let (violation, seen) = explore(None, sample_or_full(2, FAULTS_MAX));
     if let Some((violation, path)) = violation {
         let path: Vec<String> = path.iter().map(|world| format!("{world:?}")).collect();
         panic!("{violation}:\n{}", path.join("\n"));
@@ -211,6 +213,7 @@ fn the_exploration_finds_each_known_bug() {
         (Bug::SenderWaits, "the message stays forever"),
         (Bug::ReceiverIsHasty, "a duplicate is possible although no host has failed"),
     ] {
-        assert_eq!(explore(Some(bug)).0.map(|(found, _)| found), Some(violation), "{bug:?}");
+        let (found, _) = explore(Some(bug), FAULTS_MAX);
+        assert_eq!(found.map(|(found, _)| found), Some(violation), "{bug:?}");
     }
 }

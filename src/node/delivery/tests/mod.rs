@@ -81,6 +81,7 @@ fn limits() -> Limits {
         shutdown_timeout: Duration::from_millis(3000),
         reply_timeout: Duration::from_millis(5000),
         dns_timeout: Duration::from_millis(300),
+        segment_bytes: 4 << 20, // a simulated disk keeps each segment in memory, and copies it
         ..Limits::default()
     }
 }

@@ -32,6 +32,11 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade test builds the tag of the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: echo "CARGO_TARGET_DIR=$PWD/target" >>"$GITHUB_ENV"
+      # This keeps the dependencies that were built in target, and turns off incremental builds.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-on-failure: true
       - run: tests/run
       # Nightly and for a release, each tier runs even if an earlier one has failed.
       - run: tests/run system
@@ -51,6 +56,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # Without a cache, so that the files depend only on the source.
       - run: ops/release/build target/packages
       - uses: actions/upload-artifact@v4
         with:

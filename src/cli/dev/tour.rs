@@ -1,7 +1,14 @@
 //! The commands that `mxfleet dev` suggests.
 
+use std::path::Path;
+
 use super::demo::{DEMO_DOMAIN, NAMES, OPERATOR};
 use super::fleet_file::{FleetFile, NodeEntry};
+
+/// A path as one word of a shell command.
+fn word(path: &Path) -> String {
+    crate::quoted(&path.to_string_lossy())
+}
 
 /// The command that makes `mxfleet` run this program in another terminal; empty if it does already.
 fn path_line() -> Option<String> {
@@ -9,7 +16,7 @@ fn path_line() -> Option<String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut named = std::env::split_paths(&path).map(|folder| folder.join("mxfleet"));
     let found = named.find(|file| file.is_file()).and_then(|file| file.canonicalize().ok());
-    let folder = program.parent()?.display();
+    let folder = word(program.parent()?);
     (found.as_ref() != Some(&program)).then(|| format!("export PATH={folder}:$PATH"))
 }
 
@@ -19,7 +26,7 @@ type Step = (&'static str, Vec<String>);
 /// What `mxfleet dev` prints when the fleet is ready. `link` leads to the console.
 pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> String {
     let Some(node) = file.nodes.first() else { return String::new() };
-    let admin = format!("export MXFLEET_ADMIN={}", node.admin.display());
+    let admin = format!("export MXFLEET_ADMIN={}", word(&node.admin));
     let setup = path_line().into_iter().chain([admin]).collect();
     let mut steps = vec![("Choose the program and the node that the commands below use", setup)];
     steps.extend(mail(file, node));
@@ -41,7 +48,7 @@ pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> St
         ));
     }
     if let Some(NodeEntry { name, pid: Some(pid), config, .. }) = file.nodes.last() {
-        let config = config.display();
+        let config = word(config);
         lines.push(format!("\nTo stop {name}: kill {pid}"));
         lines.push(format!("To start it again: mxfleet run --config {config}"));
     }
@@ -60,7 +67,7 @@ fn mail(file: &FleetFile, node: &NodeEntry) -> [Step; 2] {
     let swaks = |local| {
         format!("swaks --server {} --from me@sender.test --to {local}@{DEMO_DOMAIN}", node.smtp)
     };
-    let mailbox = format!("ls {}", file.customer_server.mailbox.display());
+    let mailbox = format!("ls {}", word(&file.customer_server.mailbox));
     [
         ("Send a message, and find it in the customer's mailbox", vec![swaks("anybody"), mailbox]),
         (
@@ -101,7 +108,7 @@ fn customers(file: &FleetFile) -> [Step; 2] {
 /// These need three hosts.
 fn moves(file: &FleetFile) -> [Step; 3] {
     let [old, _, new] = NAMES;
-    let zone = file.dns.customers_file.display();
+    let zone = word(&file.dns.customers_file);
     let owned = |commands: &[&str]| commands.iter().map(ToString::to_string).collect();
     [
         (

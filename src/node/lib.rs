@@ -27,7 +27,7 @@ use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
 use mxfleet_service::customers::announcement;
 use mxfleet_service::incidents::Mover;
-use mxfleet_spool::SpoolError;
+use mxfleet_spool::{Spool, SpoolError};
 use mxfleet_web::console::Console;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -40,11 +40,13 @@ use listen::{Listeners, listen};
 use reload::ConfigFile;
 use renewal::Renewal;
 
-/// How often the disk is tested after Raft has stopped.
+/// How often the disk is looked at, and tested if Raft has stopped.
 const DISK_TEST_EVERY: Duration = Duration::from_secs(2);
 /// The number of these tests that must fail in a row. Network storage returns errors for a few
 /// seconds when it changes its path.
 const DISK_TESTS_MAX: u32 = 5;
+/// Time for the thread of the log to write the reason of a sudden exit.
+const LAST_LINE_PAUSE: Duration = Duration::from_secs(1);
 
 type Tasks = JoinSet<anyhow::Result<()>>;
 
@@ -97,6 +99,7 @@ async fn serve(
     let stop = CancellationToken::new();
     let mut tasks = Tasks::new();
     node.copies.recover(&node.delivery.queue, recovered);
+    tokio::spawn(exit_if_disk_hangs(node.spool.clone(), config.limits.disk_hang_timeout));
     node.start(listeners, &stop, &mut tasks);
     let (outbound, token) = (OutboundReporter::new(node.cluster.clone(), &config), stop.clone());
     tasks.spawn(async move {
@@ -371,4 +374,19 @@ async fn disk_failure(node: &Node) -> SpoolError {
             failures = 0;
         }
     }
+}
+
+/// Ends the process once a write to the spool has hung for `limit`, because other hosts take over
+/// no mail while this one answers them. An orderly shutdown would wait for that write.
+async fn exit_if_disk_hangs(spool: Spool, limit: Duration) {
+    while spool.busy_for() < limit {
+        tokio::time::sleep(DISK_TEST_EVERY).await;
+    }
+    tracing::error!(
+        "a write to the spool has hung for {} seconds (limits.disk_hang_timeout); exiting, so that \
+         other hosts deliver the mail of this one",
+        limit.as_secs()
+    );
+    tokio::time::sleep(LAST_LINE_PAUSE).await;
+    std::process::exit(1);
 }

@@ -252,6 +252,11 @@ impl Spool {
         }
     }
 
+    /// How long the present write and its sync have taken so far; zero if the spool is idle.
+    pub fn busy_for(&self) -> std::time::Duration {
+        self.handle.shared.busy_for()
+    }
+
     /// The number of writes and syncs that have failed since the start.
     pub fn disk_errors(&self) -> u64 {
         self.handle.shared.errors.load(std::sync::atomic::Ordering::Relaxed)

@@ -114,7 +114,11 @@ impl Shared {
 
     /// Whether the writer has waited for the disk for too long. A disk that hangs returns no error.
     pub(super) fn is_stalled(&self) -> bool {
-        self.busy_since.lock().is_some_and(|since| since.elapsed() >= STALL_AFTER)
+        self.busy_for() >= STALL_AFTER
+    }
+
+    pub(super) fn busy_for(&self) -> Duration {
+        self.busy_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     pub(super) fn set_writable(&self, writable: bool) {

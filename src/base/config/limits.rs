@@ -54,6 +54,9 @@ limits! {
     outbound_connections_max: usize = 2000, 1..;
     /// Free disk space below which mail is answered 452, so that results can still be recorded.
     disk_reserve_bytes: u64 = 256 * MIB, 0..;
+    /// A node exits if one write to its spool hangs this long, so that other hosts deliver its mail.
+    /// Snapshots and failovers of storage usually take less.
+    disk_hang_timeout: Duration = 2 * MINUTE, SECOND..;
     /// Percentage of the disk space not used by others that the queued mail of one customer may
     /// use. Beyond it its recipients are answered 452, so that one failing server cannot block all.
     spool_share_percent: u64 = 20, 0..=100;

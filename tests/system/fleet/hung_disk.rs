@@ -1,4 +1,5 @@
-//! A host whose disk hangs goes on answering other hosts, so that operators learn the cause.
+//! A host whose disk hangs goes on answering other hosts, so that operators learn the cause. If the
+//! disk does not recover, other hosts deliver its mail.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,20 +9,47 @@ use parking_lot::RwLock;
 use crate::support::disk::Disk;
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::node::Setup;
-use crate::support::sink::{Action, Sink, Step};
-use crate::support::{SOON, eventually};
+use crate::support::sink::{Action, Sink, SinkOptions, Step};
+use crate::support::{SOON, eventually, free_address};
 
-#[test]
-fn a_host_with_one_core_reports_a_disk_that_hangs_during_deliveries_and_a_change() {
-    let disk = Disk::ext4(256);
+/// Three hosts, of which the last has its data on `disk`.
+fn fleet_with(disk: &Disk, limits: &[(&'static str, String)]) -> Fleet {
     let victim = Setup {
         data_dir: Some(disk.path().join("data")),
-        limits: vec![("disk_reserve_bytes", "\"8MiB\"".into())],
+        limits: [limits, &[("disk_reserve_bytes", "\"8MiB\"".into())]].concat(),
         // A single write on this thread would silence the host.
         wrapper: vec!["env".into(), "TOKIO_WORKER_THREADS=1".into()],
         ..on_loopback("mx3")
     };
-    let fleet = Fleet::with(&[on_loopback("mx1"), on_loopback("mx2"), victim]);
+    Fleet::with(&[on_loopback("mx1"), on_loopback("mx2"), victim])
+}
+
+#[test]
+fn other_hosts_deliver_the_mail_of_a_host_whose_disk_keeps_hanging() {
+    let (disk, server) = (Disk::ext4(256), free_address());
+    let fleet = fleet_with(&disk, &[("disk_hang_timeout", "\"10s\"".into())]);
+    let (healthy, victim) = (&fleet.nodes[0], &fleet.nodes[2]);
+    victim.admin(&["settings", "set", "host.lost_after", "10s"]);
+    victim.admin(&["settings", "set", "spool.copies", "require"]);
+    victim.serve("acme.test", &server.to_string());
+    let send = || victim.client().deliver("a@b.test", &["jane@acme.test"], b"x\r\n").code;
+    eventually("a message with a copy", SOON, || send() == 250);
+
+    let _frozen = disk.freeze();
+    healthy.try_admin(&["doctor"]); // writes to the spool, as new mail would
+    let log = || std::fs::read_to_string(victim.log()).unwrap();
+    eventually("the exit", SOON, || log().contains("limits.disk_hang_timeout"));
+    let customer = Sink::with(SinkOptions { listen: Some(server), ..SinkOptions::default() });
+    eventually("the delivery of the copy", 3 * SOON, || {
+        healthy.try_admin(&["queue", "retry", "--all"]);
+        customer.count() == 1
+    });
+}
+
+#[test]
+fn a_host_with_one_core_reports_a_disk_that_hangs_during_deliveries_and_a_change() {
+    let disk = Disk::ext4(256);
+    let fleet = fleet_with(&disk, &[]);
     let (healthy, victim) = (&fleet.nodes[0], &fleet.nodes[2]);
     let (gate, arrived) = (Arc::new(RwLock::new(())), Arc::new(AtomicUsize::new(0)));
     let customer = slow_server(Arc::clone(&gate), Arc::clone(&arrived));

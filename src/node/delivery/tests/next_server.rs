@@ -186,7 +186,9 @@ async fn the_replies_of_one_server_do_not_count_for_the_next_one() {
     world.set("queue.retry_min", "1h").await;
     for number in 1..=3 {
         world.send(&["a@acme.test"], "text\r\n").await;
-        wait_until("it is deferred", || world.log_lines("status=deferred") == number).await;
+        // A message that arrives while the last attempt ends is also logged as suspended.
+        let attempts = || world.log_lines("status=deferred (450 4.7.1 greylisted)");
+        wait_until("the first server defers it", || attempts() == number).await;
     }
     assert_eq!(second.seen.lock().connections, 1, "it is known to be down");
     first.behave(|manners| manners.rcpt.clear());

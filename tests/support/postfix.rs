@@ -51,6 +51,20 @@ impl Postfix {
         Self::with(domain, &[], &more)
     }
 
+    /// A relay with the default limits and pauses, for these domains and their servers. It discards
+    /// its bounces.
+    pub fn that_relays(routes: &[(&str, SocketAddr)]) -> Self {
+        let route = |(domain, to): &(&str, SocketAddr)| {
+            format!("{domain}=smtp:[{}]:{}", to.ip(), to.port())
+        };
+        let table = routes.iter().map(route).collect::<Vec<_>>().join(", ");
+        let more = format!(
+            "transport_maps = inline:{{{table}}}\nrelay_domains = $transport_maps\n\
+             default_transport = discard\nsmtp_host_lookup = native\n"
+        );
+        Self::with("relay.test", &[], &more)
+    }
+
     /// A strict server: postscreen with all tests, SPF, greylisting, and Rspamd.
     pub fn strict(domain: &str, users: &[&str]) -> Self {
         let folder = scratch();
@@ -255,6 +269,8 @@ fn master_cf(address: SocketAddr) -> String {
          discard unix - - n - - discard\n\
          smtp unix - - n - - smtp\n\
          virtual unix - n n - - virtual\n\
+         scache unix - - n - 1 scache\n\
+         flush unix n - n 1000? 0 flush\n\
          anvil unix - - n - 1 anvil\n\
          postlog unix-dgram n - n - 1 postlogd\n"
     )

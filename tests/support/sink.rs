@@ -49,7 +49,8 @@ impl Received {
     }
 }
 
-fn address(argument: &str) -> &str {
+/// The address in the argument of MAIL or RCPT.
+pub fn address(argument: &str) -> &str {
     argument.strip_prefix('<').and_then(|rest| rest.split('>').next()).unwrap_or(argument)
 }
 

@@ -1,9 +1,11 @@
 //! A minimal SMTP client that sends exactly the given bytes.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
 
 use super::ca::Ca;
 
@@ -215,6 +217,14 @@ impl Smtp {
     pub fn vanish(self) {
         let _ = self.socket.shutdown(Shutdown::Both);
     }
+}
+
+/// Connect from a chosen address of this machine.
+pub fn connect_from(address: impl Into<IpAddr>, server: SocketAddr) -> TcpStream {
+    let socket = Socket::new(Domain::for_address(server), Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::new(address.into(), 0).into()).unwrap();
+    socket.connect(&server.into()).unwrap();
+    socket.into()
 }
 
 /// The dot-stuffed text. A missing CRLF at the end is added, since the final dot needs its own

@@ -7,6 +7,7 @@
 pub mod support;
 
 mod harness;
+mod ordinary_day;
 
 mod adoption {
     mod compare;

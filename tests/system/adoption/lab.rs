@@ -5,15 +5,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Output;
 
-use socket2::{Domain, Socket, Type};
-
 use crate::support::ca::Ca;
 use crate::support::dns::{NameServer, Software};
 use crate::support::node::{Node, PROGRAM, Setup};
 use crate::support::postfix::without_overridden;
 use crate::support::process::{attempt, output, stderr};
 use crate::support::sink::{Sink, SinkOptions};
-use crate::support::smtp::Smtp;
+use crate::support::smtp::{Smtp, connect_from};
 use crate::support::{SOON, await_listening, eventually, free_address, scratch};
 
 /// The servers have the addresses `$NET.1` to this one, each with these ports.
@@ -45,10 +43,7 @@ impl Mail {
 
     /// Returns the code of the last reply.
     pub fn send(&self, server: SocketAddr, subject: &str) -> u16 {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        socket.bind(&SocketAddr::from((self.client, 0)).into()).unwrap();
-        socket.connect(&server.into()).unwrap();
-        let mut client = Smtp::over(socket.into());
+        let mut client = Smtp::over(connect_from(self.client, server));
         assert_eq!((client.reply().code, client.command("EHLO mx.partner.test").code), (220, 250));
         let text = format!("From: a@partner.test\r\nSubject: {subject}\r\n\r\nhello\r\n");
         let reply = client.deliver(&self.from, &[&self.to], text.as_bytes());

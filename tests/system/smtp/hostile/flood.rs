@@ -2,13 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io::Write as _;
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{JoinHandle, scope, spawn};
 use std::time::{Duration, Instant};
-
-use socket2::{Domain, Socket, Type};
 
 use crate::support::disk::Disk;
 use crate::support::fixtures::hostile::{CONTROL, Relay, USER};
@@ -17,7 +15,7 @@ use crate::support::network::Network;
 use crate::support::node::{Node, Setup, http_get};
 use crate::support::process::raise_open_files;
 use crate::support::sink::Sink;
-use crate::support::smtp::{Smtp, stuffed};
+use crate::support::smtp::{Smtp, connect_from, stuffed};
 use crate::support::{SOON, eventually, message};
 
 const MIB: usize = 1024 * 1024;
@@ -25,13 +23,6 @@ const MIB: usize = 1024 * 1024;
 const FORMS: usize = 600;
 
 /// Connect from a local address.
-fn connect_from(address: impl Into<IpAddr>, server: SocketAddr) -> TcpStream {
-    let socket = Socket::new(Domain::for_address(server), Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddr::new(address.into(), 0).into()).unwrap();
-    socket.connect(&server.into()).unwrap();
-    socket.into()
-}
-
 /// Keeps [`FORMS`] unfinished requests open and opens new ones continuously.
 struct Forms {
     stop: Arc<AtomicBool>,

@@ -1,0 +1,173 @@
+//! The two relays, each with its own copy of the customers' servers.
+
+use std::fmt::Write as _;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use memchr::memmem;
+
+use super::Replies;
+use super::plan::{Day, Kind, Mail};
+use super::server::{self, Common};
+use crate::support::dns::{NameServer, Software};
+use crate::support::fleet::{Fleet, on_loopback};
+use crate::support::node::Setup;
+use crate::support::postfix::Postfix;
+use crate::support::sink::{Sink, SinkOptions};
+use crate::support::smtp::{Smtp, connect_from, stuffed};
+use crate::support::{fixtures, free_address};
+
+/// The names outside the customers' domains. The office gets bounces and notifications.
+const WORLD: &str = "partner TXT \"v=spf1 ip4:127.200.0.0/16 -all\"\npartner MX 10 office\n\
+                     bulk TXT \"v=spf1 ip4:127.100.0.0/16 -all\"\nbulk MX 10 office\n\
+                     junk MX 10 office\nbank TXT \"v=spf1 -all\"\n\
+                     _dmarc.bank TXT \"v=DMARC1; p=reject\"\noffice A 127.3.0.1\n";
+const CONTACT: &str = "ops@office.test";
+
+/// Everything that runs.
+pub struct Sites {
+    pub ours: Site,
+    pub postfix: Site,
+    pub fleet: Fleet,
+    office: Sink,
+    _programs: (Postfix, NameServer),
+}
+
+/// A relay, as its clients and the customers see it.
+pub struct Site {
+    hosts: Vec<SocketAddr>,
+    servers: Vec<Sink>,
+    common: Arc<Common>,
+}
+
+impl Sites {
+    pub fn start(day: &Day) -> Self {
+        let port = free_address().port();
+        let (mut ours, mut postfix) = (Site::start(day, 1, port), Site::start(day, 2, port));
+        let listen = Some(SocketAddr::from(([127, 3, 0, 1], port)));
+        let office = Sink::with(SinkOptions { listen, ..SinkOptions::default() });
+        let hosts = "mx1 A 127.0.0.1\nmx2 A 127.0.0.1\nmx3 A 127.0.0.1\n";
+        let zones = [("test", &*zone(day, &ours)), ("relay.example", hosts)];
+        let dns = NameServer::start(Software::Bind, &zones);
+        let fleet = Fleet::with(&["mx1", "mx2", "mx3"].map(|name| Setup {
+            dns: Some(dns.address()),
+            mx_port: Some(port),
+            count_loopback: true,
+            ..on_loopback(name)
+        }));
+        for domain in &day.domains {
+            let (name, fixed) = (&*domain.name, ours.servers[domain.server].route());
+            let (customer, route) =
+                (&name[..name.len() - 5], if domain.is_backup { "mx" } else { &fixed });
+            fleet.nodes[0].admin(&["customer", "add", customer, "--contact", CONTACT]);
+            fleet.nodes[0].admin(&[
+                "domain",
+                "add",
+                name,
+                "--customer",
+                customer,
+                "--route",
+                route,
+            ]);
+        }
+        let routes = day.domains.iter().map(|to| (&*to.name, postfix.servers[to.server].address()));
+        let relay = Postfix::that_relays(&routes.collect::<Vec<_>>());
+        ours.hosts = fleet.nodes.iter().map(|node| node.smtp()).collect();
+        postfix.hosts = vec![relay.address()];
+        let mut sites = Self { ours, postfix, fleet, office, _programs: (relay, dns) };
+        sites.fleet.await_same_state();
+        sites
+    }
+
+    /// Start the clocks of the servers.
+    pub fn begin_day(&self) -> Instant {
+        let start = Instant::now();
+        [&self.ours, &self.postfix].iter().for_each(|site| site.common.start.set(start).unwrap());
+        start
+    }
+
+    /// The subjects of the notifications to customers.
+    pub fn notifications(&self) -> impl Iterator<Item = String> {
+        let all = fixtures::incidents::subjects(&self.office).into_iter();
+        all.filter(|subject| subject.contains(CONTACT))
+    }
+
+    /// What the fleet has recorded about a message.
+    pub fn history(&self, mail: &Mail) -> String {
+        let words = ["trace", "--message-id", &mail.id()];
+        let found = self.fleet.nodes[0].try_admin(&words);
+        String::from_utf8_lossy(&[found.stdout, found.stderr].concat()).into_owned()
+    }
+}
+
+/// The records below `test.`
+fn zone(day: &Day, site: &Site) -> String {
+    let mut zone = WORLD.to_owned();
+    for domain in &day.domains {
+        let (name, server) = (&domain.name, site.servers[domain.server].address().ip());
+        writeln!(zone, "{name}. MX 20 mx1.relay.example.").unwrap();
+        if domain.is_backup {
+            writeln!(zone, "{name}. MX 10 mail.{name}.\nmail.{name}. A {server}").unwrap();
+        }
+    }
+    zone
+}
+
+impl Site {
+    /// Start the servers, in 127.`network`.0.0/24.
+    fn start(day: &Day, network: u8, port: u16) -> Self {
+        let common = Arc::default();
+        let start = |(host, manners)| {
+            server::start((Ipv4Addr::new(127, network, 0, host), port).into(), manners, &common)
+        };
+        let servers = (1..).zip(&day.servers).map(start).collect();
+        Self { hosts: Vec::new(), servers, common }
+    }
+
+    /// Send a message to one of the hosts.
+    pub fn submit(&self, mail: &Mail) -> Replies {
+        let host = self.hosts[mail.number % self.hosts.len()];
+        let mut client = Smtp::over(connect_from(mail.client, host));
+        client.reply();
+        client.command("EHLO mail.client.test");
+        let to: Vec<&str> = mail.to.iter().map(String::as_str).collect();
+        let mut replies = client.envelope(&mail.from, &to).split_off(1);
+        if replies.iter().any(|reply| reply.code == 250) {
+            let mut last = client.command("DATA");
+            if last.code == 354 {
+                client.send(&stuffed(text(mail).as_bytes()));
+                last = client.command(".");
+            }
+            replies.iter_mut().filter(|one| one.code == 250).for_each(|one| one.clone_from(&last));
+        }
+        client.command("QUIT");
+        replies.iter().map(|reply| reply.line()).collect()
+    }
+
+    /// The times of the day at which a server has accepted a message for a recipient.
+    pub fn arrivals(&self, mail: &Mail, to: &str) -> Vec<Duration> {
+        let (field, mut times) = (format!("Message-ID: <{}>", mail.id()), Vec::new());
+        for server in &self.servers {
+            server.each(|received| {
+                let header = &received.text[..received.text.len().min(2000)];
+                if received.to().contains(&to) && memmem::find(header, field.as_bytes()).is_some() {
+                    times.push(received.at - *self.common.start.get().unwrap());
+                }
+            });
+        }
+        times
+    }
+
+    /// How many texts the servers have received.
+    pub fn texts(&self) -> usize {
+        self.common.texts.load(Ordering::Relaxed)
+    }
+}
+
+fn text(mail: &Mail) -> String {
+    let author = if mail.kind == Kind::Forgery { "service@bank.test" } else { &mail.from };
+    let body = format!("{}\r\n", "x".repeat(98)).repeat(mail.bytes / 100);
+    format!("Message-ID: <{}>\r\nFrom: <{author}>\r\nSubject: hello\r\n\r\n{body}", mail.id())
+}

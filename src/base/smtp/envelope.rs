@@ -152,16 +152,21 @@ impl Envelope {
         }
     }
 
-    /// The client, unless the message is marked as spam or nothing confirms its origin. Bots reach
+    /// Whether the message is not marked as spam, and something confirms its origin. Bots reach
     /// working mailboxes too, but rarely pass SPF or DKIM.
-    pub fn reputable_client(&self) -> Option<IpAddr> {
+    pub fn is_reputable(&self) -> bool {
         let domain = self.mail_from.as_ref().map_or("", Address::domain);
         let is_confirmed = self.authentication.as_ref().is_none_or(|found| {
             found.checked == Checked::Nothing
                 || found.is_of(domain)
                 || found.dmarc.as_ref().is_some_and(|dmarc| dmarc.result == Finding::Pass)
         });
-        self.origin.ip.filter(|_| is_confirmed && !self.added_fields().contains(SPAM_FLAG))
+        is_confirmed && !self.added_fields().contains(SPAM_FLAG)
+    }
+
+    /// The client, if the message is reputable.
+    pub fn reputable_client(&self) -> Option<IpAddr> {
+        self.origin.ip.filter(|_| self.is_reputable())
     }
 
     /// Whether the relay wrote the message itself.

@@ -8,13 +8,12 @@ mod send;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Cause, Reply, Response, Stage};
+use mxfleet_base::smtp::{Cause, Failure, Reply, Response, Stage};
 use mxfleet_base::system::clock::micros;
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::{EntryId, Outcome, Queued};
 
-use crate::health::Effect;
-use crate::verdict::{FailureContext, Scope, Verdict, judge};
+use crate::verdict::{Control, FailureContext, Scope, Verdict, judge};
 
 pub use form::Form;
 pub use message::LoadedMessage;
@@ -36,6 +35,8 @@ pub struct Attempt {
     pub offers_dsn: bool,
     /// The server is the smarthost.
     pub is_smarthost: bool,
+    /// What the server did with the control envelope.
+    pub control: Option<Control>,
     /// How long each step took.
     pub delays: Delays,
 }
@@ -51,6 +52,7 @@ impl Attempt {
             domain: None,
             offers_dsn: false,
             is_smarthost: false,
+            control: None,
             delays,
         }
     }
@@ -101,14 +103,17 @@ impl RecipientResult {
         })
     }
 
-    /// The server closed the connection at this recipient, and may accept others on a new one.
-    /// After a timeout they wait for the next attempt instead, since each could take as long.
+    /// The server closed the connection, and may accept other recipients on a new one.
     fn is_hang_up(&self) -> bool {
-        self.verdict.failure().is_some_and(|failure| {
-            failure.stage == Stage::Rcpt
-                && failure.ends_connection()
-                && failure.cause != Cause::Timeout
-        })
+        self.verdict.failure().is_some_and(Failure::ends_connection)
+    }
+
+    /// Whether the other recipients wait for the next attempt: the server turns this relay away, or
+    /// each of them could take as long as this timeout.
+    fn stops_others(&self, control: Option<Control>) -> bool {
+        let is_timeout = self.verdict.failure().is_some_and(|it| it.cause == Cause::Timeout);
+        is_timeout
+            || (self.verdict.scope() == Some(Scope::Relay) && control == Some(Control::Refused))
     }
 }
 
@@ -121,10 +126,8 @@ pub struct AttemptResults {
     pub untried: Vec<u32>,
     /// Untried recipients need not wait, even if none of `results` is final.
     pub has_progress: bool,
-    /// What the last transaction means for other mail of the destination.
-    pub effect: Effect,
-    /// The attempt was to go on, but got no connection. The schedule knows already whether the
-    /// server of the last transaction works.
+    /// The attempt was to go on, but got no connection. The schedule knows already that the server
+    /// of the last transaction works.
     pub is_interrupted: bool,
     /// Messages that a local delivery wrote, to be queued once the results are recorded.
     pub generated: Vec<Queued>,
@@ -132,12 +135,18 @@ pub struct AttemptResults {
 
 impl AttemptResults {
     /// Judge the responses of one server, with the facts about each recipient.
-    pub fn judge(responses: Vec<(u32, Response)>, facts: impl Fn(u32) -> FailureContext) -> Self {
+    pub fn judge(
+        responses: Vec<(u32, Response)>,
+        facts: impl Fn(u32, &Failure) -> FailureContext,
+    ) -> Self {
         let mut judged = Self::default();
         for (recipient, response) in responses {
             let verdict = match response {
                 Response::Accepted { reply, .. } => Verdict::Delivered { reply },
-                Response::Failed(failure) => judge(failure, &facts(recipient)),
+                Response::Failed(failure) => {
+                    let facts = facts(recipient, &failure);
+                    judge(failure, &facts)
+                }
                 Response::NotTried => {
                     judged.untried.push(recipient);
                     continue;
@@ -180,7 +189,7 @@ mod tests {
         let untried = untried.iter().map(|recipient| (*recipient, Response::NotTried));
         AttemptResults::judge(
             (0..).zip(codes.iter().map(response)).chain(untried).collect(),
-            |_| FailureContext::NONE,
+            |_, _| FailureContext::NONE,
         )
     }
 

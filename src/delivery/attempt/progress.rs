@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{AttemptResults, Form, RecipientResult};
-use crate::health::Effect;
-use crate::verdict::Scope;
+use crate::verdict::{Control, Scope};
 
 /// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
@@ -94,7 +93,7 @@ impl Progress {
     }
 
     /// Decide what follows a transaction.
-    pub fn advance(&mut self, judged: &AttemptResults) -> NextStep {
+    pub fn advance(&mut self, judged: &AttemptResults, control: Option<Control>) -> NextStep {
         self.server.recipients_max = recipients_max(judged).or(self.server.recipients_max);
         let mut rejects_relay = false;
         for RecipientResult { recipient, verdict, .. } in &judged.results {
@@ -109,13 +108,13 @@ impl Progress {
             }
         }
         self.rejections += u32::from(rejects_relay);
-        let step = self.step(judged);
+        let step = self.step(judged, control);
         let skips = self.server.has_skipped && !judged.untried.is_empty();
         self.left.clone_from(if skips { &judged.untried } else { &self.open });
         step
     }
 
-    fn step(&mut self, judged: &AttemptResults) -> NextStep {
+    fn step(&mut self, judged: &AttemptResults, control: Option<Control>) -> NextStep {
         let AttemptResults { results, untried, .. } = judged;
         let is_open = |result: &RecipientResult| result.verdict.may_try_next_server();
         if self.open.is_empty() || results.iter().any(RecipientResult::is_unconfirmed) {
@@ -125,12 +124,9 @@ impl Progress {
         let before = if has_final { 0 } else { self.server.hang_ups };
         let has_hung_up = results.iter().any(RecipientResult::is_hang_up);
         self.server.hang_ups = before + u32::from(has_hung_up);
-        let is_about_recipients = match has_hung_up {
-            true => {
-                self.server.hang_ups < HANG_UPS_MAX && !matches!(judged.effect, Effect::Suspend(_))
-            }
-            false => results.iter().all(RecipientResult::is_deferred),
-        };
+        let is_about_recipients = (has_hung_up || !has_final)
+            && self.server.hang_ups < HANG_UPS_MAX
+            && !results.iter().any(|result| result.stops_others(control));
         if !untried.is_empty() && is_about_recipients {
             self.server.has_skipped = true;
             return NextStep::SameServer;
@@ -165,7 +161,7 @@ mod tests {
         let after = |codes: &[u16], untried: &[u32]| {
             let all: Vec<u32> = (0..).take(codes.len() + untried.len()).collect();
             let mut progress = Progress::new(&all, |_| 0);
-            let step = progress.advance(&replies(codes, untried));
+            let step = progress.advance(&replies(codes, untried), None);
             (step, progress.recipients(usize::from(step == NextServer)).0.to_vec())
         };
         assert_eq!(after(&[250], &[]), (Finish, vec![]));
@@ -183,7 +179,7 @@ mod tests {
         let mut progress = Progress::new(&[0, 1, 2, 3, 4, 5, 6], |_| 0);
         let steps = [(); 5].map(|()| {
             let untried = progress.recipients(0).0[1..].to_vec();
-            progress.advance(&replies(&[421], &untried))
+            progress.advance(&replies(&[421], &untried), None)
         });
         assert_eq!(steps, [SameServer, SameServer, SameServer, SameServer, NextServer]);
     }
@@ -191,7 +187,7 @@ mod tests {
     #[test]
     fn the_next_server_gets_all_recipients_if_the_first_one_is_gone_after_a_hang_up() {
         let mut progress = Progress::new(&[0, 1], |_| 0);
-        assert_eq!(progress.advance(&replies(&[421], &[1])), SameServer);
+        assert_eq!(progress.advance(&replies(&[421], &[1]), None), SameServer);
         assert_eq!(progress.recipients(0).0, [1]);
         assert_eq!(progress.recipients(1).0, [0, 1]);
     }
@@ -201,6 +197,6 @@ mod tests {
         let mut lost = replies(&[451], &[]);
         let failure = Failure::broken(Stage::FinalDot, Cause::Closed, "lost connection");
         lost.results.push(RecipientResult::new(1, judge(failure, &FailureContext::NONE)));
-        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost), Finish);
+        assert_eq!(Progress::new(&[0, 1], |_| 0).advance(&lost, None), Finish);
     }
 }

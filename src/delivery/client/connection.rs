@@ -126,6 +126,23 @@ impl Connection {
         self.verify_from(None, recipient).await
     }
 
+    /// The same for mail from the postmaster of this host, on a new connection if necessary.
+    pub(crate) async fn verify_as_postmaster(&mut self, recipient: &Address) -> Response {
+        let sender = Address::parse(&format!("postmaster@{}", self.client.hostname), false).ok();
+        self.cancel_plan();
+        if self.is_usable() {
+            let response = self.verify_from(sender.clone(), recipient).await;
+            if response != Response::NotTried {
+                return response;
+            }
+        }
+        self.send_quit().await;
+        match self.try_reopen(self.workarounds).await {
+            Ok(()) => self.verify_from(sender, recipient).await,
+            Err(failure) => Response::Failed(failure),
+        }
+    }
+
     /// The same for mail from this sender.
     pub(super) async fn verify_from(
         &mut self,

@@ -3,7 +3,7 @@
 //!
 //! | File | For each | What | What follows |
 //! | --- | --- | --- | --- |
-//! | `senders.rs` | domain | Senders that were turned away | Rule 11, a suspension, an incident |
+//! | `relay.rs` | domain | Accepted and rejected senders | Rule 8, an incident |
 //! | `recipients.rs` | domain | Refused recipients, slow messages | An incident |
 //! | `uncounted.rs` | domain | Rejections that do not count | A line in `domain show` |
 //! | `unknown.rs` | domain | Results for unknown recipients | Guesses are deferred at RCPT |
@@ -15,8 +15,8 @@
 
 mod addresses;
 mod recipients;
+mod relay;
 mod saved;
-mod senders;
 mod streak;
 mod uncounted;
 mod unknown;
@@ -26,15 +26,16 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::Failure;
+use mxfleet_base::smtp::{Address, Failure};
 use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{Finding, ServerProblem, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::addresses::FailedAddresses;
 use self::recipients::RecipientHistory;
+use self::relay::RelayHistory;
+pub(crate) use self::relay::Standing;
 use self::saved::Saved;
-use self::senders::SenderHistory;
 use self::uncounted::Uncounted;
 pub(crate) use self::unknown::Reception;
 use self::unknown::UnknownResults;
@@ -42,8 +43,7 @@ use self::workarounds::Known;
 use crate::verdict::{Reason, Verdict};
 
 pub use recipients::Observation;
-pub(crate) use recipients::problem_kind;
-pub use senders::Effect;
+pub(crate) use recipients::{problem_kind, suspicion};
 pub use uncounted::Wording;
 pub use workarounds::{ServerName, Workarounds};
 
@@ -65,40 +65,35 @@ struct DomainHistory {
     /// When its server first replied to anything, and when it last did.
     first_at: UnixTime,
     last_at: UnixTime,
-    senders: SenderHistory,
+    relay: RelayHistory,
     recipients: RecipientHistory,
     uncounted: Uncounted,
     unknown: UnknownResults,
 }
 
 impl ServerHealth {
-    /// Whether the server of a domain rejects everybody if it rejects this sender, too.
-    pub(crate) fn would_reject_everybody(&self, domain: &str, sender: &str) -> bool {
-        self.domains
-            .lock()
-            .get(domain)
-            .is_some_and(|row| row.senders.would_reject_everybody(sender))
+    /// What the earlier replies of a domain's server mean for a rejection of this sender.
+    pub(crate) fn standing(&self, domain: &str, sender: Option<&Address>) -> Standing {
+        self.domains.lock().get(domain).map_or_else(Standing::default, |row| Standing {
+            watched_since: Some(row.first_at),
+            accepted_at: row.relay.accepted_at,
+            is_suspect: row.relay.is_suspect(sender),
+        })
     }
 
-    /// Since when the replies of a domain's server are remembered.
-    pub(crate) fn watched_since(&self, domain: &str) -> Option<UnixTime> {
-        self.domains.lock().get(domain).map(|row| row.first_at)
+    /// Whether the server of a domain turns this relay away.
+    pub(crate) fn is_rejecting(&self, domain: &str) -> bool {
+        self.domains.lock().get(domain).is_some_and(|row| row.relay.problem().is_some())
     }
 
-    /// Record the verdicts of one transaction. Returns what they mean for other mail of the domain.
-    pub fn record(
+    /// The pause of a rejected message, between these bounds, if it is to probe the server.
+    pub(crate) fn claim_probe(
         &self,
         domain: &str,
-        sender: &str,
-        verdicts: &[&Verdict],
+        bounds: (Duration, Duration),
         now: UnixTime,
-    ) -> Effect {
-        self.change(domain, now, |row| row.senders.record(sender, verdicts, now))
-    }
-
-    /// The server rejected an authentic message because SPF or DMARC fails for mail from a relay.
-    pub(crate) fn record_spf_rejection(&self, domain: &str, failure: &Failure, now: UnixTime) {
-        self.change(domain, now, |row| row.senders.reject(None, failure, true, now));
+    ) -> Option<Duration> {
+        self.domains.lock().get_mut(domain)?.relay.claim_probe(bounds, now)
     }
 
     /// Record how an attempt ended for a recipient, after all servers were tried.
@@ -106,7 +101,9 @@ impl ServerHealth {
         let is_counted = matches!(seen.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
         let rejection = seen.verdict.failure().and_then(Failure::rejection_of_recipient);
         self.change(domain, now, |row| {
-            row.recipients.record(seen, now);
+            let is_credible = seen.is_reputable || row.relay.has_accepted(seen.sender);
+            row.recipients.record(seen, is_credible, now);
+            row.relay.record(seen, now);
             if let Some(reply) = rejection.filter(|_| !is_counted) {
                 row.uncounted.record(reply, now);
             }
@@ -133,11 +130,11 @@ impl ServerHealth {
         self.domains.lock().get(domain).map_or(UnixTime::EPOCH, |row| row.last_at)
     }
 
-    /// The domains whose servers reject this relay.
+    /// The domains whose servers turn this relay away.
     pub fn rejecting(&self) -> HashMap<String, ServerProblem> {
         let domains = self.domains.lock();
         let rejecting = |(domain, row): (&String, &DomainHistory)| {
-            row.senders.problem().map(|problem| (domain.clone(), problem))
+            row.relay.problem().map(|problem| (domain.clone(), problem))
         };
         domains.iter().filter_map(rejecting).collect()
     }
@@ -160,7 +157,7 @@ impl ServerHealth {
     /// Forget the refusals of a domain's server.
     pub fn forget_problem(&self, domain: &str) {
         if let Some(row) = self.domains.lock().get_mut(domain) {
-            row.senders = SenderHistory::default();
+            row.relay.forget_rejections();
             row.recipients.forget_refusals();
         }
     }
@@ -174,7 +171,7 @@ impl ServerHealth {
     pub fn expire(&self, now: UnixTime) {
         let oldest = now - FORGET_AFTER;
         self.domains.lock().retain(|_, row| {
-            row.senders.forget_before(oldest);
+            row.relay.forget_before(oldest);
             row.uncounted.forget_before(oldest);
             row.last_at > oldest
         });

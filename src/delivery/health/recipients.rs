@@ -1,17 +1,18 @@
 //! Finds servers that answer, but accept no recipient or are very slow. Pure.
 //!
 //! Most mail has unknown recipients, and much of the rest is greylisted, deferred because of its
-//! content, or for full mailboxes. None of that counts. What counts is reset by the next accepted
-//! message.
+//! content, or for full mailboxes. None of that counts, and neither does what a server does only
+//! with junk. What counts is reset by the next accepted message.
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Cause, Enhanced, Failure, Stage};
+use mxfleet_base::smtp::{Address, Cause, Enhanced, Failure, Stage};
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, UnixTime};
 
 use super::streak::Streak;
 use crate::verdict::{
-    Class, Grounds, Reason, Scope, Verdict, classify_deferral, is_about_setup, names_greylisting,
+    Class, Control, Grounds, Reason, Scope, Verdict, classify_deferral, is_about_setup,
+    names_greylisting,
 };
 
 /// Different recipients that are refused before it concerns all of them.
@@ -35,11 +36,16 @@ const LINE_BYTES: u64 = 64 << 10;
 /// The result of an attempt for one recipient.
 #[derive(Debug, Clone, Copy)]
 pub struct Observation<'a> {
-    pub recipient: &'a str,
+    pub sender: Option<&'a Address>,
+    /// Whether SPF or DKIM confirms the message, and it is not marked as spam.
+    pub is_reputable: bool,
+    pub recipient: &'a Address,
     /// Whether the recipient is valid, as far as the fleet knows.
     pub is_valid: bool,
     /// What the server replied.
     pub verdict: &'a Verdict,
+    /// What it did with the control envelope.
+    pub control: Option<Control>,
     /// Age of the message.
     pub age: Duration,
     /// Size of the message.
@@ -67,14 +73,16 @@ struct Slow {
 }
 
 impl RecipientHistory {
-    pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) {
+    /// `is_credible`: the message is probably no junk.
+    pub(super) fn record(&mut self, seen: &Observation<'_>, is_credible: bool, now: UnixTime) {
         let Some(failure) = seen.verdict.failure() else {
             (self.accepted_at, self.refused) = (Some(now), None);
             return self.record_duration(seen, now);
         };
-        if let Some(kind) = refusal(seen) {
+        if let Some(kind) = refusal(seen, is_credible) {
             let before = self.refused.take().map(|(streak, _)| streak);
-            self.refused = Some((Streak::extend(before, Some(seen.recipient), failure, now), kind));
+            self.refused =
+                Some((Streak::extend(before, seen.recipient.as_str(), failure, now), kind));
         }
     }
 
@@ -126,16 +134,25 @@ impl RecipientHistory {
     }
 }
 
-/// What a refusal means, if it may concern all mail.
-fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
-    let failure = match seen.verdict {
+/// What a refusal means, if it is likely to concern all mail.
+fn refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
+    match seen.verdict {
         Verdict::Fail { reason: Reason::UnknownUser, .. } => {
-            return seen.is_valid.then_some(ProblemKind::RejectsRecipients);
+            seen.is_valid.then_some(ProblemKind::RejectsRecipients)
         }
-        Verdict::Retry { scope: Scope::Client, .. } => return None,
-        Verdict::Retry { failure, .. } => failure,
-        Verdict::Fail { .. } | Verdict::Delivered { .. } => return None,
-    };
+        Verdict::Retry { scope: Scope::Client, .. } => None,
+        Verdict::Retry { failure, .. } => {
+            suspicion(failure, seen.age).filter(|_| match seen.control {
+                Some(control) => control == Control::Refused,
+                None => is_credible || failure.stage < Stage::Mail,
+            })
+        }
+        Verdict::Fail { .. } | Verdict::Delivered { .. } => None,
+    }
+}
+
+/// What the deferral of a message of this age would mean if it concerned all mail.
+pub(crate) fn suspicion(failure: &Failure, age: Duration) -> Option<ProblemKind> {
     let Some(reply) = &failure.reply else {
         // After garbage to the final dot, the message has probably arrived.
         let has_arrived = failure.kind().is_unconfirmed() && failure.cause == Cause::Garbled;
@@ -144,13 +161,16 @@ fn refusal(seen: &Observation<'_>) -> Option<ProblemKind> {
             failure.stage < Stage::Mail && matches!(failure.cause, Cause::Tls | Cause::Unsupported);
         return (is_broken || is_incompatible).then(|| problem_kind(failure));
     };
+    if failure.ends_connection() && failure.stage < Stage::Data {
+        return Some(problem_kind(failure));
+    }
     // Unless the mail system or the network fails, a deferral may be greylisting.
     let Enhanced(_, subject, detail) = failure.status;
     // Postfix denies relaying with 454 by default, and 4.7.25 is about our PTR record (RFC 7372).
     let found = classify_deferral(reply);
     let is_lasting = found.class == Class::RelayRejected
         && (is_about_setup(reply) || (subject, detail) == (7, 25));
-    let may_be_greylisting = (seen.age < GREYLISTING && !is_lasting) || names_greylisting(reply);
+    let may_be_greylisting = (age < GREYLISTING && !is_lasting) || names_greylisting(reply);
     if !reply.is_transient() || (may_be_greylisting && !matches!(subject, 3 | 4)) {
         return None;
     }
@@ -191,6 +211,24 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_mins(1);
 
+    fn address(local: &str) -> Address {
+        Address::parse(&format!("{local}@acme.test"), false).unwrap()
+    }
+
+    fn observation<'a>(recipient: &'a Address, verdict: &'a Verdict) -> Observation<'a> {
+        Observation {
+            sender: None,
+            is_reputable: true,
+            recipient,
+            is_valid: true,
+            verdict,
+            control: None,
+            age: Duration::ZERO,
+            bytes: 1000,
+            took: Duration::from_millis(80),
+        }
+    }
+
     /// What happened, as `RECIPIENT REPLY`, one a minute. The problem after each.
     fn problems(replies: &[(&str, &str)], age: Duration) -> Vec<Option<ProblemKind>> {
         let mut health = RecipientHistory::default();
@@ -203,9 +241,9 @@ mod tests {
                 _ => judge(Failure::reply(Stage::Rcpt, reply), &FailureContext::NONE),
             };
             let is_valid = !recipient.starts_with("unknown");
-            let (bytes, took) = (1000, Duration::from_millis(80));
-            let seen = Observation { recipient, is_valid, verdict: &verdict, age, bytes, took };
-            health.record(&seen, UnixTime::from_periods(at, MINUTE));
+            let recipient = &address(recipient);
+            let seen = Observation { is_valid, age, ..observation(recipient, &verdict) };
+            health.record(&seen, true, UnixTime::from_periods(at, MINUTE));
             health
                 .problem(MINUTE, false, UnixTime::from_periods(at, MINUTE))
                 .map(|problem| problem.kind)
@@ -260,10 +298,12 @@ mod tests {
         let verdict = Verdict::Delivered { reply };
         let mut accept = |at, seconds, bytes| {
             let took = Duration::from_secs(seconds);
-            let (recipient, is_valid, age) = ("jane", true, Duration::ZERO);
-            let verdict = &verdict;
-            let seen = Observation { recipient, is_valid, verdict, age, bytes, took };
-            health.record(&seen, at);
+            let recipient = address("jane");
+            health.record(
+                &Observation { bytes, took, ..observation(&recipient, &verdict) },
+                true,
+                at,
+            );
             health.problem(MINUTE, false, at).map(|problem| (problem.kind, problem.since.ms()))
         };
         assert_eq!(accept(UnixTime::from_ms(100_000), 40, 1000), None);

@@ -18,18 +18,17 @@ pub(super) struct Streak {
 }
 
 impl Streak {
-    /// Continue a streak or begin one. A failure without a witness does not count.
+    /// Continue a streak or begin one.
     pub(super) fn extend(
         before: Option<Self>,
-        witness: Option<&str>,
+        witness: &str,
         failure: &Failure,
         now: UnixTime,
     ) -> Self {
         let (since, mut witnesses) =
             before.map_or((now, Vec::new()), |one| (one.since, one.witnesses));
-        let is_new = |new: &&str| !witnesses.iter().any(|known| known == new);
-        if let Some(new) = witness.filter(is_new).filter(|_| witnesses.len() < WITNESSES_MAX) {
-            witnesses.push(new.to_owned());
+        if witnesses.len() < WITNESSES_MAX && !witnesses.iter().any(|known| known == witness) {
+            witnesses.push(witness.to_owned());
         }
         Self { since, last_at: now, last: failure.clone(), witnesses }
     }
@@ -37,11 +36,6 @@ impl Streak {
     /// The number of different senders or recipients.
     pub(super) fn count(&self) -> usize {
         self.witnesses.len()
-    }
-
-    /// The same after a failure for this one.
-    pub(super) fn count_with(&self, witness: &str) -> usize {
-        self.count() + usize::from(!self.witnesses.iter().any(|known| known == witness))
     }
 
     pub(super) fn problem(&self, kind: ProblemKind) -> ServerProblem {

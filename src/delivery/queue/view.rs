@@ -6,7 +6,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::{self, timestamp};
 use mxfleet_base::system::queue_clock::Timeline;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{OwnerId, ServerProblem, UnixTime};
+use mxfleet_cluster::{OwnerId, ProblemKind, ServerProblem, UnixTime};
 use mxfleet_spool::{EntryId, Message, Outcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -297,10 +297,15 @@ impl QueueManager {
                 (view.domain, view.state) = (to.to_string(), DestinationState::Failing);
                 view.error = Some(RouteFailure::EarlierOwner(to.domain().into()).to_string());
             } else if view.messages > 0
-                && let Some(ServerProblem { since, reply, .. }) = rejecting.remove(&view.domain)
+                && let Some(ServerProblem { kind, since, reply }) = rejecting.remove(&view.domain)
             {
-                view.state = DestinationState::Rejected;
-                (view.rejected_since, view.error) = (Some(since), Some(reply));
+                let is_rejected = kind == ProblemKind::RejectsRelay;
+                view.state = if is_rejected {
+                    DestinationState::Rejected
+                } else {
+                    DestinationState::Failing
+                };
+                (view.rejected_since, view.error) = (is_rejected.then_some(since), Some(reply));
             }
         }
         found.sort_by(|a, b| b.messages.cmp(&a.messages).then_with(|| a.domain.cmp(&b.domain)));

@@ -7,6 +7,7 @@ use std::time::Instant;
 use mxfleet_base::smtp::Failure;
 
 use super::concurrency::{ConcurrencyWindow, Setback};
+use super::destination::DestinationQueue;
 use super::server::Server;
 use super::suspension::entropy;
 use super::time::ScheduleTime;
@@ -125,7 +126,7 @@ impl<I: Id> Schedule<I> {
         {
             return Next::Close;
         }
-        if let Some(ticket) = self.start(number, now, false) {
+        if let Some(ticket) = self.start(number, now) {
             return Next::Deliver(ticket);
         }
         if others_wait || rivals_wait {
@@ -195,35 +196,37 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// The server works for this destination, whatever it replied. If one of them failed before,
-    /// everything that waited for it is due now.
+    /// The server has taken commands for this destination, whatever it replied. If one of them
+    /// failed before, everything that waited for it is due now.
     pub(crate) fn record_success(&mut self, permit: &Permit, now: Instant) {
         let now = self.epoch.floor(now);
-        if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
-            destination.deferred_since = None;
-            if destination
-                .concurrency_mut()
-                .is_some_and(|concurrency| concurrency.success(permit.serial, now))
-            {
-                destination.wake_blocked(&mut self.jobs.slab, now);
-                self.dead.remove(&permit.number);
-            }
+        let queue = self.jobs.destinations.get_mut(permit.number);
+        let own = queue.and_then(DestinationQueue::concurrency_mut);
+        if own.is_some_and(|concurrency| concurrency.success(permit.serial, now)) {
+            self.dead.remove(&permit.number);
         }
-        record_answer(self, permit, |concurrency| concurrency.success(permit.serial, now), now);
+        record(self, permit, |concurrency| concurrency.success(permit.serial, now), now);
     }
 
-    /// The server answered, but accepted nothing and gave no reason that concerns a recipient. That
-    /// may be about this destination, so others no longer wait if the server failed before.
-    pub(crate) fn record_deferral(&mut self, permit: &Permit, now: Instant) {
+    /// The server has greeted, but this destination cannot use it. Others no longer wait if the
+    /// server failed before.
+    pub(crate) fn record_answer(&mut self, permit: &Permit, now: Instant) {
         let now = self.epoch.floor(now);
-        if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
-            destination.deferred_since.get_or_insert(now);
-        }
-        let record = |concurrency: &mut ConcurrencyWindow| {
+        let answered = |concurrency: &mut ConcurrencyWindow| {
             concurrency.answered(now);
             concurrency.failing().is_some() && concurrency.success(permit.serial, now)
         };
-        record_answer(self, permit, record, now);
+        record(self, permit, answered, now);
+    }
+
+    /// The jobs of this destination that were deferred by [`DeferredBy::Server`](super::DeferredBy)
+    /// are due.
+    pub(crate) fn unblock(&mut self, permit: &Permit, now: Instant) {
+        let now = self.epoch.floor(now);
+        if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
+            destination.wake_blocked(&mut self.jobs.slab, now);
+        }
+        self.update(permit.number, now);
     }
 
     /// The server cannot be reached, or does not greet. All its destinations may see `error`, so it
@@ -272,10 +275,8 @@ impl<I: Id> Schedule<I> {
         let server = self.servers.rows.get_mut(number)?;
         if server.may_open(now) {
             server.waiting.pop_front();
-            let queue = self.jobs.destinations.get_mut(destination)?;
-            queue.is_waiting = false;
-            let is_probe = server.is_failing() || queue.is_suspended();
-            let ticket = self.start(destination, now, is_probe)?;
+            self.jobs.destinations.get_mut(destination)?.is_waiting = false;
+            let ticket = self.start(destination, now)?;
             let permit = open_at(self, destination, number, now)?;
             self.update(destination, now);
             return Some(Start::Open(permit, ticket));
@@ -294,25 +295,17 @@ impl<I: Id> Schedule<I> {
     }
 }
 
-/// The server of a connection has answered. `record` returns whether it failed before.
-fn record_answer<I: Id>(
+/// The server of a connection has answered. `change` returns whether it failed before.
+fn record<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
-    record: impl FnOnce(&mut ConcurrencyWindow) -> bool,
+    change: impl FnOnce(&mut ConcurrencyWindow) -> bool,
     now: ScheduleTime,
 ) {
     let Some(number) = server_at(&schedule.open, permit) else { return };
-    if schedule.servers.record(number, |concurrency, _| record(concurrency)) == Some(true) {
+    if schedule.servers.record(number, |concurrency, _| change(concurrency)) == Some(true) {
         // During the probe, it waited for the next server, which may fail as well.
         schedule.lead(permit.number, number, now);
-        let waiting = schedule.servers.rows.get(number).map(|server| server.waiting.iter());
-        // All destinations with such jobs are in this queue, to probe the server.
-        for number in waiting.into_iter().flatten().chain([&permit.number]) {
-            let destination = schedule.jobs.destinations.get_mut(*number);
-            if let Some(destination) = destination.filter(|found| !found.is_suspended()) {
-                destination.wake_blocked(&mut schedule.jobs.slab, now);
-            }
-        }
     }
     // The destination may wait for another server in the meantime.
     schedule.update(permit.number, now);

@@ -16,9 +16,6 @@ use super::turns::Turns;
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
 const LANES: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
 
-/// Number of deferred jobs from which on the server is the cause, and not one of the messages.
-const DEFERRED_MIN: usize = 3;
-
 /// The window and failures of a destination that has been suspended. It is kept afterward, so that
 /// the backlog starts slowly.
 #[derive(Debug)]
@@ -63,8 +60,6 @@ pub(super) struct DestinationQueue {
     pub(super) idle: Vec<u64>,
     /// When a job was last started.
     pub(super) started_at: ScheduleTime,
-    /// Since when the server has deferred everything.
-    pub(super) deferred_since: Option<ScheduleTime>,
     /// The time of its next alarm.
     pub(super) alarm_at: ScheduleTime,
     /// It waits for a new connection.
@@ -98,7 +93,6 @@ impl DestinationQueue {
             connections: 0,
             idle: Vec::new(),
             started_at: ScheduleTime::EPOCH,
-            deferred_since: None,
             alarm_at: ScheduleTime::MAX,
             is_waiting: false,
             is_resumable: false,
@@ -138,17 +132,11 @@ impl DestinationQueue {
         }
     }
 
-    /// The next job that is due. It stays in its lane. A probe may use the jobs that were deferred
-    /// because of the server before they are due.
-    pub(super) fn choose<K>(
-        &mut self,
-        slab: &Slab<K>,
-        now: ScheduleTime,
-        is_probe: bool,
-    ) -> Option<u32> {
+    /// The next job that is due. It stays in its lane.
+    pub(super) fn choose<K>(&mut self, slab: &Slab<K>, now: ScheduleTime) -> Option<u32> {
         for step in 0..LANES.len() {
             let lane = (self.next_lane + step) % LANES.len();
-            if let Some(slot) = self.head(slab, LANES[lane], now, is_probe) {
+            if let Some(slot) = self.head(slab, LANES[lane], now) {
                 self.next_lane = (lane + 1) % LANES.len();
                 return Some(slot);
             }
@@ -157,10 +145,10 @@ impl DestinationQueue {
     }
 
     /// Whether [`DestinationQueue::choose`] finds a job.
-    pub(super) fn has_due<K>(&self, slab: &Slab<K>, now: ScheduleTime, is_probe: bool) -> bool {
+    pub(super) fn has_due<K>(&self, slab: &Slab<K>, now: ScheduleTime) -> bool {
         !self.fresh.is_empty()
             || !self.backlog.is_empty()
-            || self.head(slab, Lane::Waiting, now, is_probe).is_some()
+            || self.head(slab, Lane::Waiting, now).is_some()
     }
 
     /// Its own window and failures, if it has been suspended.
@@ -176,15 +164,10 @@ impl DestinationQueue {
         self.concurrency().is_some_and(|concurrency| concurrency.failing().is_some())
     }
 
-    /// Whether it has a job for a new connection, and may have one. `is_probe`: its server fails.
-    pub(super) fn needs_connection<K>(
-        &self,
-        slab: &Slab<K>,
-        now: ScheduleTime,
-        is_probe: bool,
-    ) -> bool {
+    /// Whether it has a job for a new connection, and may have one.
+    pub(super) fn needs_connection<K>(&self, slab: &Slab<K>, now: ScheduleTime) -> bool {
         self.concurrency().is_none_or(|concurrency| concurrency.may_open(now))
-            && self.has_due(slab, now, is_probe || self.is_suspended())
+            && self.has_due(slab, now)
     }
 
     /// When it may need a connection if nothing changes before: a job or a probe is due.
@@ -207,21 +190,16 @@ impl DestinationQueue {
         due.into_iter().flatten().chain(waiting.into_iter().flatten().filter(is_due))
     }
 
-    /// The first job of a lane, if it is due. Blocked jobs take the turns of waiting ones.
-    fn head<K>(
-        &self,
-        slab: &Slab<K>,
-        lane: Lane,
-        now: ScheduleTime,
-        is_probe: bool,
-    ) -> Option<u32> {
+    /// The first job of a lane, if it is due. Blocked jobs share the turns of waiting ones.
+    fn head<K>(&self, slab: &Slab<K>, lane: Lane, now: ScheduleTime) -> Option<u32> {
         let is_due = |slot: &u32| slab[*slot].due_at <= now;
         match lane {
             Lane::Fresh => self.fresh.peek(),
-            Lane::Waiting => {
-                let blocked = || self.blocked.peek().filter(|slot| is_probe || is_due(slot));
-                self.waiting.peek().filter(is_due).or_else(blocked)
-            }
+            Lane::Waiting => [&self.waiting, &self.blocked]
+                .into_iter()
+                .filter_map(Heap::peek)
+                .filter(is_due)
+                .min_by_key(|slot| slab[*slot].due_at),
             _ => self.backlog.peek(),
         }
     }
@@ -289,15 +267,11 @@ impl DestinationQueue {
         heads.map(|slot| slab[slot].due_at).min()
     }
 
-    /// Since when no mail has been delivered although the server answers: due jobs are not started,
-    /// or all are deferred. This is in the future while no job is due.
+    /// Since when due jobs have not been started. This is in the future while no job is due.
     pub(super) fn stuck_since<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
         let heads = [&self.fresh, &self.backlog, &self.waiting, &self.blocked];
         let due_at = heads.into_iter().filter_map(Heap::peek).map(|slot| slab[slot].due_at).min();
-        let not_started = due_at.map(|due_at| due_at.max(self.started_at));
-        let is_several = self.waiting.len() + self.blocked.len() >= DEFERRED_MIN;
-        let deferred = self.deferred_since.filter(|_| is_several);
-        not_started.into_iter().chain(deferred).min()
+        due_at.map(|due_at| due_at.max(self.started_at))
     }
 
     /// Whether the destination can be removed.

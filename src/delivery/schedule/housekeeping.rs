@@ -19,13 +19,13 @@ impl<I: Id> Schedule<I> {
             return self.remove_destination(number, now);
         }
         let is_idle = !destination.idle.is_empty() && !destination.is_resumable;
-        if is_idle && destination.has_due(slab, now, false) {
+        if is_idle && destination.has_due(slab, now) {
             destination.is_resumable = true;
             self.resumable.push_back(number);
         }
         if let Some(server) = self.servers.rows.get_mut(destination.server)
             && !destination.is_waiting
-            && destination.needs_connection(slab, now, server.is_failing())
+            && destination.needs_connection(slab, now)
         {
             destination.is_waiting = true;
             server.waiting.push_back(number);

@@ -45,7 +45,7 @@ pub(super) enum Lane {
     Backlog,
     /// Due later.
     Waiting,
-    /// Deferred because of the server: due later, or when the server recovers.
+    /// Rejected by the server: due later, or when the server accepts other mail.
     Blocked,
     /// Held by an operator.
     Held,

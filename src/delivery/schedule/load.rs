@@ -68,7 +68,7 @@ fn load<I: Id>(jobs: &Jobs<I>, server: &Server, now: ScheduleTime) -> Option<Ser
             break;
         }
         let Some(destination) = jobs.destinations.get(*number) else { continue };
-        if destination.needs_connection(&jobs.slab, now, server.is_failing()) {
+        if destination.needs_connection(&jobs.slab, now) {
             needed += if destination.is_suspended() { 1 } else { destination.due().max(1) };
         }
     }

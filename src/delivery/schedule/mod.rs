@@ -5,8 +5,8 @@
 //! probes servers that fail. It does no I/O and has no clock: callers pass the time.
 //!
 //! Jobs wait in the queue of their destination. Destinations whose mail goes to the same server
-//! share its connections, and wait together while it cannot be reached. Other failures suspend only
-//! one destination (`suspension.rs`). At first, nothing is known about the server of a destination;
+//! share its connections, and wait together while it cannot be reached. Other failures before MAIL
+//! suspend only one destination (`suspension.rs`). At first, nothing is known about the server of a destination;
 //! [`Schedule::enter`] reports it before the first connection is opened.
 //!
 //! **Invariant:** a job is in exactly one lane (fresh, backlog, waiting, blocked, held or running).
@@ -152,7 +152,7 @@ impl<I: Id> Schedule<I> {
             destination.is_resumable = false;
             // The newest: servers close connections that have been idle for long.
             let Some(serial) = destination.idle.last().copied() else { continue };
-            if let Some(ticket) = self.start(number, now, false) {
+            if let Some(ticket) = self.start(number, now) {
                 self.stop_idling(serial);
                 self.update(number, now);
                 return Some(Start::Resume(serial, ticket));
@@ -275,9 +275,9 @@ impl<I: Id> Schedule<I> {
     }
 
     /// Start the next job of a destination.
-    fn start(&mut self, number: u32, now: ScheduleTime, is_probe: bool) -> Option<Ticket<I>> {
+    fn start(&mut self, number: u32, now: ScheduleTime) -> Option<Ticket<I>> {
         let destination = self.jobs.destinations.get_mut(number)?;
-        let slot = destination.choose(&self.jobs.slab, now, is_probe)?;
+        let slot = destination.choose(&self.jobs.slab, now)?;
         destination.started_at = now;
         destination.turns.begin(self.jobs.slab[slot].turn);
         Some(self.jobs.start(slot))

@@ -36,7 +36,7 @@ impl<I: Id> Schedule<I> {
     }
 
     /// A retry that cannot end the pause after an unconfirmed delivery: during one, it wakes only
-    /// what waits for a connection.
+    /// what waits for a connection, or was rejected.
     pub(crate) fn retry_for_client(&mut self, wanted: &Destination, now: Instant) {
         let (instant, now) = (now, self.epoch.floor(now));
         for number in self.jobs.numbers_of(wanted) {

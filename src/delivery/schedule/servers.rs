@@ -149,7 +149,7 @@ impl Servers {
             let place = server.waiting.iter().position(has_none).unwrap_or(0);
             let first = server.waiting.remove(place)?;
             let destination = jobs.destinations.get_mut(first)?;
-            if destination.needs_connection(&jobs.slab, now, server.is_failing()) {
+            if destination.needs_connection(&jobs.slab, now) {
                 server.waiting.push_front(first);
                 return Some(first);
             }

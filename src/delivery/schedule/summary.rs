@@ -34,7 +34,7 @@ pub struct DestinationSummary<I> {
     pub connections: u32,
     /// The server that its mail goes to; `None` if that is not known yet, or there is none.
     pub server: Option<ServerSummary>,
-    /// Since when no mail has been delivered although the server answers. May be in the future.
+    /// Since when due mail has not been attempted although no server fails. May be in the future.
     pub stuck_since: Option<Instant>,
     /// Set if it is suspended, or its server fails.
     pub failing: Option<FailingSummary>,
@@ -64,7 +64,7 @@ pub struct Census {
     pub throttled: usize,
     /// Those of them that have failed several times.
     pub dead: usize,
-    /// Those whose server answers while none of their mail is delivered.
+    /// Those whose due mail is not attempted although no server fails.
     pub stalled: usize,
 }
 

@@ -1,9 +1,9 @@
 //! Failures of one destination, which do not affect the others on its server.
 //!
-//! A server fails only if it cannot be reached or does not greet. Whatever happens after that may
-//! depend on the domain: its recipients, its TLS policy, its options. So it suspends only that
+//! A server fails only if it cannot be reached or does not greet. Other failures before MAIL
+//! depend on the domain: its route, its TLS policy, its options. So they suspend only that
 //! destination, which is then probed as a server is (`concurrency.rs`), over connections that count
-//! at its server.
+//! at its server. Nothing that happens from MAIL on suspends anything.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -95,8 +95,8 @@ pub struct Ticket<I> {
     pub recipients: Recipients,
     /// Since when the job is due.
     pub due: Instant,
-    /// It was deferred because of the server.
-    pub(super) is_blocked: bool,
+    /// It was deferred by [`DeferredBy::Server`].
+    pub(crate) is_blocked: bool,
 }
 
 /// What is left of a job after an attempt.
@@ -115,7 +115,7 @@ pub struct Rest {
 pub enum DeferredBy {
     /// The message or its recipients: it keeps its retry time, whatever happens to others.
     Message,
-    /// The server: the message is due when it accepts mail again, and may be used to probe it.
+    /// Perhaps the server: the message is due early if it accepts other mail.
     Server,
     /// The server may have the message already. Only its pause limits the duplicates.
     Unconfirmed,

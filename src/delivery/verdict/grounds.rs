@@ -13,7 +13,8 @@
 //! 6. At RCPT TO, a text about an unknown domain: unclear, since the server should know
 //!    its customer's domain, but may speak of another one.
 //! 7. Text about the recipient: the message.
-//! 8. A blocklist, access denied, or no service for good, without a word about whom: the client.
+//! 8. A blocklist, access denied, or no service for good, without a word about whom: the client,
+//!    unless the server has accepted the envelope.
 //! 9. The subject of the enhanced code, if it is the mailbox or the content.
 //!
 //! The phrases are in `patterns.txt`.
@@ -80,7 +81,8 @@ pub(super) fn grounds(
         return (Message, contains(phrase));
     }
     let unavailable = || PATTERNS.unavailable.find(words).filter(|_| code >= 500);
-    if let Some(phrase) = PATTERNS.denied.find(words).or_else(unavailable) {
+    let denied = PATTERNS.denied.find(words).or_else(unavailable);
+    if let Some(phrase) = denied.filter(|_| stage < Stage::Data) {
         return (Client, contains(phrase));
     }
     match enhanced {

@@ -1,41 +1,38 @@
 //! Decides what happens to a recipient after a failure. All rules are in this file.
 //!
-//! | Rule | What happened | The recipient | Other mail of the domain |
-//! | --- | --- | --- | --- |
-//! | 1 | `2xx` to the final dot | is delivered | is sent |
-//! | 2 | Any failure before MAIL, also `5xx` | waits for the server | waits with it |
-//! | 3 | No reply to the final dot | waits; pauses grow sixfold | is sent |
-//! | 4 | Garbage as the reply to the final dot | the same; fails the 2nd time | is sent |
-//! | 5 | `421` or no reply, at MAIL or RCPT | waits | waits after 3 senders |
-//! | 6 | Any other `4xx`; no reply to DATA | waits | is sent |
-//! | 7 | No SMTPUTF8, or too small a SIZE | fails if all servers agree | is sent |
-//! | 8 | `5xx` at RCPT: no such mailbox | fails; counts for blacklist | is sent |
-//! | 9 | `5xx` about this relay | waits | waits after 5 senders |
-//! | 10 | `5xx` about SPF or DMARC | waits; fails if forged | is sent |
-//! | 11 | `5xx` without a clear reason | waits; fails at attempt 3 | waits after 5 senders |
-//! | 12 | Any other `5xx` | fails | is sent |
-//! | 13 | 9 to 11, after XCLIENT or PROXY | fails, unless about setup | is sent |
-//! | 14 | A deferral after `queue.lifetime` | fails | is sent |
-//! | 15 | A failure whose bounce cannot be stored | waits | is sent |
+//! | Rule | What happened | The recipient |
+//! | --- | --- | --- |
+//! | 1 | `2xx` to the final dot | is delivered |
+//! | 2 | Any failure before MAIL, also `5xx` | waits for the server, with all other mail |
+//! | 3 | No reply to the final dot | waits; pauses grow sixfold |
+//! | 4 | Garbage as the reply to the final dot | the same; fails the second time |
+//! | 5 | Any `4xx`; no reply to another command | waits |
+//! | 6 | No SMTPUTF8, or too small a SIZE | fails if all servers agree |
+//! | 7 | `5xx` at RCPT: no such mailbox | fails; counts for the blacklist |
+//! | 8 | `5xx` about this relay, or without a reason | fails once the server accepts other mail |
+//! | 9 | `5xx` about SPF or DMARC | waits if it has passed them here |
+//! | 10 | Any other `5xx` | fails |
+//! | 11 | 8 or 9, after XCLIENT or PROXY | fails, unless about the setup |
+//! | 12 | A deferral after `queue.lifetime` | fails |
+//! | 13 | A failure whose bounce cannot be stored | waits |
+//!
+//! **Invariant:** from MAIL on, a reply concerns only its own message. Other mail is sent.
 //!
 //! A recipient that waits is first offered to the next server of the route, except by rules 3 and
-//! 4. The senders of the last column are counted in `health/senders.rs`. A refusal of the text is
-//! judged only when no other form is left to try (`attempt/form.rs`). The same table is explained
-//! in `ops/docs/design/delivery.md`.
+//! 4. A refusal of the text is judged only when no other form is left to try (`attempt/form.rs`).
+//! The same table is explained in `ops/docs/design/delivery.md`.
 
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, FailureKind, Reply, Stage};
 
 use super::classify::{Class, Classification, classify};
+use super::control::Control;
 use super::grounds::Grounds;
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
 use super::{Reason, Scope, Verdict};
 
-/// The attempt at which a rejection without a clear reason is final. By then the server has
-/// accepted other senders, or rejected them, or there are none.
-const UNCLEAR_ATTEMPTS_MAX: u32 = 3;
 /// After each unconfirmed delivery, the next pause is longer by this factor. A server that never
 /// confirms receives six copies in five days instead of 120.
 const UNCONFIRMED_FACTOR: u32 = 6;
@@ -43,17 +40,19 @@ const UNCONFIRMED_FACTOR: u32 = 6;
 /// What is known besides the failure itself.
 #[derive(Debug, Clone, Copy)]
 pub struct FailureContext {
-    /// The number of this attempt for the recipient, from 1.
-    pub attempt: u32,
-    /// How the attempt before it failed.
+    /// How the attempt before this one failed.
     pub last: Option<FailureKind>,
-    /// The server accepts mail from this relay, for example this message for another recipient.
+    /// What the server has done with the control envelope, right after this failure.
+    pub control: Option<Control>,
+    /// The server has accepted other mail since it last rejected this message.
+    pub has_accepted_since: bool,
+    /// The server has accepted this message for another recipient, or belongs to no customer.
     pub accepts_relay: bool,
-    /// With this rejection, the server would have rejected five senders and accepted none.
-    pub rejects_everybody: bool,
-    /// The memory of the server reaches back to the attempt before this one. After a restart or a
-    /// takeover it does not, so how the server treats other senders is not known yet.
-    pub has_watched: bool,
+    /// The server used to accept this sender, or seems to reject everybody.
+    pub is_suspect: bool,
+    /// The server has rejected this message before, and this host remembers its replies since then.
+    /// After a restart or a takeover it does not.
+    pub is_repeated: bool,
     /// Another server of the route has not been asked, or may accept the recipient later.
     pub has_other_server: bool,
     /// The server sees the original client instead of this relay: XCLIENT, or the PROXY protocol.
@@ -67,11 +66,12 @@ pub struct FailureContext {
 impl FailureContext {
     /// For a reply by itself, as in a test of a server.
     pub const NONE: Self = Self {
-        attempt: 1,
         last: None,
+        control: None,
+        has_accepted_since: false,
         accepts_relay: true,
-        rejects_everybody: false,
-        has_watched: true,
+        is_suspect: false,
+        is_repeated: false,
         has_other_server: false,
         sees_client: false,
         is_smarthost: false,
@@ -85,11 +85,11 @@ enum Ruling {
     Fail(Reason),
 }
 
-/// What a failure means for its recipient: rules 3 to 13.
+/// What a failure means for its recipient: rules 3 to 11.
 pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     let ruling = match &failure.reply {
         _ if lacks_extension(&failure) => match facts.has_other_server {
-            true => Ruling::Retry(Scope::Unsupported), // 7
+            true => Ruling::Retry(Scope::Unsupported), // 6
             false => Ruling::Fail(Reason::Unsupported),
         },
         Some(reply) if reply.is_permanent() && failure.stage >= Stage::Mail => {
@@ -113,7 +113,7 @@ pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     }
 }
 
-/// Rules 3 to 6.
+/// Rules 3 to 5.
 fn deferral(failure: &Failure, facts: &FailureContext) -> Ruling {
     let kind = failure.kind();
     Ruling::Retry(match kind.stage {
@@ -123,15 +123,15 @@ fn deferral(failure: &Failure, facts: &FailureContext) -> Ruling {
         }
         Stage::FinalDot if kind.is_unconfirmed() => Scope::Unconfirmed, // 3, 4
         // Servers have judged the client before they take the text.
-        Stage::FinalDot => Scope::Message, // 6
+        Stage::FinalDot => Scope::Message,
         // The server has refused XCLIENT itself, so it has not seen the client.
         Stage::Banner if kind.cause == Cause::Unsupported => Scope::Message,
         _ if facts.sees_client && !failure.reply.as_ref().is_some_and(is_about_system) => {
             Scope::Client
         }
-        Stage::Mail | Stage::Rcpt if failure.ends_connection() => Scope::Envelope, // 5
-        Stage::Rcpt => Scope::Recipient,                                           // 6
-        Stage::Mail | Stage::Data => Scope::Message,                               // 6
+        _ if failure.ends_connection() && facts.control == Some(Control::Refused) => Scope::Relay,
+        Stage::Rcpt => Scope::Recipient,
+        Stage::Mail | Stage::Data => Scope::Message,
         // A connection that was opened again, or for another client. The first one worked.
         Stage::Queue | Stage::Connect | Stage::Banner | Stage::Helo | Stage::StartTls => {
             Scope::Message
@@ -139,21 +139,35 @@ fn deferral(failure: &Failure, facts: &FailureContext) -> Ruling {
     })
 }
 
-/// Rules 8 to 13.
+/// Rules 7 to 11.
 fn rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> Ruling {
     use Ruling::{Fail, Retry};
-    let has_waited =
-        facts.attempt >= UNCLEAR_ATTEMPTS_MAX && facts.has_watched && !facts.rejects_everybody;
     match found.grounds {
-        None if found.class == Class::UnknownUser => Fail(Reason::UnknownUser), // 8
-        _ if facts.is_smarthost && is_by_policy(reply, found) => Retry(Scope::Relay), // 9
-        None | Some(Grounds::Message) => Fail(Reason::OtherPermanent),          // 12
-        Some(_) if facts.sees_client && is_about_setup(reply) => Retry(Scope::Client), // 13
-        Some(_) if facts.sees_client => Fail(Reason::OtherPermanent),           // 13
-        Some(Grounds::Client) => Retry(Scope::Relay),                           // 9
-        Some(Grounds::Authentication) => Retry(Scope::Authentication),          // 10
-        Some(Grounds::Unclear) if facts.accepts_relay || has_waited => Fail(Reason::Unclear), // 11
-        Some(Grounds::Unclear) => Retry(Scope::Unclear),                        // 11
+        None if found.class == Class::UnknownUser => Fail(Reason::UnknownUser), // 7
+        _ if facts.is_smarthost && is_by_policy(reply, found) => doubtful(true, facts),
+        None | Some(Grounds::Message) => Fail(Reason::OtherPermanent), // 10
+        Some(_) if facts.sees_client && is_about_setup(reply) => Retry(Scope::Client), // 11
+        Some(_) if facts.sees_client => Fail(Reason::OtherPermanent),  // 11
+        Some(Grounds::Authentication) => Retry(Scope::Authentication), // 9
+        Some(Grounds::Client) => doubtful(true, facts),
+        Some(Grounds::Unclear) => doubtful(false, facts),
+    }
+}
+
+/// Rule 8. `is_named`: the reply gives this relay as its reason.
+fn doubtful(is_named: bool, facts: &FailureContext) -> Ruling {
+    let (fails, waits) = (Ruling::Fail(Reason::OtherPermanent), Ruling::Retry(Scope::Relay));
+    match facts.control {
+        Some(Control::Accepted) => fails,
+        // Whatever it has accepted meanwhile: it may limit our rate, or exempt some mailboxes.
+        Some(Control::Refused) if is_named => waits,
+        _ if facts.has_accepted_since => fails,
+        _ if is_named => waits,
+        _ if facts.accepts_relay => fails,
+        Some(Control::Refused) => waits,
+        None if facts.is_suspect => waits,
+        None if facts.is_repeated => fails,
+        None => Ruling::Retry(Scope::Unclear),
     }
 }
 
@@ -187,7 +201,7 @@ pub(crate) fn pause_after_unconfirmed(
 /// What is known only after the last server has replied, because it needs DNS or the disk.
 #[derive(Debug, Clone, Copy)]
 pub enum Later<'a> {
-    /// SPF fails here, too.
+    /// The message has not passed SPF or DMARC here, either.
     Forged,
     /// `queue.lifetime` is over.
     Expired,
@@ -195,7 +209,7 @@ pub enum Later<'a> {
     NotReported(&'a str),
 }
 
-/// Rules 10, 14 and 15: the only ways in which a verdict changes.
+/// Rules 9, 12 and 13: the only ways in which a verdict changes.
 pub(crate) fn revise(verdict: &mut Verdict, later: Later<'_>) {
     *verdict = match (&*verdict, later) {
         (Verdict::Retry { scope: Scope::Authentication, failure }, Later::Forged) => {

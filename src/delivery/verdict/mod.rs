@@ -4,6 +4,7 @@
 //! a rejection for it, and [`dsn`] those of a bounce.
 
 pub mod classify;
+mod control;
 pub mod dsn;
 mod grounds;
 mod judge;
@@ -17,6 +18,8 @@ pub(crate) use classify::names_a_recipient;
 pub use classify::{
     Class, Classification, classify, classify_deferral, classify_text, names_greylisting,
 };
+pub use control::Control;
+pub(crate) use control::{is_doubtful, names_relay};
 pub use dsn::{DsnRecipient, classify_dsn};
 pub use grounds::Grounds;
 pub use judge::{FailureContext, Later, judge};
@@ -85,22 +88,20 @@ impl Verdict {
     }
 }
 
-/// What a deferral is about. It decides what `memory` concludes about the server.
+/// What a deferral is about. It decides what `health` concludes about the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scope {
     /// This recipient. The server works.
     Recipient,
     /// This message, as far as one can see.
     Message,
-    /// The server hung up when it saw the sender or a recipient. It may treat others alike.
-    Envelope,
     /// The server received the whole message, and did not confirm that it accepted it.
     Unconfirmed,
     /// This server will never accept the message, but another one may.
     Unsupported,
-    /// The server rejects this relay.
+    /// The server seems to turn this relay away.
     Relay,
-    /// The server rejects the message or this relay; its reply does not show which.
+    /// The server has rejected the message without a reason. It is probably junk.
     Unclear,
     /// SPF or DMARC fails at the server, as it does behind any relay.
     Authentication,
@@ -115,8 +116,6 @@ pub enum Reason {
     UnknownUser,
     /// The server rejected the message or recipient for another reason.
     OtherPermanent,
-    /// The server rejected the message or this relay; its reply does not show which.
-    Unclear,
     /// The server received the message twice, and its replies are unclear.
     Unconfirmed,
     /// `queue.lifetime` is over.
@@ -136,7 +135,7 @@ impl Reason {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::UnknownUser => "unknown_user",
-            Self::OtherPermanent | Self::Unclear => "other_permanent",
+            Self::OtherPermanent => "other_permanent",
             Self::Unconfirmed => "unconfirmed",
             Self::Expired => "expired",
             Self::Unroutable => "unroutable",

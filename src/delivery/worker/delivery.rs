@@ -17,7 +17,6 @@ use mxfleet_spool::ReadError;
 use tokio::sync::oneshot;
 
 use super::maintenance::maintenance;
-use super::results::record_server;
 use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
 use super::transfer::mark;
@@ -166,11 +165,12 @@ impl Engine {
             }
             server.sent += 1;
             let sees_client = server.connection.is_introduced();
-            let attempt = self.attempt_at(permit, server, &job, &message);
+            let mut attempt = self.attempt_at(permit, server, &job, &message);
+            attempt.control = self.control(server, &attempt, &responses).await;
             let has_other = |one| servers.has_unasked(&tried) || progress.is_deferred(one);
             let mut judged = self.judge(&attempt, responses, sees_client, has_other);
             judged.untried.extend(later);
-            let goes_on = match progress.advance(&judged) {
+            let goes_on = match progress.advance(&judged, attempt.control) {
                 NextStep::Finish => false,
                 NextStep::SameServer => !self.gives_way(permit, servers, &progress, &tried),
                 NextStep::NextServer => servers.leave(&mut tried).await,
@@ -182,7 +182,7 @@ impl Engine {
             if goes_on {
                 // The next connection may be to another server, or fail.
                 self.update(|state, now| {
-                    record_server(state, permit, &judged.effect, now);
+                    state.schedule.record_success(permit, now);
                     state.release_ahead(permit, now);
                 });
             }
@@ -421,7 +421,7 @@ impl Engine {
         };
         let total_us = micros(self.parts.clock.age(id.time()));
         delays.due_us = total_us.saturating_sub(delays.total_us());
-        Attempt { id, message, relay, domain: None, offers_dsn: false, is_smarthost: false, delays }
+        Attempt { relay, delays, ..Attempt::without_server(id, message, Duration::ZERO) }
     }
 }
 

@@ -16,7 +16,7 @@ use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 
 /// Reports the results of deliveries: bounces and the blacklist. It changes no result.
 pub trait Reporter: Send + Sync + 'static {
-    /// Whether SPF denies that the sender's domain has sent the message. May need DNS.
+    /// Whether the message has failed DMARC here, or passed neither SPF nor DKIM. May need DNS.
     fn is_forged<'a>(&'a self, message: &'a LoadedMessage) -> BoxFuture<'a, bool>;
 
     /// Whether [`Reporter::report`] must run before the result is recorded.

@@ -11,6 +11,7 @@
 //!
 //! **Invariant:** the lock is not held during I/O or an `await`.
 
+mod control;
 mod crashes;
 mod delays;
 mod delivery;

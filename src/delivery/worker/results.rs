@@ -18,8 +18,7 @@ use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 use super::Engine;
 use super::state::{Job, Next, QueueState};
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
-use crate::health::Effect;
-use crate::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry, suspend};
+use crate::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry};
 use crate::verdict::{Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
 
 /// Maximum length of a reply in the spool.
@@ -61,20 +60,18 @@ impl Engine {
         permit: &Permit,
         job: Job,
         attempt: Attempt,
-        mut judged: AttemptResults,
-        mut sent: Option<u32>,
+        judged: AttemptResults,
+        sent: Option<u32>,
     ) -> Next {
-        let (effect, is_recorded) = (std::mem::take(&mut judged.effect), judged.is_interrupted);
-        let mut unrecorded = self.begin_recording(job.ticket, attempt, judged);
-        if let Effect::Suspend(_) = effect {
-            (unrecorded.retry.deferred_by, sent) = (DeferredBy::Server, None);
-        }
+        let (is_recorded, unblocks) =
+            (judged.is_interrupted, self.unblocks(&job, &attempt, &judged));
+        let unrecorded = self.begin_recording(job.ticket, attempt, judged);
         let record = |state: &mut QueueState, now: Instant| {
             if !is_recorded {
-                record_server(state, permit, &effect, now);
+                state.schedule.record_success(permit, now);
             }
-            if let Effect::Suspend(failure) = &effect {
-                suspend(&mut state.schedule, permit, (None, failure), now);
+            if unblocks {
+                state.schedule.unblock(permit, now);
             }
         };
         let select = |state: &mut QueueState, now: Instant| state.next(permit, sent, now);
@@ -98,6 +95,18 @@ impl Engine {
             record(state, now);
             select(state, now)
         })
+    }
+
+    /// Whether the messages that the server has rejected get another attempt now: it has accepted
+    /// mail, or has stopped turning away the message that probes it.
+    fn unblocks(&self, job: &Job, attempt: &Attempt, judged: &AttemptResults) -> bool {
+        let is_turned_away =
+            |result: &RecipientResult| result.verdict.scope() == Some(Scope::Relay);
+        let is_rejecting = |domain: &str| self.health().is_rejecting(domain);
+        judged.results.iter().any(RecipientResult::is_delivered)
+            || (job.ticket.is_blocked
+                && !judged.results.iter().any(is_turned_away)
+                && attempt.domain.as_deref().is_some_and(is_rejecting))
     }
 
     /// Record the final results of one server before the message is offered to the next one, and
@@ -299,13 +308,25 @@ impl Engine {
         let view = self.parts.cluster.view();
         let min = view.settings().get(settings::queue::RETRY_MIN);
         let max = view.settings().get(settings::queue::RETRY_MAX);
-        let pause = retry::pause(attempts, min, max, attempt.id.micros() ^ u64::from(attempts));
-        let pause = unconfirmed_pause(&attempt.message, results, pause);
+        let mut scopes = results.iter().filter_map(|result| result.verdict.scope());
+        // Probable junk is offered again after the next delivery, or after the longest pause.
+        let least = if scopes.all(|scope| self.is_junk(attempt, scope)) { max } else { min };
+        let pause = retry::pause(attempts, least, max, attempt.id.micros() ^ u64::from(attempts));
+        let (deferred_by, pause) = if results.iter().any(RecipientResult::is_unconfirmed) {
+            (DeferredBy::Unconfirmed, unconfirmed_pause(&attempt.message, results, pause))
+        } else if results.iter().any(|result| self.is_blocked(attempt, result)) {
+            (DeferredBy::Server, self.probe_pause(attempt).map_or(pause, |early| early.min(pause)))
+        } else {
+            (DeferredBy::Message, pause)
+        };
         let due_us = wall_us().saturating_add(clock::micros(pause));
-        let is_unconfirmed = results.iter().any(RecipientResult::is_unconfirmed);
-        let deferred_by =
-            if is_unconfirmed { DeferredBy::Unconfirmed } else { DeferredBy::Message };
         Retry { deferred_by, attempts, due: clock::now() + pause, due_us }
+    }
+
+    /// The pause of a rejected message, if it is the one that probes the server.
+    fn probe_pause(&self, attempt: &Attempt) -> Option<Duration> {
+        let bounds = (self.parts.limits.probe_pause_min, self.parts.limits.probe_pause_max);
+        self.health().claim_probe(attempt.domain.as_deref()?, bounds, clock::wall_time())
     }
 
     /// Log and count a result.
@@ -349,19 +370,6 @@ impl Engine {
             duplicate: result.is_unconfirmed().then_some(DuplicateCause::Unconfirmed),
             failure: verdict.failure().map(Failure::kind),
         });
-    }
-}
-
-/// Record that the server that `permit` is connected to has replied.
-pub(super) fn record_server(
-    state: &mut QueueState,
-    permit: &Permit,
-    effect: &Effect,
-    now: Instant,
-) {
-    match effect {
-        Effect::Works => state.schedule.record_success(permit, now),
-        Effect::Inconclusive | Effect::Suspend(_) => state.schedule.record_deferral(permit, now),
     }
 }
 

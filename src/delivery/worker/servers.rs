@@ -157,7 +157,7 @@ impl Servers {
                     tried.add(server, relay, failure.clone());
                     if is_up {
                         tried.blame_destination();
-                        engine.update(|state, now| state.schedule.record_deferral(permit, now));
+                        engine.update(|state, now| state.schedule.record_answer(permit, now));
                     } else {
                         tried.down.insert(hop.address, failure);
                     }

@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Failure, Response};
+use mxfleet_base::smtp::{Failure, Response};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{State, UnixTime, domain_of};
 use mxfleet_spool::Queued;
 
 use super::Engine;
 use crate::attempt::{Attempt, AttemptResults, RecipientResult};
-use crate::health::{Effect, Observation};
-use crate::verdict::{FailureContext, Later, Reason, Scope, Verdict, revise};
+use crate::health::{Observation, Standing};
+use crate::verdict::{Control, FailureContext, Later, Reason, Scope, Verdict, revise};
 
 impl Engine {
-    /// Judge the responses of one server, and remember what they show about it. `sees_client` and
-    /// `has_other_server` are those of [`FailureContext`].
+    /// Judge the responses of one server. `sees_client` and `has_other_server` are those of
+    /// [`FailureContext`].
     pub(super) fn judge(
         &self,
         attempt: &Attempt,
@@ -23,40 +23,60 @@ impl Engine {
         sees_client: bool,
         has_other_server: impl Fn(u32) -> bool,
     ) -> AttemptResults {
-        let (health, message) = (self.health(), &attempt.message);
-        let domain = attempt.domain.as_deref();
-        let sender = message.envelope.mail_from.as_ref().map_or("", Address::as_str);
+        let (message, domain) = (&attempt.message, attempt.domain.as_deref());
+        let Standing { watched_since, accepted_at, is_suspect } = self.standing(attempt);
+        let is_accepted = |(to, response): &(u32, Response)| {
+            let to = message.envelope.recipients.get(*to as usize);
+            matches!(response, Response::Accepted { .. })
+                && to.is_some_and(|to| !to.address.is_postmaster())
+        };
         // Nobody repairs a stranger's server for our bounces, so they do not wait for that.
-        let accepts_relay = domain.is_none()
-            || responses.iter().any(|(_, one)| matches!(one, Response::Accepted { .. }));
-        let watched_since = domain.and_then(|to| health.watched_since(to));
-        let last_us = |recipient| message.state(recipient)?.at_us;
-        let is_declared = |response: &Response| {
-            let rejection = response.failure().and_then(Failure::rejection_of_recipient);
-            let view = || self.parts.cluster.view();
-            domain.zip(rejection).is_some_and(|(row, reply)| view().is_unknown_reply(row, reply))
+        let accepts_relay = domain.is_none() || responses.iter().any(is_accepted);
+        AttemptResults::judge(responses, |recipient, failure| {
+            let (rejection, view) = (failure.rejection_of_recipient(), self.parts.cluster.view());
+            let before = refused_before(attempt, recipient, failure);
+            FailureContext {
+                last: message.last_failure(recipient),
+                control: attempt.control,
+                has_accepted_since: before.is_some_and(|at| accepted_at > at),
+                accepts_relay,
+                is_suspect,
+                is_repeated: watched_since.zip(before).is_some_and(|(since, at)| since <= at),
+                has_other_server: has_other_server(recipient),
+                sees_client,
+                is_smarthost: attempt.is_smarthost,
+                is_declared_unknown: domain
+                    .zip(rejection)
+                    .is_some_and(|(row, reply)| view.is_unknown_reply(row, reply)),
+            }
+        })
+    }
+
+    fn standing(&self, attempt: &Attempt) -> Standing {
+        let sender = attempt.message.envelope.mail_from.as_ref();
+        let of = |domain| self.health().standing(domain, sender);
+        attempt.domain.as_deref().map(of).unwrap_or_default()
+    }
+
+    /// Whether a deferral is a rejection of a message for which nothing speaks.
+    pub(super) fn is_junk(&self, attempt: &Attempt, scope: Scope) -> bool {
+        let is_credible = || {
+            attempt.control == Some(Control::Refused)
+                || attempt.message.envelope.is_reputable()
+                || self.standing(attempt).is_suspect
         };
-        let declared: Vec<u32> =
-            responses.iter().filter(|(_, one)| is_declared(one)).map(|(to, _)| *to).collect();
-        let mut judged = AttemptResults::judge(responses, |recipient| FailureContext {
-            attempt: message.attempts(recipient).saturating_add(1),
-            last: message.last_failure(recipient),
-            accepts_relay,
-            rejects_everybody: domain.is_some_and(|to| health.would_reject_everybody(to, sender)),
-            has_watched: watched_since
-                .zip(last_us(recipient))
-                .is_some_and(|(since, last_us)| since <= UnixTime::from_us(last_us)),
-            has_other_server: has_other_server(recipient),
-            sees_client,
-            is_smarthost: attempt.is_smarthost,
-            is_declared_unknown: declared.contains(&recipient),
-        });
-        let verdicts: Vec<&Verdict> = judged.results.iter().map(|result| &result.verdict).collect();
-        judged.effect = match domain {
-            Some(domain) => health.record(domain, sender, &verdicts, wall_time()),
-            None => Effect::of(&verdicts),
+        scope == Scope::Unclear || (scope == Scope::Relay && !is_credible())
+    }
+
+    /// Whether a recipient waits for the server to accept other mail. If it has been rejected again
+    /// after such a delivery, the next one will not help it, either.
+    pub(super) fn is_blocked(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
+        let Verdict::Retry { scope: Scope::Relay | Scope::Unclear, failure } = &result.verdict
+        else {
+            return false;
         };
-        judged
+        let before = refused_before(attempt, result.recipient, failure);
+        attempt.domain.is_some() && before.is_none_or(|at| self.standing(attempt).accepted_at <= at)
     }
 
     /// Whether [`Engine::report`] must run before a result is recorded.
@@ -72,16 +92,8 @@ impl Engine {
         results: &mut [RecipientResult],
     ) -> Vec<Queued> {
         let reporter = &self.parts.reporter;
-        if let Some(failure) = results
-            .iter()
-            .rfind(|result| is_spf_rejection(result))
-            .and_then(|result| result.verdict.failure())
-        {
-            if reporter.is_forged(&attempt.message).await {
-                results.iter_mut().for_each(|result| revise(&mut result.verdict, Later::Forged));
-            } else if let Some(domain) = &attempt.domain {
-                self.health().record_spf_rejection(domain, failure, wall_time());
-            }
+        if results.iter().any(is_spf_rejection) && reporter.is_forged(&attempt.message).await {
+            results.iter_mut().for_each(|result| revise(&mut result.verdict, Later::Forged));
         }
         let reported = reporter.report(attempt, results).await;
         for result in results {
@@ -98,15 +110,20 @@ impl Engine {
 
     /// Remember how an attempt has ended for a recipient, for incidents.
     pub(super) fn observe(&self, attempt: &Attempt, result: &RecipientResult) {
-        let Attempt { message, delays, domain: Some(domain), .. } = attempt else { return };
+        let Attempt { message, delays, domain: Some(domain), control, .. } = attempt else {
+            return;
+        };
         let Some(recipient) = message.envelope.recipients.get(result.recipient as usize) else {
             return;
         };
-        let (address, now) = (&recipient.address, wall_time());
+        let now = wall_time();
         let is_unknown =
             matches!(result.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
         let seen = Observation {
-            recipient: address.as_str(),
+            sender: message.envelope.mail_from.as_ref(),
+            is_reputable: message.envelope.is_reputable(),
+            recipient: &recipient.address,
+            control: *control,
             is_valid: !is_unknown || is_valid(&self.parts.cluster.view(), &recipient.key(), now),
             verdict: &result.verdict,
             age: Duration::from_micros(delays.total_us()),
@@ -118,6 +135,12 @@ impl Engine {
             self.health().observe_unknown(domain, &result.verdict, now);
         }
     }
+}
+
+/// The time of the last attempt for a recipient, if it has failed at the same stage in the same way.
+fn refused_before(attempt: &Attempt, recipient: u32, failure: &Failure) -> Option<UnixTime> {
+    let state = attempt.message.state(recipient)?;
+    state.at_us.filter(|_| state.failure == Some(failure.kind())).map(UnixTime::from_us)
 }
 
 fn is_spf_rejection(result: &RecipientResult) -> bool {

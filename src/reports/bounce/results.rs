@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::smtp::authentication::Finding;
+use mxfleet_base::smtp::authentication::{DmarcPolicy, Finding};
 use mxfleet_base::smtp::generated::GeneratedKind;
 use mxfleet_base::smtp::{self, Authentication, Enhanced, Recipient};
 use mxfleet_base::system::clock::{wall_time, wall_us};
@@ -81,7 +81,9 @@ impl Reporter for ResultReporter {
         let sender = message.envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
         Box::pin(async {
             let found = self.notifier.authentication(message).await;
-            found.is_some_and(|found| is_forged(&found, sender))
+            // A message without a sender has only the results from its arrival.
+            let found = found.as_ref().or(message.envelope.authentication.as_ref());
+            found.is_some_and(|found| is_forged(found, sender))
         })
     }
 
@@ -179,10 +181,13 @@ impl Reporter for ResultReporter {
     }
 }
 
-/// Whether SPF denies that the sender's domain sent the message. No result denies nothing.
+/// Whether a message from the sender's `domain` would have failed a server's check of SPF or DMARC
+/// without this relay, too. A missing result shows nothing.
 fn is_forged(found: &Authentication, domain: &str) -> bool {
-    let is_denied = matches!(found.spf, Finding::Fail | Finding::SoftFail);
-    is_denied && !found.is_of(domain) && !found.is_incomplete()
+    let dmarc = found.dmarc.as_ref();
+    let has_passed = found.is_of(domain) || dmarc.is_some_and(|it| it.result == Finding::Pass);
+    dmarc.is_some_and(|it| it.disposition() != DmarcPolicy::None)
+        || !(has_passed || found.is_incomplete())
 }
 
 fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientReport> {

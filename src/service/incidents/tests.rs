@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::{Enhanced, Failure, Reply, Stage};
+use mxfleet_base::smtp::{Address, Enhanced, Failure, Reply, Stage};
 use mxfleet_base::testing::new_host;
 use mxfleet_cluster::duration::{MINUTE, SECOND};
 use mxfleet_cluster::{
@@ -94,7 +94,7 @@ impl World {
             89 => "452 4.2.2 Mailbox full",
             _ => "250 2.0.0 Ok",
         };
-        let recipient = format!("u{}", self.roll(20));
+        let recipient = Address::parse(&format!("u{}@x.test", self.roll(20)), false).unwrap();
         let (code, text) = (reply[..3].parse().unwrap(), &reply[4..]);
         let (enhanced, text) = Enhanced::parse_prefix(text).unwrap();
         let reply = Reply { code, enhanced: Some(enhanced), lines: vec![text.to_owned()] };
@@ -104,6 +104,9 @@ impl World {
         };
         let took = Duration::from_millis(50 + self.roll(3000));
         let seen = Observation {
+            sender: None,
+            is_reputable: true,
+            control: None,
             recipient: &recipient,
             is_valid: false,
             verdict: &verdict,

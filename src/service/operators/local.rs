@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Destination, Enhanced, Failure, Reply, Role};
 use mxfleet_delivery::attempt::{AttemptResults, LoadedMessage, RecipientResult};
-use mxfleet_delivery::health::Effect;
 use mxfleet_delivery::verdict::Verdict;
 use mxfleet_delivery::worker::{LocalDelivery, QueueManager};
 use mxfleet_reports::bounce::verp::VerpReceiver;
@@ -35,7 +34,7 @@ impl LocalMail {
         let role = |recipient: u32| {
             Role::of(&message.envelope.recipients.get(recipient as usize)?.address)
         };
-        let mut replies = AttemptResults { effect: Effect::Works, ..AttemptResults::default() };
+        let mut replies = AttemptResults::default();
         let generated = &mut replies.generated;
         let (roles, others): (Vec<u32>, Vec<u32>) =
             recipients.iter().partition(|recipient| role(**recipient).is_some());
@@ -77,7 +76,7 @@ impl LocalMail {
                 }
             }
         };
-        Ok(AttemptResults { effect: Effect::Works, ..AttemptResults::same(recipients, &verdict) })
+        Ok(AttemptResults::same(recipients, &verdict))
     }
 }
 

@@ -13,6 +13,8 @@ use crate::state::{State, domain_of};
 /// Mail for a known recipient is recorded again after this part of `outage.known_lifetime`, a day
 /// by default. Records last that much longer.
 const RENEWALS: u32 = 90;
+/// The known recipients of a domain that are searched for a recent one, which bounds the time.
+const NEIGHBORS_MAX: usize = 1000;
 
 impl<'a> RecipientsView<'a> {
     /// Whether the server of an address accepted mail for it within `outage.known_lifetime`.
@@ -25,7 +27,20 @@ impl<'a> RecipientsView<'a> {
     pub fn known(self, domain: &str, now: UnixTime) -> impl Iterator<Item = &'a str> + use<'a> {
         let since = known_since(self.state, now);
         let rows = self.state.known.of_domain(domain).filter(move |row| row.1 >= since);
-        rows.map(|(recipient, _)| recipient.split_once('@').map_or(recipient, |parts| parts.0))
+        rows.map(|(recipient, _)| split(recipient).0)
+    }
+
+    /// The local part of a mailbox in the same domain as `address` that has received mail lately.
+    /// Role addresses are left out, because servers exempt them from their checks.
+    pub fn known_neighbor(self, address: &str, now: UnixTime) -> Option<&'a str> {
+        let (domain, recipient) = key(self.state, address)?;
+        let (since, wanted) = (known_since(self.state, now), split(&recipient).1);
+        let rows = self.state.known.of_domain(domain).take(NEIGHBORS_MAX);
+        let rows = rows.map(|(recipient, at)| (at, split(recipient)));
+        let fits = |(at, (local, subdomain)): &(UnixTime, (&str, &str))| {
+            *at >= since && *subdomain == wanted && !matches!(*local, "postmaster" | "abuse")
+        };
+        rows.filter(fits).max().map(|(_, (local, _))| local)
     }
 
     /// Whether it matters to any table that mail was accepted for an address without rejections.
@@ -42,14 +57,17 @@ fn key<'a>(state: &State, address: &'a str) -> Option<(&'a str, Cow<'a, str>)> {
         return None;
     }
     let delimiters = state.settings.get(recipient::DELIMITER);
-    // In a wildcard, the subdomain follows the local part.
-    let (local, subdomain) =
-        recipient.split_at_checked(recipient.find('@').unwrap_or(recipient.len()))?;
+    let (local, subdomain) = split(recipient);
     let mailbox = match local.split_once(|c| delimiters.contains(c) && !"-._".contains(c)) {
         Some((mailbox, _)) if !mailbox.is_empty() => Cow::Owned(format!("{mailbox}{subdomain}")),
         Some(_) | None => Cow::Borrowed(recipient),
     };
     Some((domain, mailbox))
+}
+
+/// The local part of a recipient, and the `@` with the subdomain that follows it in a wildcard.
+fn split(recipient: &str) -> (&str, &str) {
+    recipient.split_at(recipient.find('@').unwrap_or(recipient.len()))
 }
 
 fn last_received(state: &State, address: &str) -> Option<UnixTime> {

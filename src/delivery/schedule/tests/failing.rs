@@ -38,31 +38,21 @@ fn fresh_mail_for_a_dead_destination_does_not_probe_it() {
 }
 
 #[test]
-fn when_a_server_recovers_only_what_waited_for_it_is_due() {
+fn a_delivery_makes_only_the_jobs_due_that_the_server_has_rejected() {
     let mut world = World::new(100);
-    world.fresh("back.test", 30);
-    // The server defers five messages for an hour, and rejects this relay for five others.
+    world.fresh("back.test", 5);
+    let due = world.now + Duration::from_hours(1);
+    let mut causes = [DeferredBy::Message, DeferredBy::Server].into_iter().cycle();
+    let mut permits = Vec::new();
     for (permit, ticket) in world.open() {
-        world.deferred(&permit, ticket, Duration::from_hours(1));
-        world.schedule.closed(permit, world.now);
-    }
-    for (permit, ticket) in world.open() {
-        world.schedule.record_failure(&permit, &REFUSED, world.now);
-        let (recipients, due) = (ticket.recipients.clone(), world.now + Duration::from_hours(1));
-        let rest = Rest { recipients, due, deferred_by: DeferredBy::Server };
+        let rest = Rest { deferred_by: causes.next().unwrap(), ..rest(Recipients::One(0), due) };
         world.schedule.finish(ticket, Some(rest), world.now);
-        world.schedule.closed(permit, world.now);
+        permits.push(permit);
     }
-    assert_eq!(world.destination("back.test").due, 20);
-    world.now = world.schedule.next_wake().unwrap();
-    let (permit, ticket) = world.open_one();
-    world.delivered(&permit, ticket);
-    assert_eq!(world.destination("back.test").due, 24);
-    while let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) {
-        world.delivered(&permit, ticket);
-    }
-    let summary = world.destination("back.test");
-    assert_eq!((summary.messages, summary.due), (5, 0), "these were deferred for other reasons");
+    world.schedule.record_success(&permits[0], world.now);
+    assert_eq!(world.destination("back.test").due, 0, "any reply is a success");
+    world.schedule.unblock(&permits[0], world.now);
+    assert_eq!(world.destination("back.test").due, 2);
 }
 
 #[test]
@@ -193,26 +183,6 @@ fn a_probe_without_a_result_is_repeated_after_a_pause() {
         world.now = wake;
     }
     assert!(attempts <= 20, "{attempts}");
-}
-
-#[test]
-fn only_a_probe_delivers_jobs_that_wait_for_the_server() {
-    let mut world = World::new(100);
-    world.fresh("a.test", 2);
-    let mut opened = world.open();
-    let (old, ticket) = opened.remove(0);
-    let (new, second) = opened.remove(0);
-    world.schedule.record_failure(&new, &REFUSED, world.now);
-    let due = world.now + Duration::from_hours(1);
-    let later = Some(Rest { recipients: Recipients::One(0), due, deferred_by: DeferredBy::Server });
-    world.schedule.finish(second, later.clone(), world.now);
-    world.schedule.closed(new, world.now);
-    world.schedule.finish(ticket, later, world.now);
-    assert!(matches!(world.schedule.take(&old, 1, world.now), Next::Idle));
-    assert!(world.schedule.next(world.now).is_none());
-    world.now = world.schedule.next_wake().unwrap();
-    assert!(matches!(world.schedule.next(world.now), Some(Start::Open(..))));
-    assert!(world.schedule.next(world.now).is_none());
 }
 
 #[test]

@@ -11,7 +11,7 @@ fn connect(world: &mut World) -> (Permit, Ticket<u32>) {
 }
 
 fn reject(world: &mut World, (permit, ticket): (Permit, Ticket<u32>)) {
-    world.schedule.record_deferral(&permit, world.now);
+    world.schedule.record_answer(&permit, world.now);
     suspend(&mut world.schedule, &permit, (None, &failure("no relaying")), world.now);
     world.schedule.give_back(ticket, world.now);
     world.schedule.closed(permit, world.now);

@@ -58,11 +58,11 @@ fn a_deferral_concerns_the_smallest_thing_that_explains_it() {
             ("data 451 4.3.0 later", "retry 4.3.0 Message"),
             ("final-dot 451 4.3.0 later", "retry 4.3.0 Message"),
             ("final-dot 354 what?", "retry 4.0.0 Message"),
-            ("mail 421 bye", "retry 4.3.2 Envelope"),
-            ("rcpt 421 bye", "retry 4.3.2 Envelope"),
+            ("mail 421 bye", "retry 4.3.2 Message"),
+            ("rcpt 421 bye", "retry 4.3.2 Recipient"),
             ("data 421 bye", "retry 4.3.2 Message"),
             ("final-dot 421 bye", "retry 4.3.2 Message"),
-            ("rcpt timeout", "retry 4.4.2 Envelope"),
+            ("rcpt timeout", "retry 4.4.2 Recipient"),
             ("data closed", "retry 4.4.2 Message"),
             ("final-dot broken_over_tls", "retry 4.4.2 Unconfirmed"),
             ("connect refused", "retry 4.4.1 Message"),
@@ -104,16 +104,22 @@ fn a_rejection_of_the_relay_is_retried_at_every_stage() {
 }
 
 #[test]
-fn an_unclear_rejection_is_final_when_the_relay_is_not_the_reason() {
-    let (waits, fails) = ("retry 4.0.0 Unclear", "fail 5.0.0 Unclear");
-    for (facts, expected) in [
-        (FailureContext { attempt: 2, ..FIRST }, waits),
-        (FailureContext { attempt: 3, ..FIRST }, fails),
-        (FailureContext { attempt: 1000, has_watched: false, ..FIRST }, waits),
-        (FailureContext { attempt: 1000, rejects_everybody: true, ..FIRST }, waits),
-        (FailureContext { accepts_relay: true, rejects_everybody: true, ..FIRST }, fails),
+fn a_doubtful_rejection_is_final_when_the_relay_is_not_the_reason() {
+    let (waits, fails) = ("retry 4.7.1 Relay", "fail 5.7.1 OtherPermanent");
+    let (accepted, refused) = (Some(Control::Accepted), Some(Control::Refused));
+    let later = FailureContext { is_repeated: true, ..FIRST };
+    for (facts, if_named, otherwise) in [
+        (FIRST, waits, "retry 4.7.1 Unclear"),
+        (later, waits, fails),
+        (FailureContext { is_suspect: true, ..later }, waits, waits),
+        (FailureContext { has_accepted_since: true, is_suspect: true, ..later }, fails, fails),
+        (FailureContext { accepts_relay: true, is_suspect: true, ..FIRST }, waits, fails),
+        (FailureContext { control: accepted, is_suspect: true, ..FIRST }, fails, fails),
+        (FailureContext { control: refused, ..later }, waits, waits),
+        (FailureContext { control: refused, has_accepted_since: true, ..later }, waits, fails),
     ] {
-        assert_judged(facts, &[("rcpt 554 Rejected", expected)]);
+        let named = "rcpt 554 5.7.1 Client host rejected";
+        assert_judged(facts, &[(named, if_named), ("rcpt 554 5.7.1 no", otherwise)]);
     }
 }
 

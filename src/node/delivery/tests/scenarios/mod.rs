@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | `domain NAME SERVER,... [tls] [xclient]` | Add a domain, which may require TLS or XCLIENT |
 //! | `set NAME VALUE` | Change a setting |
-//! | `send [from=NAME] [spf=fail] [utf8] RECIPIENT...` | Accept a message from `NAME@x.test` |
+//! | `send [from=NAME] [spf=RESULT] [dmarc=fail] [utf8] RECIPIENT...` | Accept a message from `NAME@x.test`, which passes SPF by default |
 //! | `SERVER STAGE [WORD]: ACTION` | What a server does from now on: see `server.rs` |
 //! | `SERVER offers EXTENSION`, `SERVER down`, `SERVER works` | The last one ends all faults |
 //! | `wait DURATION` | Let time pass |
@@ -20,7 +20,7 @@ mod server;
 use std::sync::mpsc;
 
 use mxfleet_base::smtp::Authentication;
-use mxfleet_base::smtp::authentication::{Checked, Finding};
+use mxfleet_base::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding};
 use mxfleet_base::system::{clock, simulated};
 use mxfleet_cluster::DomainOptions;
 use mxfleet_cluster::duration::parse_duration;
@@ -96,12 +96,15 @@ impl Scenario {
         let mut envelope = Envelope { smtputf8, ..envelope(&to) };
         envelope.mail_from = Some(Address::parse(&sender, true).unwrap());
         envelope.origin.ip = Some([192, 0, 2, 1].into());
+        let spf = options.iter().find_map(|word| word.strip_prefix("spf=")).unwrap_or("pass");
+        let (result, policy) = (Finding::Fail, Some(DmarcPolicy::Reject));
+        let dmarc = Dmarc { result, policy, from: "bank.test".into() };
         envelope.authentication = Some(Authentication {
             by: "mx1.relay.test".into(),
             checked: Checked::Sender,
-            spf: if options.contains(&"spf=fail") { Finding::Fail } else { Finding::Neutral },
+            spf: serde_json::from_value(spf.into()).unwrap(),
             dkim: Vec::new(),
-            dmarc: None,
+            dmarc: options.contains(&"dmarc=fail").then_some(dmarc),
         });
         let number = self.output.messages() + 1;
         let id = self.world.send_as(envelope, &format!("Subject: #{number}\r\n\r\ntext\r\n")).await;

@@ -1,0 +1,164 @@
+//! Whether the server of a domain accepts mail from this relay. Pure.
+//!
+//! Strangers choose most messages, and a server is right to reject theirs, with any words. So a
+//! rejection counts against the server only with evidence that a stranger does not choose: the
+//! server has also refused the control envelope, or it rejects senders that it used to accept.
+//! Nothing here delays a first attempt.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use mxfleet_base::smtp::{Address, Failure, Stage};
+use mxfleet_cluster::{ServerProblem, UnixTime};
+
+use super::recipients::{Observation, problem_kind};
+use super::streak::Streak;
+use crate::verdict::{Control, Scope, Verdict, names_relay};
+
+/// Different senders whose rejection means that everybody may be rejected. With fewer, a few
+/// unwanted messages in a row would look like that.
+const REJECTED_MIN: usize = 5;
+/// The senders of a domain's latest deliveries that are remembered, in 1 KiB.
+const CORRESPONDENTS_MAX: usize = 256;
+
+/// What the earlier replies of a server mean for its rejection of a message.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Standing {
+    /// Since when its replies are remembered; `None` if none is.
+    pub(crate) watched_since: Option<UnixTime>,
+    /// When it last accepted a message.
+    pub(crate) accepted_at: UnixTime,
+    /// It used to accept this sender, or seems to reject everybody.
+    pub(crate) is_suspect: bool,
+}
+
+/// What a server has accepted, and what it has rejected since.
+#[derive(Debug, Default)]
+pub(super) struct RelayHistory {
+    pub(super) accepted_at: UnixTime,
+    /// Hashes of the senders whose mail it has accepted, the newest last.
+    correspondents: VecDeque<u32>,
+    rejections: Option<Rejections>,
+}
+
+/// Rejections of mail that is probably no junk, since the last delivery.
+#[derive(Debug)]
+struct Rejections {
+    senders: Streak,
+    evidence: Evidence,
+    /// When the message that probes the server is due.
+    probe_at: UnixTime,
+}
+
+/// How much a rejection shows about the server, the weakest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    /// The sender is authentic, but so are many senders of spam.
+    Weak,
+    /// It is an incident if [`REJECTED_MIN`] senders are rejected.
+    Strong,
+    /// It is an incident.
+    Proof,
+}
+
+impl RelayHistory {
+    pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) {
+        let (scope, failure) = match seen.verdict {
+            // Many servers exempt their postmaster from all checks.
+            Verdict::Delivered { .. } if seen.recipient.is_postmaster() => return,
+            Verdict::Delivered { .. } => return self.record_delivery(seen.sender, now),
+            Verdict::Retry { scope, failure } => (*scope, failure),
+            Verdict::Fail { .. } => return,
+        };
+        let Some(found) = self.evidence(seen, scope, failure) else { return };
+        let (before, evidence, probe_at) = match self.rejections.take() {
+            Some(Rejections { senders, evidence, probe_at }) => (Some(senders), evidence, probe_at),
+            None => (None, found, now),
+        };
+        let senders = Streak::extend(before, seen.sender.map_or("", Address::as_str), failure, now);
+        self.rejections = Some(Rejections { senders, evidence: evidence.max(found), probe_at });
+    }
+
+    fn record_delivery(&mut self, sender: Option<&Address>, now: UnixTime) {
+        (self.accepted_at, self.rejections) = (now, None);
+        if let Some(sender) = sender.map(hash) {
+            self.correspondents.retain(|known| *known != sender);
+            if self.correspondents.len() == CORRESPONDENTS_MAX {
+                self.correspondents.pop_front();
+            }
+            self.correspondents.push_back(sender);
+        }
+    }
+
+    /// `None` if the deferral is no rejection, or the message may well be junk.
+    fn evidence(&self, seen: &Observation<'_>, scope: Scope, why: &Failure) -> Option<Evidence> {
+        let (is_known, is_named) = (self.has_accepted(seen.sender), names_relay(why));
+        match scope {
+            // If DNS has failed here, the message waits although it may be forged.
+            Scope::Authentication => seen.is_reputable.then_some(Evidence::Proof),
+            Scope::Relay | Scope::Unclear => match seen.control {
+                Some(Control::Refused) => Some(Evidence::Proof),
+                _ if is_known && is_named && why.stage >= Stage::Data => Some(Evidence::Proof),
+                _ if is_known || (seen.is_reputable && is_named) => Some(Evidence::Strong),
+                _ => seen.is_reputable.then_some(Evidence::Weak),
+            },
+            Scope::Recipient
+            | Scope::Message
+            | Scope::Unconfirmed
+            | Scope::Unsupported
+            | Scope::Client => None,
+        }
+    }
+
+    /// Whether the server has lately accepted mail from this sender.
+    pub(super) fn has_accepted(&self, sender: Option<&Address>) -> bool {
+        sender.is_some_and(|sender| self.correspondents.contains(&hash(sender)))
+    }
+
+    /// Whether a rejection of this sender suggests a fault of the server.
+    pub(super) fn is_suspect(&self, sender: Option<&Address>) -> bool {
+        let is_general = |all: &Rejections| {
+            all.evidence == Evidence::Proof || all.senders.count() >= REJECTED_MIN
+        };
+        self.has_accepted(sender) || self.rejections.as_ref().is_some_and(is_general)
+    }
+
+    /// The incident, if the server turns this relay away.
+    pub(super) fn problem(&self) -> Option<ServerProblem> {
+        let Rejections { senders, evidence, .. } = self.rejections.as_ref()?;
+        let is_certain = match evidence {
+            Evidence::Weak => false,
+            Evidence::Strong => senders.count() >= REJECTED_MIN,
+            Evidence::Proof => true,
+        };
+        is_certain.then(|| senders.problem(problem_kind(&senders.last)))
+    }
+
+    /// During an incident, one rejected message at a time is retried early, so that a repair is
+    /// noticed. Returns its pause, which doubles between these bounds, unless another one has that
+    /// task.
+    pub(super) fn claim_probe(
+        &mut self,
+        (least, most): (Duration, Duration),
+        now: UnixTime,
+    ) -> Option<Duration> {
+        let since = self.problem()?.since;
+        let rejections = self.rejections.as_mut().filter(|all| all.probe_at <= now)?;
+        let pause = (now - since + least).min(most);
+        rejections.probe_at = now + pause;
+        Some(pause)
+    }
+
+    /// Forget the rejections if there was none since this time.
+    pub(super) fn forget_before(&mut self, oldest: UnixTime) {
+        self.rejections.take_if(|all| all.senders.last_at <= oldest);
+    }
+
+    pub(super) fn forget_rejections(&mut self) {
+        self.rejections = None;
+    }
+}
+
+fn hash(sender: &Address) -> u32 {
+    crc32fast::hash(sender.canonical().as_bytes())
+}

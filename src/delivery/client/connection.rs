@@ -19,6 +19,7 @@ use super::capabilities::Capabilities;
 use super::commands::Request;
 use super::connect::{IGNORE, Opened};
 use super::dialog::{Before, Ending, Transaction};
+use super::echo::remove_addresses;
 use super::introduce::{Introduction, require_xclient};
 use super::wire::Wire;
 use super::{Client, Hop, Outgoing, Text};
@@ -185,7 +186,9 @@ impl Connection {
                     let (cause, why) = self.wire.disturbance();
                     transaction.fail(cause, &why);
                 }
-                self.run(transaction, text).await
+                let mut responses = self.run(transaction, text).await;
+                remove_addresses(request, &mut responses);
+                responses
             }
         }
     }

@@ -9,6 +9,7 @@ mod commands;
 mod connect;
 mod connection;
 mod dialog;
+mod echo;
 mod examine;
 mod fold;
 mod introduce;

@@ -8,7 +8,8 @@
 //! connections have been busy for a while and none had a result.
 //!
 //! When nothing works, messages wait and one connection at a time probes the server, after pauses
-//! that double. The first success ends that. Then the window begins with one connection and grows
+//! that double. New mail shortens the pause, since Postfix would try it at once. The first success
+//! ends that. Then the window begins with one connection and grows
 //! with each success, so that the backlog does not overload a server that has just started.
 
 use std::time::Duration;
@@ -303,7 +304,9 @@ impl ConcurrencyWindow {
             Some(failing) => (failing.count.saturating_add(1), failing.since),
             None => (1, now),
         };
-        let pause = retry::pause(count, bounds.probe_pause_min, bounds.probe_pause_max, entropy);
+        // Probes for new mail do not make the pause grow faster.
+        let most = bounds.probe_pause_max.min(now - since + bounds.probe_pause_min);
+        let pause = retry::pause(count, bounds.probe_pause_min, most, entropy);
         self.failing = Some(Failing {
             count,
             since,
@@ -315,6 +318,13 @@ impl ConcurrencyWindow {
             window_before,
             error: error.clone(),
         });
+    }
+
+    /// Mail has arrived at this time. If that was after the last failure, the pause is the shortest.
+    pub(super) fn hasten(&mut self, arrived_at: ScheduleTime, bounds: &WindowBounds) {
+        if let Some(failing) = self.failing.as_mut().filter(|it| it.last_at < arrived_at) {
+            failing.probe_at = failing.probe_at.min(failing.last_at + bounds.probe_pause_min);
+        }
     }
 
     /// Probe at once, whatever the pause.

@@ -58,6 +58,8 @@ pub(super) struct DestinationQueue {
     pub(super) connections: u32,
     /// Idle connections among them, oldest first.
     pub(super) idle: Vec<u64>,
+    /// When a message was last accepted for it.
+    pub(super) arrived_at: ScheduleTime,
     /// When a job was last started.
     pub(super) started_at: ScheduleTime,
     /// The time of its next alarm.
@@ -92,6 +94,7 @@ impl DestinationQueue {
             bytes: 0,
             connections: 0,
             idle: Vec::new(),
+            arrived_at: ScheduleTime::EPOCH,
             started_at: ScheduleTime::EPOCH,
             alarm_at: ScheduleTime::MAX,
             is_waiting: false,

@@ -138,6 +138,12 @@ impl<I: Id> Schedule<I> {
             _ if due_at > now => Lane::Waiting,
             _ => Lane::Backlog,
         };
+        if let Some(queue) =
+            self.jobs.destinations.get_mut(number).filter(|_| arrival.due == Due::Fresh)
+        {
+            queue.arrived_at = now;
+            self.servers.hasten(queue);
+        }
         let is_new = self.jobs.add(number, arrival, lane, due_at);
         self.update(number, now);
         is_new

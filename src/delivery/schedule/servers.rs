@@ -57,6 +57,7 @@ impl Servers {
             if let Some(server) = self.rows.get_mut(number) {
                 server.concurrency.add_limit(limit);
                 server.update_share(&share);
+                server.concurrency.hasten(queue.arrived_at, &self.bounds);
             }
             found.push(number);
         }
@@ -170,6 +171,13 @@ impl Servers {
             .into_iter()
             .chain(queue.concurrency_mut())
             .for_each(|concurrency| concurrency.probe_now(now));
+    }
+
+    /// New mail has arrived for a destination, so it and its server are probed soon if they fail.
+    pub(super) fn hasten(&mut self, queue: &mut DestinationQueue) {
+        let (at, server) = (queue.arrived_at, self.rows.get_mut(queue.server));
+        let windows = server.map(|server| &mut server.concurrency).into_iter();
+        windows.chain(queue.concurrency_mut()).for_each(|window| window.hasten(at, &self.bounds));
     }
 
     /// Record a success or failure of a server.

@@ -56,6 +56,27 @@ fn a_delivery_makes_only_the_jobs_due_that_the_server_has_rejected() {
 }
 
 #[test]
+fn new_mail_probes_a_server_whose_pause_has_grown() {
+    let mut world = World::new(100);
+    world.fresh("back.test", 1);
+    for _ in 0..8 {
+        let (permit, ticket) = world.open_one();
+        world.unreachable(permit, ticket);
+        world.advance(Duration::from_mins(7));
+    }
+    let (permit, ticket) = world.open_one();
+    world.unreachable(permit, ticket);
+    world.advance(Duration::from_mins(1));
+    assert!(world.open().is_empty());
+    world.fresh("back.test", 1);
+    let (permit, ticket) = world.open_one();
+    world.unreachable(permit, ticket);
+    world.advance(Duration::from_secs(1));
+    world.fresh("back.test", 1);
+    assert!(world.open().is_empty(), "the shortest pause still applies");
+}
+
+#[test]
 fn a_backlog_starts_slowly_when_its_server_recovers() {
     let mut world = World::new(100);
     world.fresh("back.test", 500);

@@ -197,9 +197,7 @@ impl Engine {
             judged.has_progress |= judged.is_interrupted && !tried.has_moved && has_new;
 
             let sent = servers.reusable(&tried, messages_max);
-            let next = self.finish(permit, job, attempt, judged, sent).await;
-            servers.avoid_failing(self, permit, &tried);
-            return next;
+            return self.finish(permit, job, attempt, judged, sent).await;
         }
         job.message = Some(message);
         self.end_without_attempt(permit, job, tried).await

@@ -10,6 +10,7 @@ use mxfleet_base::system::clock;
 use mxfleet_cluster::Extension;
 
 use super::Engine;
+use super::state::QueueState;
 use crate::client::{Connection, Hop};
 use crate::schedule::{self, Addressing, Permit};
 use crate::verdict::is_server_down;
@@ -57,26 +58,6 @@ impl Tried {
     /// The last failure shows nothing about other destinations.
     fn blame_destination(&mut self) {
         self.own_error.clone_from(&self.unavailable);
-    }
-}
-
-/// No address of a server could be used. It fails for all destinations only if all are down, also
-/// the one that identifies it: anybody can add the address of another server to those of a name.
-fn record_unavailable(
-    engine: &Arc<Engine>,
-    permit: &Permit,
-    hops: &[Hop],
-    server: SocketAddr,
-    tried: &mut Tried,
-) {
-    let mut addresses = hops.iter().filter(|hop| hop.server == server);
-    let are_down = addresses.all(|hop| tried.down.contains_key(&hop.address));
-    match tried.down.get(&server).filter(|_| are_down) {
-        Some(error) => {
-            engine.update(|state, now| state.schedule.record_failure(permit, error, now))
-        }
-        None if tried.own_error.is_none() => tried.blame_destination(),
-        None => {}
     }
 }
 
@@ -129,8 +110,12 @@ impl Servers {
             }
             let servers: Vec<SocketAddr> =
                 untried.iter().map(|server| self.hops[*server].server).collect();
-            let chosen = engine.enter(permit, &servers);
-            self.avoid_failing(engine, permit, tried);
+            let chosen = engine.update(|state, now| {
+                let share = |server, limit| engine.parts.connections.share(server, limit);
+                let chosen = state.schedule.enter(permit, &servers, share, now);
+                self.avoid_failing(engine, state, permit, tried, now);
+                chosen
+            });
             tried.has_skipped |= chosen != Some(0);
             let server = untried[chosen?];
             let hop = &self.hops[server];
@@ -162,10 +147,31 @@ impl Servers {
                         tried.down.insert(hop.address, failure);
                     }
                     if is_last_address {
-                        record_unavailable(engine, permit, &self.hops, hop.server, tried);
+                        self.record_unavailable(engine, permit, hop.server, tried);
                     }
                 }
             }
+        }
+    }
+
+    /// No address of a server could be used. It fails for all destinations only if all are down,
+    /// also the one that identifies it: anybody can add the address of another server to a name.
+    fn record_unavailable(
+        &self,
+        engine: &Arc<Engine>,
+        permit: &Permit,
+        server: SocketAddr,
+        tried: &mut Tried,
+    ) {
+        let mut addresses = self.hops.iter().filter(|hop| hop.server == server);
+        let are_down = addresses.all(|hop| tried.down.contains_key(&hop.address));
+        match tried.down.get(&server).filter(|_| are_down) {
+            Some(error) => engine.update(|state, now| {
+                state.schedule.record_failure(permit, error, now);
+                self.avoid_failing(engine, state, permit, tried, now);
+            }),
+            None if tried.own_error.is_none() => tried.blame_destination(),
+            None => {}
         }
     }
 
@@ -216,13 +222,18 @@ impl Servers {
 
     /// After a message has gone on to a further server, other mail does not wait for that one if it
     /// fails.
-    pub(super) fn avoid_failing(&self, engine: &Arc<Engine>, permit: &Permit, tried: &Tried) {
+    fn avoid_failing(
+        &self,
+        engine: &Engine,
+        state: &mut QueueState,
+        permit: &Permit,
+        tried: &Tried,
+        now: Instant,
+    ) {
         if tried.has_moved {
             let servers: Vec<SocketAddr> = self.hops.iter().map(|hop| hop.server).collect();
             let share = |server, limit| engine.parts.connections.share(server, limit);
-            engine.update(|state, now| {
-                schedule::avoid_failing(&mut state.schedule, permit, &servers, share, now);
-            });
+            schedule::avoid_failing(&mut state.schedule, permit, &servers, share, now);
         }
     }
 

@@ -67,8 +67,7 @@ impl<I: Id> Jobs<I> {
             return false;
         }
         let Some(destination) = self.destinations.get_mut(number) else { return false };
-        let count = recipients.as_slice().len();
-        let turn = destination.turns.assign(flow, count, bytes, destination.due() == 0);
+        let turn = destination.turns.assign(flow, destination.due() == 0);
         match destination.origins.iter_mut().find(|(host, _)| *host == id.origin()) {
             Some((_, messages)) => *messages += 1,
             None => destination.origins.push((id.origin(), 1)),

@@ -1,16 +1,17 @@
-//! Fair turns among the mailboxes of a destination, by work.
+//! Fair turns among the mailboxes of a destination.
 //!
 //! This is start-time fair queuing (Goyal, Vin and Cheng, SIGCOMM 1996). Each job belongs to a
 //! *flow*, and gets the turn at which the earlier jobs of its flow will be done. So the mail of a
 //! mailbox stays in order, and waits for at most one job of each other flow.
+//!
+//! A job takes one turn whatever its size: a mailbox must not wait for an attachment that has long
+//! been delivered. The flows of unknown recipients together count as one mailbox.
 
 use std::collections::HashMap;
 
 use mxfleet_base::smtp::{Envelope, Recipient};
 use mxfleet_base::system::client_network::site_network;
 
-/// A text of this size is as much work as a recipient.
-const BYTES_PER_RECIPIENT: u64 = 100_000;
 /// The flows of unknown recipients. A botnet can use all of them.
 const UNKNOWN_FLOWS: u8 = 16;
 /// A message for known mailboxes is in their flow unless it has more unknown recipients than this
@@ -54,8 +55,8 @@ impl Flow {
 pub(super) struct Turn(u32);
 
 impl Turn {
-    /// A destination whose queue is never empty reaches this after 2 billion recipients. From then
-    /// on, its jobs are in order of age.
+    /// A destination that always has due jobs reaches this after 130 million messages at the
+    /// earliest. From then on, its jobs are in order of age.
     const LAST: u32 = u32::MAX >> 1;
 
     pub(super) fn number(self) -> u32 {
@@ -78,22 +79,22 @@ pub(super) struct Turns {
 
 impl Turns {
     /// The turn of a new job. `is_idle`: no other one is due, so no flow has had an advantage.
-    pub(super) fn assign(
-        &mut self,
-        flow: Flow,
-        recipients: usize,
-        bytes: u64,
-        is_idle: bool,
-    ) -> Turn {
+    pub(super) fn assign(&mut self, flow: Flow, is_idle: bool) -> Turn {
         if is_idle {
-            self.next = HashMap::new();
+            *self = Self::default();
         }
-        let work =
-            u32::try_from(recipients as u64 + bytes / BYTES_PER_RECIPIENT).unwrap_or(u32::MAX);
         let next = self.next.entry(flow).or_default();
-        let number = self.current.max(*next);
-        *next = number.saturating_add(work).min(Turn::LAST);
-        Turn(number << 1 | u32::from(matches!(flow, Flow::Unknown(_))))
+        let earliest = self.current.max(*next);
+        let number = match flow {
+            // Each turn belongs to one of these flows.
+            Flow::Unknown(own) => {
+                let flows = u32::from(UNKNOWN_FLOWS);
+                earliest + (u32::from(own) + flows - earliest % flows) % flows
+            }
+            Flow::Mailbox(_) | Flow::Recovered => earliest,
+        };
+        *next = (number + 1).min(Turn::LAST);
+        Turn(number.min(Turn::LAST) << 1 | u32::from(matches!(flow, Flow::Unknown(_))))
     }
 
     /// A job is started.

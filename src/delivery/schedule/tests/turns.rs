@@ -17,8 +17,20 @@ fn a_bomb_and_guesses_delay_only_themselves_also_in_a_backlog() {
         let (permit, ticket) = world.open_one();
         let order = world.drain(permit, ticket);
         assert_eq!(order[..4], [bomb[0], guesses[0], good, bomb[1]]);
-        assert_eq!(order[52..54], [bomb[50], guesses[1]], "a turn counts recipients");
     }
+}
+
+#[test]
+fn all_unknown_recipients_together_get_every_second_start() {
+    let mut world = World::new(1);
+    for number in 0..64 {
+        world.add_to("a.test", Due::Fresh, Flow::Unknown(number % 16), &[0]);
+    }
+    let many: Vec<u32> = (0..100).collect();
+    let good = [(); 10].map(|()| world.add_to("a.test", Due::Fresh, Flow::Mailbox(1), &many));
+    let (permit, ticket) = world.open_one();
+    let order = world.drain(permit, ticket);
+    assert!(order[1..20].iter().step_by(2).eq(&good), "{order:?}");
 }
 
 #[test]

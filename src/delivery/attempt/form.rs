@@ -7,7 +7,7 @@ use mxfleet_base::smtp::{Failure, Reply, Stage};
 
 use super::LoadedMessage;
 use crate::client::Text;
-use crate::verdict::{Grounds, classify, names_a_recipient};
+use crate::verdict::names_a_recipient;
 
 /// Deferrals of a text after which its long lines are the suspected cause. Greylisting ends sooner.
 const DEFERRALS_MAX: u32 = 3;
@@ -17,8 +17,8 @@ const DEFERRALS_MAX: u32 = 3;
 pub struct Form {
     /// The bytes that folding adds, once it is used.
     growth: Option<u64>,
-    /// Each recipient gets a transaction of its own.
-    pub(super) is_separate: bool,
+    /// Each mailbox gets a transaction of its own.
+    pub(crate) is_separate: bool,
 }
 
 impl Form {
@@ -40,13 +40,13 @@ impl Form {
         }
     }
 
-    /// Change to a form that may pass after the text has failed for this number of `recipients`.
+    /// Change to a form that may pass after the text has failed for this number of `mailboxes`.
     /// Returns `false` if there is none.
     pub(super) async fn adapt(
         &mut self,
         message: &LoadedMessage,
         failure: &Failure,
-        recipients: usize,
+        mailboxes: usize,
     ) -> bool {
         let Some(reply) = &failure.reply else { return false };
         let is_about_recipient = reply.is_permanent() && names_a_recipient(reply);
@@ -54,8 +54,7 @@ impl Form {
         if may_be_lines && self.fold(message).await {
             return true;
         }
-        let is_unclear = classify(failure.stage, reply).grounds == Some(Grounds::Unclear);
-        let separates = recipients > 1 && (is_about_recipient || is_unclear);
+        let separates = mailboxes > 1 && is_about_recipient;
         self.is_separate |= separates;
         separates
     }

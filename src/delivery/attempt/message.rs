@@ -106,6 +106,12 @@ impl LoadedMessage {
         (self.attempts(recipient), to.map(|to| to.address.domain()))
     }
 
+    /// The key of a recipient without the extension that one of the `delimiters` begins.
+    pub(crate) fn mailbox(&self, recipient: u32, delimiters: &str) -> Option<String> {
+        let to = self.envelope.recipients.get(recipient as usize)?;
+        Some(to.mailbox(delimiters).map_or_else(|| to.key(), |mailbox| mailbox.key()))
+    }
+
     /// Whether TLS may have prevented the last attempt for one of these recipients.
     pub fn broke_over_tls(&self, recipients: &[u32]) -> bool {
         let mut last = recipients.iter().filter_map(|one| self.last_failure(*one));

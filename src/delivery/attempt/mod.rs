@@ -129,6 +129,8 @@ pub struct AttemptResults {
     /// The attempt was to go on, but got no connection. The schedule knows already that the server
     /// of the last transaction works.
     pub is_interrupted: bool,
+    /// Each of the untried mailboxes needs a transaction of its own.
+    pub is_separate: bool,
     /// Messages that a local delivery wrote, to be queued once the results are recorded.
     pub generated: Vec<Queued>,
 }

@@ -85,11 +85,9 @@ impl Progress {
         self.deferred.contains(&recipient)
     }
 
-    /// Whether a new attempt would go on where this one is: every reply was final, and the server
-    /// has shown no limit that would be forgotten.
+    /// Whether a new attempt would go on where this one is, because every reply was final.
     pub fn can_pause(&self) -> bool {
-        let Observed { recipients_max, form, .. } = self.server;
-        self.deferred.is_empty() && recipients_max.is_none() && form == Form::default()
+        self.deferred.is_empty()
     }
 
     /// Decide what follows a transaction.

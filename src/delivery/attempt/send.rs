@@ -1,7 +1,9 @@
 //! Sends a message over an open connection.
 
+use std::collections::HashSet;
+
 use futures_util::future::BoxFuture;
-use mxfleet_base::smtp::{Envelope, Failure, Response, Stage};
+use mxfleet_base::smtp::{Envelope, Response, Stage};
 use mxfleet_spool::EntryId;
 
 use super::{Form, LoadedMessage};
@@ -29,20 +31,27 @@ pub trait ReturnPaths: Send + Sync + 'static {
 ///
 /// A server that accepts fewer in one transaction receives the others in the next one. The loop
 /// ends after a delivery, so that it is recorded before the next transaction and a crash repeats
-/// nothing. If the server refuses the text, the `form` changes as long as another one may pass.
+/// nothing. If the server refuses the text, the `form` changes as long as another one may pass. Once
+/// each mailbox gets its own text, the loop ends after each, so that other mail can go first.
+/// `delimiters` begin the extension of a mailbox.
 pub async fn send(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,
     id: EntryId,
     message: &LoadedMessage,
     recipients: &[u32],
-    form: &mut Form,
+    (form, delimiters): (&mut Form, &str),
 ) -> Vec<(u32, Response)> {
     let (mut responses, mut untried) = (Vec::new(), recipients.to_vec());
     let has_own_path = return_paths.applies(message);
     while let Some(first) = untried.first().copied() {
         let most = connection.hop().smtp.recipients_max.map_or(usize::MAX, |most| most as usize);
-        let count = if has_own_path || form.is_separate { 1 } else { untried.len().min(most) };
+        let mailbox = |recipient: &u32| message.mailbox(*recipient, delimiters);
+        let count = match (has_own_path, form.is_separate) {
+            (true, _) => 1,
+            (false, true) => gather_first(&mut untried, mailbox).min(most),
+            (false, false) => untried.len().min(most),
+        };
         let asked: Vec<u32> = untried.drain(..count).collect();
         let own = match has_own_path {
             true => Some(return_paths.envelope(id, message, first).await),
@@ -66,7 +75,9 @@ pub async fn send(
             connection.cancel_plan(); // the next transaction is for this message
         }
         let mut answered = connection.deliver(outgoing).await;
-        let is_adapted = adapt(form, id, message, &mut answered).await;
+        let refused = asked.iter().zip(&answered).filter(|(_, one)| is_refused_text(one));
+        let mailboxes = refused.map(|(to, _)| mailbox(to)).collect::<HashSet<_>>().len();
+        let is_adapted = adapt(form, id, message, &mut answered, mailboxes).await;
         let (left, tried): (Vec<_>, Vec<_>) =
             asked.into_iter().zip(answered).partition(|(_, one)| *one == Response::NotTried);
         untried.splice(..0, left.iter().map(|(recipient, _)| *recipient));
@@ -75,8 +86,9 @@ pub async fn send(
             return_paths.delivered(id, first, &envelope);
         }
         let is_stuck = tried.is_empty() && !is_adapted;
+        let is_separate = form.is_separate && !tried.is_empty();
         responses.extend(tried);
-        if is_delivered || is_stuck || !connection.is_usable() {
+        if is_delivered || is_separate || is_stuck || !connection.is_usable() {
             break;
         }
     }
@@ -84,21 +96,36 @@ pub async fn send(
     responses
 }
 
-/// If another form may pass, change to it, and withdraw the refusals of the text.
+/// Move the recipients that have the same `mailbox` as the first one to the front. Returns their
+/// number.
+fn gather_first<M: Eq>(recipients: &mut Vec<u32>, mailbox: impl Fn(&u32) -> M) -> usize {
+    let first = recipients.first().map(&mailbox);
+    let same: Vec<u32> = recipients.extract_if(.., |to| Some(mailbox(to)) == first).collect();
+    let count = same.len();
+    recipients.splice(..0, same);
+    count
+}
+
+fn is_refused_text(response: &Response) -> bool {
+    response.failure().is_some_and(|failure| failure.stage >= Stage::Data)
+}
+
+/// If another form may pass, change to it, and withdraw the refusals of the text for these
+/// `mailboxes`.
 async fn adapt(
     form: &mut Form,
     id: EntryId,
     message: &LoadedMessage,
     responses: &mut [Response],
+    mailboxes: usize,
 ) -> bool {
-    let is_at_text = |failure: &Failure| failure.stage >= Stage::Data;
     let mut refused: Vec<&mut Response> =
-        responses.iter_mut().filter(|one| one.failure().is_some_and(is_at_text)).collect();
+        responses.iter_mut().filter(|one| is_refused_text(one)).collect();
     let Some(failure) = refused.first().and_then(|one| one.failure()) else { return false };
-    if !form.adapt(message, failure, refused.len()).await {
+    if !form.adapt(message, failure, mailboxes).await {
         return false;
     }
-    let how = if form.is_separate { "to each recipient alone" } else { "with folded lines" };
+    let how = if form.is_separate { "to each mailbox alone" } else { "with folded lines" };
     tracing::info!(%id, "sending the message again, {how}, after the reply: {failure}");
     refused.iter_mut().for_each(|one| **one = Response::NotTried);
     true

@@ -26,6 +26,8 @@ pub struct Jobs<I> {
     running: HashSet<u32>,
     /// Those of them that an operator wants to be attempted again at once.
     repeated: HashSet<u32>,
+    /// The slots of jobs with [`Ticket::is_separate`].
+    pub(super) separate: HashSet<u32>,
     /// Messages whose delivery began since [`Jobs::take_active`] was last called, with the number
     /// of the destination; `None` before the first call.
     started: Option<HashSet<(I, u32)>>,
@@ -43,6 +45,7 @@ impl<I: Id> Jobs<I> {
             numbers: HashMap::new(),
             running: HashSet::new(),
             repeated: HashSet::new(),
+            separate: HashSet::new(),
             started: None,
             sweep_cursor: 0,
         }
@@ -114,6 +117,7 @@ impl<I: Id> Jobs<I> {
             recipients: self.slab.recipients(slot),
             due: self.epoch.instant(job.due_at),
             is_blocked: job.place.lane() == Lane::Blocked,
+            is_separate: self.separate.contains(&slot),
         };
         self.place(slot, Lane::Running);
         self.running.insert(slot);
@@ -170,6 +174,7 @@ impl<I: Id> Jobs<I> {
         }
         self.running.remove(&slot);
         self.repeated.remove(&slot);
+        self.separate.remove(&slot);
         self.index.remove(&self.slab, slot);
         self.slab.remove(slot);
     }

@@ -192,6 +192,10 @@ impl<I: Id> Schedule<I> {
                 DeferredBy::Message => (Lane::Waiting, self.epoch.ceil(due)),
                 DeferredBy::Server => (Lane::Blocked, self.epoch.ceil(due)),
             };
+            match ticket.is_separate {
+                true => self.jobs.separate.insert(ticket.slot),
+                false => self.jobs.separate.remove(&ticket.slot),
+            };
             self.jobs.set_recipients(ticket.slot, recipients);
             self.stop(ticket.slot, lane, due_at, now);
         } else {

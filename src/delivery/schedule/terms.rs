@@ -97,6 +97,8 @@ pub struct Ticket<I> {
     pub due: Instant,
     /// It was deferred by [`DeferredBy::Server`].
     pub(crate) is_blocked: bool,
+    /// Each mailbox needs a transaction of its own. The job keeps this for its next start.
+    pub(crate) is_separate: bool,
 }
 
 /// What is left of a job after an attempt.

@@ -142,6 +142,7 @@ impl Engine {
             }
         };
         let mut progress = Progress::new(job.ticket.recipients.as_slice(), |one| message.rank(one));
+        progress.form().is_separate = job.ticket.is_separate;
         let mut last: Option<(Attempt, AttemptResults)> = None;
         let origin = &message.envelope.origin;
         while let Some(server) = servers.next(self, permit, origin, &mut tried).await {
@@ -154,8 +155,11 @@ impl Engine {
             let (now, later, form) = (now.to_vec(), later.to_vec(), progress.form());
             let (paths, connection, before) =
                 (&*self.parts.return_paths, &mut server.connection, *form);
+            let view = self.parts.cluster.view();
+            let how = (&mut *form, view.settings().get(settings::recipient::DELIMITER));
             let responses =
-                attempt::send(connection, paths, job.ticket.id, &message, &now, form).await;
+                attempt::send(connection, paths, job.ticket.id, &message, &now, how).await;
+            drop(view);
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
                 // A server that hangs up after it has refused one form has not failed.
                 server.sent += u32::from(*form != before);
@@ -170,9 +174,12 @@ impl Engine {
             let has_other = |one| servers.has_unasked(&tried) || progress.is_deferred(one);
             let mut judged = self.judge(&attempt, responses, sees_client, has_other);
             judged.untried.extend(later);
+            judged.is_separate = progress.form().is_separate;
             let goes_on = match progress.advance(&judged, attempt.control) {
                 NextStep::Finish => false,
-                NextStep::SameServer => !self.gives_way(permit, servers, &progress, &tried),
+                NextStep::SameServer => {
+                    !(progress.can_pause() && self.gives_way(permit, servers, &judged, &tried))
+                }
                 NextStep::NextServer => servers.leave(&mut tried).await,
             };
             if let Some((_, earlier)) = last.take() {
@@ -203,17 +210,17 @@ impl Engine {
         self.end_without_attempt(permit, job, tried).await
     }
 
-    /// Whether a message lets other mail go first before it gets another connection. With a
-    /// thousand unknown recipients it needs over a hundred.
+    /// Whether a message lets other mail go first before it gets another connection, or sends its
+    /// text again. With a thousand recipients it may need a hundred of either.
     fn gives_way(
         &self,
         permit: &Permit,
         servers: &mut Servers,
-        progress: &Progress,
+        judged: &AttemptResults,
         tried: &Tried,
     ) -> bool {
-        let is_used_up = !tried.has_moved && servers.reusable(tried, u32::MAX).is_none();
-        is_used_up && progress.can_pause() && self.lock().schedule.has_rivals(permit)
+        let is_costly = judged.is_separate || servers.reusable(tried, u32::MAX).is_none();
+        is_costly && !tried.has_moved && self.lock().schedule.has_rivals(permit)
     }
 
     /// No server has been offered the message.

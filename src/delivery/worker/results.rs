@@ -65,7 +65,9 @@ impl Engine {
     ) -> Next {
         let (is_recorded, unblocks) =
             (judged.is_interrupted, self.unblocks(&job, &attempt, &judged));
-        let unrecorded = self.begin_recording(job.ticket, attempt, judged);
+        let mut ticket = job.ticket;
+        ticket.is_separate = judged.is_separate && !judged.untried.is_empty();
+        let unrecorded = self.begin_recording(ticket, attempt, judged);
         let record = |state: &mut QueueState, now: Instant| {
             if !is_recorded {
                 state.schedule.record_success(permit, now);

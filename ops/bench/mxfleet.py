@@ -10,7 +10,7 @@ from processes import TARGET, TICK, output, stat, tree, wait_for
 from servers import SINK, Server
 
 # For benches of the blacklist, whose traffic looks like a dictionary attack.
-UNLIMITED_GUESSES = "guesses_queued_max = 1000000000\nguesses_per_hour_max = 1000000000\n"
+UNLIMITED_GUESSES = "guesses_queued_max = 1000000000\n"
 
 
 def is_ready(http):

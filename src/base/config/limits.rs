@@ -100,14 +100,10 @@ limits! {
     role_messages_max: usize = 100, 0..;
 
     // Junk.
-    /// Queued unknown recipients of a domain whose server rejects most of them; more are answered
-    /// 450. Known senders may use twice as many. If the server defers them, or is slow to answer, the
-    /// limit is ten times as high.
+    /// Unknown recipients of a domain that wait for the first reply of a server that rejects most of
+    /// them. Beyond it, each client network gets 100 more in five minutes, and then 450. Known
+    /// senders may use twice as many. If the server is slow to answer, the limit is ten times as high.
     guesses_queued_max: u64 = 1000, 1..;
-    /// Unknown recipients of such a domain that are accepted in an hour, a quarter of them at once;
-    /// more are answered 450. Known senders are counted separately. Each costs a request to the
-    /// customer's server, and 1.5 KB in the trace and the log.
-    guesses_per_hour_max: u32 = 20_000, 4..;
     /// Rejections of one domain by one check that are logged and traced in ten minutes; more are
     /// only counted. Each takes about 250 bytes in the log, and as much in the trace.
     rejections_logged_max: u64 = 2000, 1..;

@@ -37,7 +37,6 @@ use self::relay::RelayHistory;
 pub(crate) use self::relay::Standing;
 use self::saved::Saved;
 use self::uncounted::Uncounted;
-pub(crate) use self::unknown::Reception;
 use self::unknown::UnknownResults;
 use self::workarounds::Known;
 use crate::verdict::{Reason, Verdict};
@@ -115,9 +114,9 @@ impl ServerHealth {
         self.change(domain, now, |row| row.unknown.record(verdict, now));
     }
 
-    /// What the server of a domain has lately done with most of the unknown recipients.
-    pub(crate) fn reception(&self, domain: &str, now: UnixTime) -> Option<Reception> {
-        self.domains.lock().get(domain)?.unknown.reception(now)
+    /// Whether the server of a domain has lately rejected most of the unknown recipients.
+    pub(crate) fn rejects_unknown(&self, domain: &str, now: UnixTime) -> Option<bool> {
+        self.domains.lock().get(domain)?.unknown.are_rejected(now)
     }
 
     /// The most frequent rejections of a domain's recipients that do not count for the blacklist.

@@ -11,7 +11,6 @@ use mxfleet_spool::{EntryId, Message, Outcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::health::Reception;
 use crate::matcher::Matcher;
 use crate::route::RouteFailure;
 use crate::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
@@ -224,20 +223,17 @@ impl QueueManager {
         self.schedule(|schedule| schedule.error_of(destination).is_some())
     }
 
-    /// The queued unknown recipients of a destination that count as guesses, if they must be limited.
+    /// The unknown recipients of a destination that wait for the first reply of their server, as
+    /// far as they count as guesses.
     ///
-    /// All count if its server rejects most of them. If it defers them or takes long to answer, as a
-    /// tarpit does, they may be real, so a tenth counts. None does while the server is down.
-    pub fn queued_guesses(&self, to: &Destination) -> Option<u64> {
-        let reception = self.health().reception(to.domain(), clock::wall_time());
+    /// All count if the server rejects most of them. If it takes long to answer, as a tarpit does,
+    /// they may be real, so a tenth counts. None does while the server is down.
+    pub fn queued_guesses(&self, to: &Destination) -> u64 {
         let (queued, is_tried) = self.schedule(|schedule| schedule.unknown_recipients(to));
-        let doubtful = Some(queued / DOUBTFUL_PER_GUESS);
-        let doubtful = doubtful.filter(|count| *count >= self.limits().guesses_queued_max);
-        match reception {
-            Some(Reception::Rejected) => Some(queued),
-            Some(Reception::Deferred) => doubtful,
-            None if is_tried => doubtful,
-            Some(Reception::Accepted) | None => None,
+        match self.health().rejects_unknown(to.domain(), clock::wall_time()) {
+            Some(true) => queued,
+            None if is_tried => queued / DOUBTFUL_PER_GUESS,
+            Some(false) | None => 0,
         }
     }
 

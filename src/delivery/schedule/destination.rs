@@ -48,8 +48,8 @@ pub(super) struct DestinationQueue {
     pub(super) held: u32,
     pub(super) running: u32,
     pub(super) recipients: u64,
-    /// Those of them whose jobs are for unknown recipients.
-    pub(super) unknown: u64,
+    /// The unknown recipients among them that wait for the first reply of the server.
+    pub(super) guesses: u64,
     /// The number of messages by the host that accepted them; nearly always one host.
     pub(super) origins: Vec<(HostId, u32)>,
     /// Total size of the messages.
@@ -89,7 +89,7 @@ impl DestinationQueue {
             held: 0,
             running: 0,
             recipients: 0,
-            unknown: 0,
+            guesses: 0,
             origins: Vec::new(),
             bytes: 0,
             connections: 0,

@@ -89,8 +89,8 @@ impl<I: Id> Jobs<I> {
         let (job, count) = (&self.slab[slot], self.slab.recipient_count(slot));
         let Some(queue) = self.destinations.get_mut(job.destination) else { return };
         queue.recipients = change(queue.recipients, count);
-        if job.turn.is_unknown() {
-            queue.unknown = change(queue.unknown, count);
+        if job.turn.is_guess() {
+            queue.guesses = change(queue.guesses, count);
         }
     }
 
@@ -156,8 +156,12 @@ impl<I: Id> Jobs<I> {
         self.place_due(slot, if is_held { Lane::Held } else { lane }, due_at);
     }
 
-    pub(super) fn set_recipients(&mut self, slot: u32, recipients: Recipients) {
+    /// `is_deferred`: the server has deferred them. Otherwise the job has only given way.
+    pub(super) fn set_recipients(&mut self, slot: u32, recipients: Recipients, is_deferred: bool) {
         self.count_recipients(slot, u64::saturating_sub);
+        if is_deferred {
+            self.slab[slot].turn = self.slab[slot].turn.deferred();
+        }
         self.slab.set_recipients(slot, recipients);
         self.count_recipients(slot, u64::saturating_add);
     }

@@ -177,6 +177,7 @@ impl<I: Id> Schedule<I> {
     /// Remove a job, or keep what is left of it.
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
     pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<Rest>, now: Instant) {
+        let is_deferred = rest.as_ref().is_some_and(|rest| rest.due > now);
         let (number, now) = (self.jobs.slab[ticket.slot].destination, self.epoch.floor(now));
         if let Some(Rest { recipients, due, deferred_by }) = rest {
             let is_repeated = self.jobs.is_repeated(ticket.slot);
@@ -196,7 +197,7 @@ impl<I: Id> Schedule<I> {
                 true => self.jobs.separate.insert(ticket.slot),
                 false => self.jobs.separate.remove(&ticket.slot),
             };
-            self.jobs.set_recipients(ticket.slot, recipients);
+            self.jobs.set_recipients(ticket.slot, recipients, is_deferred);
             self.stop(ticket.slot, lane, due_at, now);
         } else {
             self.jobs.remove(ticket.slot);

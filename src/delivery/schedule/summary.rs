@@ -127,13 +127,13 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// The queued recipients of a destination's jobs in [`Flow::Unknown`](super::Flow::Unknown), and
+    /// The unknown recipients of a destination that wait for the first reply of their server, and
     /// whether its mail is being offered to a server that works.
     pub(crate) fn unknown_recipients(&self, destination: &Destination) -> (u64, bool) {
         let number = self.jobs.numbers.get(destination).copied();
         let queue = number.and_then(|at| Some((at, self.jobs.destinations.get(at)?)));
         queue.map_or((0, false), |(at, queue)| {
-            (queue.unknown, queue.running > 0 && self.obstacle(at).is_none())
+            (queue.guesses, queue.running > 0 && self.obstacle(at).is_none())
         })
     }
 

@@ -50,7 +50,7 @@ impl Flow {
     }
 }
 
-/// The turn of a job, and whether it is in [`Flow::Unknown`], in four bytes. Earlier turns are less.
+/// The turn of a job, and whether it is a guess, in four bytes. Earlier turns are less.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn(u32);
 
@@ -63,8 +63,14 @@ impl Turn {
         self.0 >> 1
     }
 
-    pub(super) fn is_unknown(self) -> bool {
+    /// Whether the job is in [`Flow::Unknown`], and waits for the first reply of its server.
+    pub(super) fn is_guess(self) -> bool {
         self.0 & 1 == 1
+    }
+
+    /// The same turn after the server has deferred the job.
+    pub(super) fn deferred(self) -> Self {
+        Self(self.0 & !1)
     }
 }
 

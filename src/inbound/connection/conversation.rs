@@ -276,8 +276,11 @@ where
                     decision = self.inbound.policy.verify(&to, wall_time()).await;
                 }
                 if decision == Decision::Accept
-                    && let Some(reply) =
-                        policy.limit_guesses(&mut to, self.ticket.is_known, &mut self.guesses)
+                    && let Some(reply) = policy.limit_guesses(
+                        &mut to,
+                        (self.session.ip(), self.ticket.is_known),
+                        &mut self.guesses,
+                    )
                 {
                     decision = Decision::Reject { reply, check: GUESSES };
                 }

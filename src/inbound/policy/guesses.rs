@@ -1,43 +1,46 @@
 //! Backpressure for guessed recipients.
 //!
 //! Recipients that are invented anew each time never reach the blacklist, and can be accepted much
-//! faster than a server can reject them. So while a domain's server rejects most unknown recipients,
-//! only some of them are accepted, and the others are answered 450. A real sender tries again.
+//! faster than a server can reject them. So while many of them wait for the first reply of their
+//! server, each client network gets only an allowance of further ones, and the others are answered
+//! 450. A real sender tries again, and no other client can use up its allowance.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ipnet::IpNet;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Destination, Enhanced, Recipient, Reply};
+use mxfleet_base::system::client_network::site_network;
 use mxfleet_base::system::rate::Rate;
 use parking_lot::Mutex;
 
 /// The name of this check.
 pub const GUESSES: &str = "guessed_recipients";
 
-/// The hourly number of unknown recipients may be used in bursts of a quarter.
-const BURST_PERIOD: Duration = Duration::from_mins(15);
-const BURSTS_PER_HOUR: u32 = 4;
-/// Unknown recipients in a minute that are accepted beyond the limits. So the first sender after an
-/// attack need not wait until a slow server has rejected all guesses.
-const TRICKLE_PER_MINUTE: u32 = 12;
+/// The unknown recipients that a network may name beyond the limits, at once and in each period: as
+/// many as one message may have everywhere (RFC 5321 section 4.5.3.1.8), in a usual pause of senders.
+const ALLOWANCE: u32 = 100;
+const ALLOWANCE_PERIOD: Duration = Duration::from_mins(5);
+/// From this multiple of `guesses_queued_max` on, all strangers share one allowance, since a botnet
+/// has any number of networks.
+const FLOOD_FACTOR: u64 = 10;
 /// Unknown recipients of a domain in transactions that have not ended. Without this limit, many
 /// clients could have all their guesses accepted before the server has seen the first one.
-const PENDING_MAX: usize = 5000;
-/// Unknown recipients of each transaction that are exempt from that, so that ordinary mail is.
-const PENDING_EXEMPT: usize = 3;
+const PENDING_MAX: u64 = 5000;
 /// A domain counts as under attack for this time after a recipient was deferred.
 const SHOWN_FOR: Duration = Duration::from_mins(2);
 
-/// The queued guesses of a destination, if they must be limited.
-pub type QueuedGuesses = Box<dyn Fn(&Destination) -> Option<u64> + Send + Sync>;
+/// The queued guesses of a destination.
+pub type QueuedGuesses = Box<dyn Fn(&Destination) -> u64 + Send + Sync>;
 
 /// A domain, and whether the senders are known. So strangers cannot use up the share of those.
 type Share = (Arc<str>, bool);
 
 /// The number of unknown recipients in open transactions.
-type PendingCounts = Arc<Mutex<HashMap<Share, usize>>>;
+type PendingCounts = Arc<Mutex<HashMap<Share, u64>>>;
 
 /// An unknown recipient of an open transaction. It counts until it is dropped.
 pub(crate) struct PendingGuess {
@@ -59,39 +62,36 @@ impl Drop for PendingGuess {
 pub struct Guesses {
     queued: QueuedGuesses,
     queued_max: u64,
-    budget: Rate<Share>,
-    trickle: Rate<Share>,
+    /// By domain and client network; without one for all strangers.
+    allowances: Rate<(Arc<str>, Option<IpNet>)>,
     pending: PendingCounts,
     /// When a recipient was last deferred, by domain.
     deferred_at: Mutex<BTreeMap<Arc<str>, Instant>>,
 }
 
 impl Guesses {
-    /// With the limits `guesses_queued_max` and `guesses_per_hour_max`.
+    /// With the limit `guesses_queued_max`.
     pub fn new(limits: &Limits, queued: QueuedGuesses) -> Self {
         Self {
             queued,
             queued_max: limits.guesses_queued_max,
-            budget: Rate::new(limits.guesses_per_hour_max / BURSTS_PER_HOUR, BURST_PERIOD),
-            trickle: Rate::new(TRICKLE_PER_MINUTE, Duration::from_mins(1)),
+            allowances: Rate::new(ALLOWANCE, ALLOWANCE_PERIOD),
             pending: Arc::default(),
             deferred_at: Mutex::default(),
         }
     }
 
     /// Add an unknown recipient to those that are `pending` in its transaction, or return the reply
-    /// that defers it. `is_known`: the client is a known sender.
+    /// that defers it. `is_known`: the `client` is a known sender.
     pub(super) fn defer(
         &self,
         to: &Recipient,
-        is_known: bool,
+        (client, is_known): (IpAddr, bool),
         pending: &mut Vec<PendingGuess>,
         now: Instant,
     ) -> Option<Reply> {
         let share: Share = (to.row().into(), is_known);
-        let has_room = pending.len() < PENDING_EXEMPT
-            || self.pending.lock().get(&share).is_none_or(|count| *count < PENDING_MAX);
-        if has_room && self.take(to, &share, now) {
+        if self.take(to, &share, client, now) {
             *self.pending.lock().entry(share.clone()).or_default() += 1;
             pending.push(PendingGuess { counts: Arc::clone(&self.pending), share });
             return None;
@@ -104,12 +104,17 @@ impl Guesses {
         Some(Reply::new(450, Enhanced(4, 7, 1), format!("<{}>: {why}", to.given())))
     }
 
-    /// Whether a share has room for one more, or is not limited at the moment.
-    fn take(&self, to: &Recipient, share @ (_, is_known): &Share, now: Instant) -> bool {
-        let Some(queued) = (self.queued)(&to.destination()) else { return true };
-        let has_room = queued < self.queued_max.saturating_mul(if *is_known { 2 } else { 1 });
-        has_room && self.budget.take(share.clone(), now).is_ok()
-            || self.trickle.take(share.clone(), now).is_ok()
+    /// Whether a share has room for one more, or the client has some of its allowance left.
+    fn take(&self, to: &Recipient, share: &Share, client: IpAddr, now: Instant) -> bool {
+        let (queued, (domain, is_known)) = ((self.queued)(&to.destination()), share);
+        let pending = self.pending.lock().get(share).copied().unwrap_or(0);
+        let queued_max = self.queued_max.saturating_mul(if *is_known { 2 } else { 1 });
+        if queued < queued_max && pending < PENDING_MAX {
+            return true;
+        }
+        let is_flooded = queued + pending >= self.queued_max.saturating_mul(FLOOD_FACTOR);
+        let network = (*is_known || !is_flooded).then(|| site_network(client));
+        self.allowances.take((Arc::clone(domain), network), now).is_ok()
     }
 
     /// The domains whose unknown recipients were deferred lately, in order.
@@ -126,45 +131,54 @@ mod tests {
 
     use super::*;
 
-    /// How many of 20,000 unknown recipients are accepted.
-    fn accepted(guesses: &Guesses, to: &str, is_known: bool, now: Instant) -> usize {
-        let to = &envelope(&[to]).recipients[0];
-        (0..20_000).filter(|_| guesses.defer(to, is_known, &mut vec![], now).is_none()).count()
+    const MANY: usize = 2000;
+
+    fn guesses(queued: u64) -> Guesses {
+        let queued = move |to: &Destination| if to.domain() == "acme.test" { queued } else { 0 };
+        Guesses::new(&Limits::default(), Box::new(queued))
+    }
+
+    /// The accepted ones among [`MANY`] unknown recipients in a transaction from 192.0.`site`.1.
+    fn offer(
+        guesses: &Guesses,
+        to: &str,
+        (site, is_known): (u8, bool),
+        now: Instant,
+    ) -> Vec<PendingGuess> {
+        let (to, mut pending) = (&envelope(&[to]).recipients[0], Vec::new());
+        let client = ([192, 0, site, 1].into(), is_known);
+        (0..MANY).for_each(|_| _ = guesses.defer(to, client, &mut pending, now));
+        pending
     }
 
     #[test]
-    fn a_full_queue_defers_only_strangers_for_that_domain_and_never_all() {
-        let queued = |to: &Destination| (to.domain() == "acme.test").then_some(1000);
-        let (guesses, now) = (Guesses::new(&Limits::default(), Box::new(queued)), Instant::now());
-        assert_eq!(accepted(&guesses, "x@new.test", false, now), 20_000);
-        assert_eq!(accepted(&guesses, "x@acme.test", false, now), 12);
-        assert_eq!(accepted(&guesses, "x@acme.test", true, now), 5000 + 12);
-        assert_eq!(accepted(&guesses, "x@acme.test", false, now + Duration::from_secs(5)), 1);
+    fn with_a_full_queue_each_network_makes_progress_whatever_others_do() {
+        let (guesses, now) = (guesses(1000), Instant::now());
+        let accepted = |to, client, now| offer(&guesses, to, client, now).len();
+        assert_eq!(accepted("x@new.test", (1, false), now), MANY);
+        assert_eq!(accepted("x@acme.test", (1, false), now), 100);
+        assert_eq!(accepted("x@acme.test", (2, false), now), 100);
+        assert_eq!(accepted("x@acme.test", (3, true), now), MANY);
+        assert_eq!(accepted("x@acme.test", (1, false), now + Duration::from_secs(30)), 10);
         assert_eq!(guesses.attacked(now + SHOWN_FOR), ["acme.test"]);
         assert!(guesses.attacked(now + 2 * SHOWN_FOR).is_empty());
     }
 
     #[test]
-    fn open_transactions_have_a_limit_before_the_server_has_rejected_anybody() {
-        let guesses = Guesses::new(&Limits::default(), Box::new(|_| None));
-        let transaction = |to, is_known| {
-            let (to, mut pending) = (&envelope(&[to]).recipients[0], Vec::new());
-            (0..1000).for_each(|_| _ = guesses.defer(to, is_known, &mut pending, Instant::now()));
-            pending
-        };
-        let open = ["x@acme.test"; 7].map(|to| transaction(to, false));
-        assert_eq!(open.each_ref().map(Vec::len), [1000, 1000, 1000, 1000, 1000, 3, 3]);
-        assert_eq!(transaction("x@other.test", false).len(), 1000);
-        assert_eq!(transaction("x@acme.test", true).len(), 1000);
-        drop(open);
-        assert!(guesses.pending.lock().is_empty());
+    fn in_a_flood_only_known_networks_have_their_own_allowance() {
+        let (guesses, now) = (guesses(10_000), Instant::now());
+        let clients = [(1, false), (2, false), (3, true), (4, true)];
+        let accepted = clients.map(|client| offer(&guesses, "x@acme.test", client, now).len());
+        assert_eq!(accepted, [100, 0, 100, 100]);
     }
 
     #[test]
-    fn a_fast_server_does_not_get_endless_guesses() {
-        let (guesses, now) =
-            (Guesses::new(&Limits::default(), Box::new(|_| Some(0))), Instant::now());
-        assert_eq!(accepted(&guesses, "x@acme.test", false, now), 5000 + 12);
-        assert_eq!(accepted(&guesses, "x@acme.test", false, now + Duration::from_secs(1)), 5);
+    fn recipients_without_a_message_count_only_while_their_transaction_is_open() {
+        let (guesses, now) = (guesses(0), Instant::now());
+        let transaction = |site| offer(&guesses, "x@acme.test", (site, false), now);
+        let open = [1, 1, 1, 1, 2].map(transaction);
+        assert_eq!(open.each_ref().map(Vec::len), [MANY, MANY, 1100, 0, 100]);
+        drop(open);
+        assert!((0..10).all(|_| transaction(1).len() == MANY));
     }
 }

@@ -15,6 +15,7 @@ mod spool_shares;
 mod verify;
 
 use std::cell::OnceCell;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -216,11 +217,11 @@ impl Policy {
     }
 
     /// Mark an accepted recipient if it is unknown. Returns the reply if its domain has had too
-    /// many of those. `is_known`: the client is a known sender.
+    /// many of those. `client`: its address, and whether it is a known sender.
     pub(crate) fn limit_guesses(
         &self,
         to: &mut Recipient,
-        is_known: bool,
+        client: (IpAddr, bool),
         pending: &mut Vec<PendingGuess>,
     ) -> Option<Reply> {
         let state = self.cluster.view();
@@ -228,7 +229,7 @@ impl Policy {
         let is_unknown = input.is_unknown(self.callout.as_ref());
         to.is_unknown = is_unknown;
         let guesses = self.guesses.as_ref().filter(|_| is_unknown)?;
-        let reply = guesses.defer(to, is_known, pending, Instant::now())?;
+        let reply = guesses.defer(to, client, pending, Instant::now())?;
         METRICS.policy_decisions_total.with_label_values(&[GUESSES, "reject"]).inc();
         Some(reply)
     }

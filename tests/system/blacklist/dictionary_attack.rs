@@ -139,7 +139,7 @@ fn valid_mail_arrives_unknown_recipients_are_listed_and_no_bounce_is_sent() {
 #[test]
 fn postfix_gets_its_first_message_for_a_new_mailbox_through_an_attack() {
     let customer = Postfix::start("acme.test", &["new"]);
-    let limits = vec![("guesses_per_hour_max", "400".to_owned())];
+    let limits = vec![("guesses_queued_max", "10".to_owned())];
     let node = Node::with(&Setup { limits, ..Setup::default() });
     node.serve("acme.test", &customer.address().to_string());
     let sender = Postfix::that_relays_to(node.smtp());

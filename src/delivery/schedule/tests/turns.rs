@@ -37,9 +37,13 @@ fn all_unknown_recipients_together_get_every_second_start() {
 fn recipients_with_a_result_do_not_count_as_queued() {
     let mut world = World::new(1);
     world.add_to("a.test", Due::Fresh, Flow::Unknown(0), &[0, 1, 2]);
-    let (_permit, ticket) = world.open_one();
+    let (permit, ticket) = world.open_one();
     world.schedule.finish(ticket, Some(rest(Recipients::One(2), world.now)), world.now);
     assert_eq!(world.schedule.unknown_recipients(&"a.test".into()).0, 1);
+    world.advance(Duration::from_secs(1));
+    let Next::Deliver(ticket) = world.schedule.take(&permit, 1, world.now) else { panic!() };
+    world.deferred(&permit, ticket, Duration::from_mins(5));
+    assert_eq!(world.schedule.unknown_recipients(&"a.test".into()).0, 0, "a deferral is one");
 }
 
 #[test]

@@ -66,7 +66,7 @@ limits! {
 
     // What one client may do.
     /// Rejected or unknown commands in one session before 421, as in Postfix. It slows down
-    /// dictionary attacks; a lower value hurts mailing lists with old addresses.
+    /// dictionary attacks. Deferred recipients do not count, nor those rejected after an accepted one.
     session_errors_max: u32 = 20, 0..;
     /// Recipients of one message before 452. RFC 5321 section 4.5.3.1.8 requires at least 100.
     recipients_max: usize = 1000, 100..;

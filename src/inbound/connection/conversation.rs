@@ -28,7 +28,7 @@ use super::turn::Turn;
 use super::wire::Wire;
 use super::{Inbound, proxy};
 use crate::filter::{Link, Screening};
-use crate::policy::{Decision, GUESSES, OUTAGE, PendingGuess};
+use crate::policy::{Decision, GUESSES, PendingGuess};
 use crate::session::{Framed, LineContext, LineReader, Outbox, Session, SessionAction};
 
 /// Size of the read buffer for commands.
@@ -288,12 +288,6 @@ where
                 let rejection = match decision {
                     Decision::OnlyBounces => {
                         let step = self.session.accept_without_message(&mut self.out);
-                        return self.check_end(&step);
-                    }
-                    Decision::Reject { reply, check: check @ (OUTAGE | GUESSES) } => {
-                        self.out.rejections.recipient();
-                        self.inbound.log_recipient(&self.session, Some(&to), check, &reply);
-                        let step = self.session.defer(&reply, &mut self.out);
                         return self.check_end(&step);
                     }
                     Decision::Reject { reply, check } => Some((reply, check)),

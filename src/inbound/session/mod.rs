@@ -241,9 +241,6 @@ impl Session {
             Some(t)
                 if t.only_bounces || t.accepted >= limits.recipients_max || !t.has_room(&rcpt) =>
             {
-                if self.tally.overshoot(limits) {
-                    return Self::close(canned::TOO_MANY_ERRORS, out);
-                }
                 // Not an error: the client sends to the others in another transaction.
                 respond(canned::TOO_MANY_RECIPIENTS, out)
             }
@@ -283,33 +280,30 @@ impl Session {
     }
 
     /// Reply to the recipient of [`SessionAction::Rcpt`] with the policy's decision.
+    ///
+    /// A deferral is not the client's error. Neither is a rejection after an accepted recipient, or a
+    /// mailing list with old addresses would lose its connection before the text.
     pub fn decide(
         &mut self,
         decision: Result<Recipient, Reply>,
         out: &mut Outbox,
     ) -> SessionAction {
-        match (decision, &mut self.transaction) {
-            (Ok(recipient), Some(transaction)) => {
+        let Some(transaction) = &mut self.transaction else {
+            return self.reject(canned::NEED_MAIL, out);
+        };
+        let reply = match decision {
+            Ok(recipient) => {
                 transaction.add(recipient);
-                respond(canned::RCPT_OK, out)
+                return respond(canned::RCPT_OK, out);
             }
-            (Ok(_), None) => self.reject(canned::NEED_MAIL, out),
-            (Err(reply), transaction) => {
-                if let Some(transaction) = transaction {
-                    transaction.rejected_any = true;
-                }
-                self.reject_with(&reply, out)
-            }
+            Err(reply) => reply,
+        };
+        transaction.rejected_any = true;
+        transaction.deferred_any |= reply.is_transient();
+        if reply.is_permanent() && transaction.recipients.is_empty() {
+            return self.reject_with(&reply, out);
         }
-    }
-
-    /// Defer the recipient of [`SessionAction::Rcpt`] for a reason that is not the client's fault.
-    /// That is no error, so the session continues with the other recipients.
-    pub fn defer(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
-        if let Some(transaction) = &mut self.transaction {
-            transaction.deferred_any = true;
-        }
-        out.reply(reply);
+        out.reply(&reply);
         SessionAction::Read
     }
 

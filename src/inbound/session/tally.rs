@@ -3,16 +3,11 @@
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::command::Command;
 
-/// Recipients beyond the limit of a message before each further one counts as an error. The same as
-/// `smtpd_recipient_overshoot_limit` in Postfix.
-const OVERSHOOT_MAX: u32 = 1000;
-
 /// The counts since the last accepted message. Each method returns whether the session must end.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     errors: u32,
     junk: u32,
-    overshoot: u32,
 }
 
 impl Tally {
@@ -24,10 +19,6 @@ impl Tally {
         is_junk(command)
             && exceeds(&mut self.junk, limits.session_junk_commands_max)
             && self.error(limits)
-    }
-
-    pub(super) fn overshoot(&mut self, limits: &Limits) -> bool {
-        exceeds(&mut self.overshoot, OVERSHOOT_MAX) && self.error(limits)
     }
 }
 

@@ -77,6 +77,21 @@ fn a_repeated_recipient_is_accepted_and_stored_once() {
 }
 
 #[test]
+fn refused_recipients_never_keep_a_list_from_its_working_members() {
+    let refuse = |session: &mut Session, code| {
+        let step = session.decide(Err(Reply::plain(code, "no")), &mut Outbox::default());
+        matches!(step, SessionAction::Read)
+    };
+    let mut list = session();
+    envelope(&mut list);
+    assert!((0..2000).all(|_| refuse(&mut list, 550) && refuse(&mut list, 452)));
+    assert!(matches!(send(&mut list, "DATA", &context()).1, SessionAction::Data(_)));
+    send(&mut list, "MAIL FROM:<a@b.test>", &context());
+    assert!((0..100).all(|_| refuse(&mut list, 450)));
+    assert_eq!((0..100).take_while(|_| refuse(&mut list, 550)).count(), 20);
+}
+
+#[test]
 fn no_command_may_be_pipelined_after_one_that_ends_its_group() {
     let buffered = LineContext { buffered: true, ..context() };
     for line in ["EHLO c.test", "HELO c.test", "DATA", "STARTTLS"] {

@@ -25,7 +25,7 @@ pub struct Transaction {
     pub(super) only_bounces: bool,
     /// A recipient was rejected, so DATA without recipients is answered 554, not 503.
     pub(super) rejected_any: bool,
-    /// A recipient was deferred for a reason of its domain, so that reply is 451.
+    /// A recipient was deferred, so that reply is 451.
     pub(super) deferred_any: bool,
     started: Instant,
     memory: EnvelopeMemory,

@@ -317,7 +317,7 @@ limits! {
     rejections_window: Duration = 5 * MINUTE, MILLISECOND..;
 
     // Callouts.
-    /// Callouts waiting for the servers of one domain; no further ones are made.
+    /// Callouts of one domain whose clients have stopped waiting; no further ones are made.
     callouts_waiting_max: usize = 100, 0..;
     /// Pause in callouts to a server that did not answer, so that clients do not wait for it.
     callout_pause: Duration = 30 * SECOND, Duration::ZERO..;

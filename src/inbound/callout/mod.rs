@@ -83,6 +83,8 @@ pub enum Answer {
     AcceptsAll,
     /// It could not be asked, or its reply is unclear.
     Open,
+    /// It was not asked, and will not be, because its queue of callouts is full.
+    Skipped,
 }
 
 /// The result of a callout.
@@ -96,7 +98,7 @@ enum Finding {
     Unclear,
     /// No server has greeted.
     Unreachable,
-    /// The server has greeted, and then refused the callout or hung up.
+    /// The server has greeted, and then refused the callout or hung up before RCPT.
     Refused,
     /// Too many callouts are waiting for the server.
     Busy,
@@ -105,6 +107,10 @@ enum Finding {
 }
 
 impl Finding {
+    fn of(is_known: bool) -> Self {
+        if is_known { Self::Valid } else { Self::Unknown }
+    }
+
     /// Whether the server accepts the recipient, if that has become clear.
     fn is_known(self) -> Option<bool> {
         match self {
@@ -168,8 +174,7 @@ impl Callout {
     pub async fn ask(&self, recipient: &Recipient, needs_proof: bool) -> Answer {
         let key = recipient.key();
         let (result, finding) = match self.cached(&key, recipient.row()) {
-            Some(true) => ("cached", Finding::Valid),
-            Some(false) => ("cached", Finding::Unknown),
+            Some(is_known) => ("cached", Finding::of(is_known)),
             None => {
                 let finding = self.verify_briefly(recipient, key).await;
                 if finding == Finding::Valid {
@@ -177,40 +182,43 @@ impl Callout {
                 }
                 if finding == Finding::Valid && !needs_proof {
                     let (callout, valid) = (self.clone(), recipient.clone());
-                    tokio::spawn(async move { callout.is_catch_all(&valid).await });
+                    tokio::spawn(async move { callout.ask_about_anybody(&valid).await });
                 }
                 (finding.as_str(), finding)
             }
         };
         METRICS.callouts_total.with_label_values(&[result]).inc();
-        match finding.is_known() {
-            Some(true) if needs_proof => match self.is_catch_all(recipient).await {
-                Some(true) => Answer::AcceptsAll,
-                Some(false) => Answer::Exists,
-                None => Answer::Open,
-            },
-            Some(true) => Answer::Exists,
-            Some(false) => Answer::Unknown,
-            None => Answer::Open,
+        let is_proof = needs_proof && finding == Finding::Valid;
+        let finding = if is_proof { self.ask_about_anybody(recipient).await } else { finding };
+        match (finding, is_proof) {
+            (Finding::Valid, true) => Answer::AcceptsAll,
+            (Finding::Valid, false) | (Finding::Unknown, true) => Answer::Exists,
+            (Finding::Unknown, false) => Answer::Unknown,
+            (Finding::Busy, _) => Answer::Skipped,
+            (Finding::Unclear | Finding::Unreachable | Finding::Refused | Finding::Timeout, _) => {
+                Answer::Open
+            }
         }
     }
 
-    /// Whether the server accepts any recipient. If that is not known, it is asked in the domain of
-    /// a `valid` one, because it may not know other subdomains of a wildcard.
-    async fn is_catch_all(&self, valid: &Recipient) -> Option<bool> {
+    /// What the server does with a random recipient. If that is not known, it is asked in the domain
+    /// of a `valid` one, because it may not know other subdomains of a wildcard.
+    async fn ask_about_anybody(&self, valid: &Recipient) -> Finding {
         let (parts, row) = (&self.inner.parts, valid.row());
         // In this order, because an observation is pending until the state has it.
         let (pending, view) = (parts.observations.get(row), parts.cluster.view());
         if let Some(RecipientObservation::CatchAll { is_catch_all, version, .. }) = pending
             && version == view.domains().version(row)
         {
-            return Some(is_catch_all);
+            return Finding::of(is_catch_all);
         }
         if let Some(is_catch_all) = view.recipients().is_catch_all(row, clock::wall_time()) {
-            return Some(is_catch_all);
+            return Finding::of(is_catch_all);
         }
-        let random = valid.with_local_part(&format!("{:016x}-nobody", random_u64()))?;
-        self.verify_briefly(&random, row.to_owned()).await.is_known()
+        match valid.with_local_part(&format!("{:016x}-nobody", random_u64())) {
+            Some(random) => self.verify_briefly(&random, row.to_owned()).await,
+            None => Finding::Unclear,
+        }
     }
 
     /// If a mailbox accepts any extension, its other ones need no callouts.

@@ -30,7 +30,7 @@ pub(super) enum Queued {
     },
     /// The server was unreachable recently, or has refused a callout.
     Paused(Finding),
-    /// Too many callouts are waiting for this server.
+    /// Too many callouts are left over from sessions that have stopped waiting.
     Full,
 }
 
@@ -62,6 +62,10 @@ struct PendingCallout {
 }
 
 impl PendingCallout {
+    fn is_awaited(&self) -> bool {
+        self.receivers.iter().any(|receiver| !receiver.is_closed())
+    }
+
     fn finish(self, finding: Finding) {
         for receiver in self.receivers {
             let _ = receiver.send(finding); // the session may have timed out
@@ -87,7 +91,9 @@ impl Queue {
             callout.receivers.push(sender);
             return Queued::Waiting { finding, needs_verifier: false };
         }
-        if queue.callouts.len() >= self.callouts_max {
+        // The number of sessions bounds the others.
+        let abandoned = queue.callouts.values().filter(|callout| !callout.is_awaited());
+        if abandoned.take(self.callouts_max).count() >= self.callouts_max {
             return Queued::Full;
         }
         let callout =
@@ -107,9 +113,7 @@ impl Queue {
     /// their senders will try again.
     pub(super) fn next(&mut self, domain: &str) -> Option<(String, Recipient)> {
         let DomainQueue { waiting, callouts, .. } = self.domains.get_mut(domain)?;
-        let is_awaited = |key: &String| {
-            callouts.get(key).is_some_and(|one| one.receivers.iter().any(|to| !to.is_closed()))
-        };
+        let is_awaited = |key: &String| callouts.get(key).is_some_and(PendingCallout::is_awaited);
         let key = waiting.remove(waiting.iter().position(is_awaited).unwrap_or(0))?;
         let recipient = callouts.get(&key)?.recipient.clone();
         Some((key, recipient))

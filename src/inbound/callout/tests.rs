@@ -41,13 +41,14 @@ fn a_domain_has_few_verifiers_and_a_bounded_queue() {
     let started =
         queued.iter().filter(|t| matches!(t, Queued::Waiting { needs_verifier: true, .. }));
     assert_eq!(started.count(), 2);
-    assert!(queued[5..].iter().all(|one| matches!(one, Queued::Full)));
+    assert!(queued.iter().all(|one| matches!(one, Queued::Waiting { .. })), "all are awaited");
     assert!(!queue.remove_verifier("acme.test", now), "callouts are waiting");
-    // The sessions of the first three are gone.
+    // The sessions of the first five are gone.
     let mut queued = queued;
-    queued.drain(..3);
+    queued.drain(..5);
+    assert!(matches!(ask(&mut queue, 7, now), Queued::Full));
     let order = [(); 3].map(|()| queue.next("acme.test").unwrap().0);
-    assert_eq!(order, ["u3@acme.test", "u4@acme.test", "u0@acme.test"]);
+    assert_eq!(order, ["u5@acme.test", "u6@acme.test", "u0@acme.test"]);
 }
 
 #[test]
@@ -96,7 +97,7 @@ fn only_unknown_user_replies_reject_a_recipient() {
     assert_eq!(finding(rcpt, 550, Some(Enhanced(5, 7, 1)), "blocked"), Finding::Unclear);
     assert_eq!(finding(rcpt, 550, None, "no bounces for this user"), Finding::Unclear);
     assert_eq!(finding(rcpt, 450, Some(Enhanced(4, 2, 0)), "greylisted"), Finding::Unclear);
-    assert_eq!(finding(rcpt, 421, None, "bye"), Finding::Refused);
+    assert_eq!(finding(rcpt, 421, None, "bye"), Finding::Unclear);
     assert_eq!(finding(Stage::Mail, 550, unknown, "User unknown"), Finding::Refused);
     let unsupported = Response::Failed(Failure::new(
         Stage::Mail,
@@ -107,6 +108,6 @@ fn only_unknown_user_replies_reject_a_recipient() {
     assert_eq!(verifier::interpret(&unsupported), Finding::Unclear);
     assert_eq!(
         verifier::interpret(&Response::Failed(Failure::broken(rcpt, Cause::Closed, "lost"))),
-        Finding::Refused
+        Finding::Unclear
     );
 }

@@ -178,15 +178,17 @@ pub(super) fn interpret(response: &Response) -> Finding {
         Response::NotTried => return Finding::Refused,
     };
     match (&failure.reply, failure.cause) {
-        (Some(reply), _) if failure.stage == Stage::Rcpt && reply.code != 421 => {
+        (Some(reply), _) if failure.stage == Stage::Rcpt => {
             match classify(Stage::Rcpt, reply).class {
                 Class::UnknownUser => Finding::Unknown,
                 Class::RelayRejected | Class::OtherPermanent | Class::Temporary => Finding::Unclear,
             }
         }
+        // A server that hangs up at one recipient may answer about others.
+        _ if failure.stage == Stage::Rcpt => Finding::Unclear,
         // The server cannot accept this address at all, for example without SMTPUTF8.
         (None, Cause::Unsupported | Cause::Tls) => Finding::Unclear,
-        // Before RCPT, or without a reply, it is a problem of the server.
+        // Before RCPT, it is a problem of the server.
         _ => Finding::Refused,
     }
 }

@@ -134,12 +134,13 @@ impl Policy {
             false => checks::try_later(to.given()),
         };
         match (answer, is_known) {
-            (Answer::Exists, _) | (Answer::Open, Some(true)) => None,
+            (Answer::Exists, _) | (Answer::Open | Answer::Skipped, Some(true)) => None,
             (Answer::Unknown, _) => Some((unknown(), CALLOUT)),
             (Answer::AcceptsAll, _) => Some((unknown(), LIST)),
             (Answer::Open, _) if is_unlisted => Some((checks::try_later(to.given()), LIST)),
-            (Answer::Open, None) => None,
-            (Answer::Open, Some(false)) => {
+            // After `Skipped`, no answer would await the next attempt. It counts as a guess instead.
+            (Answer::Open | Answer::Skipped, None) => None,
+            (Answer::Open | Answer::Skipped, Some(false)) => {
                 (!callout.admits_unknown(to).await).then(|| (outage_reply(to), OUTAGE))
             }
         }

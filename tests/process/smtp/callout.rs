@@ -50,10 +50,46 @@ fn only_a_clear_rejection_rejects_a_recipient() {
     passes("spam@acme.test");
     assert_eq!(count("unclear"), 2.0);
     passes("drop@acme.test");
+    passes("jane@acme.test");
+    assert_eq!(count("valid"), 1.0, "a hang-up concerns one recipient");
+}
+
+#[test]
+fn a_server_that_refuses_callouts_is_left_alone_for_a_while() {
+    let sink = Sink::scripted(|step| match step {
+        Step::Mail(_) => Action::Drop,
+        _ => Action::Default,
+    });
+    let limits = ["callout_timeout", "callout_pause"].map(|name| (name, "\"5m\"".to_owned()));
+    let node = Node::with(&Setup { limits: limits.into(), ..Setup::default() });
+    callout(&node, &sink);
+    assert!(rcpt(&node, "jane@acme.test").starts_with("250 "));
     let before = sink.connections();
-    passes("other@acme.test");
-    assert_eq!(sink.connections(), before, "the server is left alone for a while");
-    assert_eq!(count("unreachable"), 0.0, "it has greeted");
+    assert!(rcpt(&node, "other@acme.test").starts_with("250 "));
+    assert_eq!(sink.connections(), before);
+    assert_eq!(
+        node.metric("mxfleet_callouts_total{result=\"unreachable\"}"),
+        0.0,
+        "it has greeted"
+    );
+}
+
+#[test]
+fn a_broken_directory_does_not_reject_a_mailbox_that_has_received_mail() {
+    let works = Arc::new(AtomicBool::new(true));
+    let knows = Arc::clone(&works);
+    let (sink, asked) = server(move |local| local == "jane" && knows.load(Ordering::Relaxed));
+    let node = Node::start();
+    node.admin(&["settings", "set", "callout.positive_lifetime", "1s"]);
+    callout(&node, &sink);
+    assert!(rcpt(&node, "jane@acme.test").starts_with("250 "));
+    works.store(false, Ordering::Relaxed);
+    eventually("a negative callout", SOON, || {
+        assert!(rcpt(&node, "jane@acme.test").starts_with("250 "));
+        times(&asked, "jane") > 1
+    });
+    assert!(rcpt(&node, "jane@acme.test").starts_with("250 "));
+    assert!(rcpt(&node, "ghost@acme.test").starts_with("550 "));
 }
 
 #[test]

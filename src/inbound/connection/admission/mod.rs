@@ -57,11 +57,14 @@ impl Admission {
     /// Measure the lag forever. This must run on the runtime of the sessions.
     pub async fn run(self) {
         loop {
-            let due = clock::now() + SAMPLE_PAUSE;
+            let (due, parks) = (clock::now() + SAMPLE_PAUSE, count_parks());
             tokio::time::sleep_until(due.into()).await;
             wait_behind_all_tasks().await;
             let (mut shedder, now) = (self.0.shedder.lock(), clock::now());
-            shedder.observe(now - due, now);
+            // If a thread has run out of work, the sessions have not caused the lag. The machine
+            // has stalled, and turning clients away would not help.
+            let is_busy = count_parks() == parks;
+            shedder.observe(if is_busy { now - due } else { Duration::ZERO }, now);
         }
     }
 
@@ -102,6 +105,12 @@ impl Admission {
         ticket.is_valid &= !is_mail;
         true
     }
+}
+
+/// How often the threads of this runtime have gone to sleep for lack of work.
+fn count_parks() -> u64 {
+    let metrics = Handle::current().metrics();
+    (0..metrics.num_workers()).map(|worker| metrics.worker_park_count(worker)).sum()
 }
 
 /// Wait until the tasks that are ready now have run.

@@ -137,6 +137,8 @@ pub struct Attempt<'a> {
     pub reply: &'a str,
     /// Where and why it failed; `None` if it succeeded, or if this is no attempt.
     pub failure: Option<FailureKind>,
+    /// The server has rejected the recipient because the mailbox does not exist.
+    pub is_unknown_user: bool,
     /// Set if the next delivery may be a duplicate. Without a `failure`, that is all it reports.
     pub duplicate: Option<DuplicateCause>,
 }

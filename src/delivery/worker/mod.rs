@@ -453,6 +453,7 @@ impl Engine {
             dsn,
             status,
             reply: text,
+            is_unknown_user: false,
             duplicate,
             failure: None,
         });

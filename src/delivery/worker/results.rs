@@ -369,6 +369,7 @@ impl Engine {
             dsn: verdict.dsn(),
             status,
             reply: &reply,
+            is_unknown_user: matches!(verdict, Verdict::Fail { reason: Reason::UnknownUser, .. }),
             duplicate: result.is_unconfirmed().then_some(DuplicateCause::Unconfirmed),
             failure: verdict.failure().map(Failure::kind),
         });

@@ -48,6 +48,7 @@ pub(super) fn log_suspended(
 ) {
     for recipient in recipients {
         log.attempt(&Attempt {
+            is_unknown_user: false,
             duplicate: None,
             id: &id.to_string(),
             envelope,

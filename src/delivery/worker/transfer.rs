@@ -139,6 +139,7 @@ pub(super) fn mark(
             dsn,
             status,
             reply,
+            is_unknown_user: false,
             duplicate: Some(cause),
             failure: None,
         };

@@ -43,7 +43,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Address, Enhanced, Envelope};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::{
-    Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
+    Acceptance, Attempt, EarlierResult, Observer, Rejection,
 };
 use mxfleet_cluster::Person;
 use mxfleet_spool::EntryId;
@@ -286,9 +286,11 @@ impl Observer for Trace {
             },
         };
         self.ends.attempted(&attempted);
-        let has_failed = matches!(attempt.status, Status::Failed | Status::Bounced);
-        let to = attempt.envelope.recipients.get(attempt.recipient as usize).filter(|_| has_failed);
-        if to.is_none_or(|to| self.rejections.keeps_failure(to, wall_us())) {
+        let to = attempt.envelope.recipients.get(attempt.recipient as usize);
+        if to
+            .filter(|_| attempt.is_unknown_user)
+            .is_none_or(|to| self.rejections.keeps_failure(to, wall_us()))
+        {
             self.send(Request::Attempted(Box::new(attempted)));
         }
     }

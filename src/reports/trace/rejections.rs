@@ -148,12 +148,12 @@ impl Rejections {
     }
 
     /// Whether a recipient may be a guess for which there is no room. It is recorded with its first
-    /// result that is no failure.
+    /// result, unless its mailbox does not exist.
     pub(super) fn is_beyond_share(&self, to: &Recipient, at_us: u64) -> bool {
         to.is_unknown && !self.0.lock().shares.has_room(to.owner, at_us)
     }
 
-    /// Whether the failure of a recipient is recorded. Otherwise it has been counted.
+    /// Whether it is recorded that a mailbox does not exist. Otherwise it has been counted.
     pub(super) fn keeps_failure(&self, to: &Recipient, at_us: u64) -> bool {
         let mut pending = self.0.lock();
         let is_kept = !to.is_unknown || pending.shares.take(to.owner, GUESS_RECORDS, at_us);

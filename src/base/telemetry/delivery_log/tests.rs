@@ -36,6 +36,7 @@ static ENVELOPE: LazyLock<Arc<Envelope>> = LazyLock::new(|| {
 });
 
 static ATTEMPT: LazyLock<Attempt<'static>> = LazyLock::new(|| Attempt {
+    is_unknown_user: false,
     duplicate: None,
     failure: None,
     id: "0bVxK2pqzr001",

@@ -132,9 +132,11 @@ fn junk_beyond_its_share_is_counted_and_displaces_nothing_of_others() {
     (0..2000)
         .for_each(|n: u16| reject(n.to_le_bytes()[0], &format!("g{n}@acme.test"), "acme.test"));
     reject(1, "typo@bravo.test", "bravo.test");
-    for (second, to, status) in
-        [(1, "guess@acme.test", Status::Failed), (2, "new@acme.test", Status::Sent)]
-    {
+    for (second, to, status, reply) in [
+        (1, "guess@acme.test", Status::Failed, "550 5.1.1 User unknown"),
+        (2, "new@acme.test", Status::Sent, "250 Ok"),
+        (3, "full@acme.test", Status::Failed, "552 5.2.2 Mailbox full"),
+    ] {
         let mut envelope = Arc::unwrap_or_clone(World::envelope("x@junk.test", &[to], "<1@x>"));
         envelope.recipients[0].is_unknown = true;
         envelope.recipients[0].owner = Some(owner("acme.test"));
@@ -144,15 +146,16 @@ fn junk_beyond_its_share_is_counted_and_displaces_nothing_of_others() {
             envelope: &message.1,
             bytes: 1,
         });
-        world.attempt(&message, 0, status, "reply");
+        world.attempt(&message, 0, status, reply);
     }
     let search =
         |to: &str| world.trace.search(&Filter { to: text(to), limit: 5000, ..Filter::default() });
     let all = search("acme.test").rows;
-    assert!(all.len() < 300 && all.iter().map(|row| row.count).sum::<u64>() == 2002);
+    assert!(all.len() < 300 && all.iter().map(|row| row.count).sum::<u64>() == 2003);
     for (to, rows, is_counted) in [
         ("typo@bravo.test", 1, false),
         ("new@acme.test", 1, true),
+        ("full@acme.test", 1, true),
         ("guess@acme.test", 0, true),
         ("g1999@acme.test", 0, true),
     ] {

@@ -14,7 +14,7 @@ from node import BINARY, SKIPPED, Node, wait_for
 from servers import DOMAINS
 
 # What `tests/upgrade/next.patch` adds: a setting, a value, a command and a call.
-FEATURES = [("settings", "set", "site.motto", "onward"), ("settings", "set", "filter.timeout", "3m"),
+FEATURES = [("settings", "set", "site.motto", "onward"), ("settings", "set", "filter.timeout", "10m"),
             ("notice", "pin", "1"), ("notice", "greet")]
 EXIT_CONFIG = 78
 

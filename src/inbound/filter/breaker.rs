@@ -13,6 +13,9 @@ use super::error::FilterError;
 
 /// How long a filter is left alone after a failed test. Then one message tests it again.
 const PAUSE: Duration = Duration::from_secs(10);
+/// While a message waits for its answer, the filter is tested at this interval. So a long scan has
+/// its time, and a filter that hangs does not keep all clients waiting for minutes.
+const WATCH_EVERY: Duration = Duration::from_secs(10);
 /// Maximum wait for the test. A filter that is only busy answers it between two messages.
 const TEST_WAIT: Duration = Duration::from_secs(5);
 /// After a failure the test is repeated at this interval until `TEST_WAIT` is over. A message may
@@ -97,15 +100,27 @@ impl Breaker {
             self.count(CheckResult::Skipped);
             return Err(Failure::Down);
         }
-        let error = match answer(within, ask).await {
-            Ok(answer) => {
-                self.works();
-                return Ok(answer);
+        let passes = || self.passes(within, repeated(within.min(TEST_WAIT), &test));
+        let breakdown = async {
+            sleep(WATCH_EVERY).await;
+            while passes().await {
+                sleep(WATCH_EVERY).await;
             }
-            Err(error) => error,
+        };
+        let error = tokio::select! {
+            biased;
+            answer = answer(within, ask) => match answer {
+                Ok(answer) => {
+                    self.works();
+                    return Ok(answer);
+                }
+                Err(error) => Some(error),
+            },
+            () = breakdown => None,
         };
         self.count(CheckResult::Failed);
-        if !self.passes(within, repeated(within.min(TEST_WAIT), test)).await {
+        let Some(error) = error else { return Err(Failure::Down) };
+        if !passes().await {
             return Err(Failure::Down);
         }
         tracing::warn!("{} failed on a message, which is deferred: {error}", self.filter);
@@ -251,6 +266,19 @@ mod tests {
         assert_eq!(breaker.next(later), Admission::Skip, "another message is testing it");
         assert!(breaker.passes(WITHIN, ready(Ok(()))).await);
         assert_eq!(breaker.next(later), Admission::Ask);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_scan_has_minutes_unless_the_filter_hangs() {
+        let (breaker, within) = (Breaker::new("test".to_owned()), Duration::from_mins(5));
+        let scan = async {
+            sleep(Duration::from_mins(4)).await;
+            Ok(1)
+        };
+        assert_eq!(breaker.run(within, || ready(Ok(())), scan).await, Ok(1));
+        let start = tokio::time::Instant::now();
+        assert_eq!(breaker.run(within, pending, pending::<Answer>()).await, Err(Failure::Down));
+        assert_eq!(start.elapsed(), WATCH_EVERY + TEST_WAIT);
     }
 
     #[tokio::test(start_paused = true)]

@@ -32,6 +32,7 @@ mod text;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use mxfleet_base::authentication::Authenticator;
 use mxfleet_base::config::Limits;
@@ -59,6 +60,9 @@ pub use text::{Pieces, Source, whole};
 /// A line of a filter's reply to the client. With its codes it must fit into 512 bytes (RFC 5321
 /// section 4.5.3.1.5).
 const REPLY_BYTES_MAX: usize = 400;
+
+/// The longest wait for a filter, except for a text. The same as `milter_command_timeout` in Postfix.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The filters of a node. Clones share them.
 #[derive(Clone)]
@@ -145,6 +149,11 @@ impl Filters {
         let new = || Arc::new(Milter::new(address, &self.limits));
         Arc::clone(self.milters.lock().entry(address.to_owned()).or_insert_with(new))
     }
+}
+
+/// How long a filter may take for a recipient, or for a health check.
+fn command_timeout(view: &State) -> Duration {
+    view.settings().get(settings::filter::TIMEOUT).min(COMMAND_TIMEOUT)
 }
 
 /// Whether a recipient belongs to a customer. Only those are filtered.

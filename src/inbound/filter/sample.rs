@@ -88,8 +88,8 @@ impl Filters {
         with_sample: bool,
     ) -> BoxFuture<'a, Result<(), FilterFault>> {
         Box::pin(async move {
-            // As long as mail waits: a slow filter still works.
-            let wait = self.cluster.view().settings().get(settings::filter::TIMEOUT);
+            // As long as a recipient waits: a slow filter still works.
+            let wait = super::command_timeout(&self.cluster.view());
             let greeted = match filter {
                 Filter::Milter(address) => answer(wait, self.milter(address).test()).await,
                 Filter::Rspamd(url) => answer(wait, self.rspamd.test(url)).await,

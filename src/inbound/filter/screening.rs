@@ -17,7 +17,7 @@ use super::authors::AuthorRules;
 use super::milter::{Link, Opening, Session, Verdict};
 use super::rules::Rules;
 use super::senders::{Known, Objection, Ruling};
-use super::{Filters, Refusal, has_domain};
+use super::{Filters, Refusal, command_timeout, has_domain};
 
 /// What filters know about one SMTP transaction. Dropping it ends the dialogs with milters.
 #[derive(Default)]
@@ -111,7 +111,7 @@ impl Filters {
         if (addresses.is_none() && screening.milters.is_none()) || !has_domain(&view, recipient) {
             return None;
         }
-        let wait = view.settings().get(settings::filter::TIMEOUT);
+        let wait = command_timeout(&view);
         // In a box, because sessions that ask no milter must not need its memory.
         Box::pin(async {
             if screening.milters.is_none() {

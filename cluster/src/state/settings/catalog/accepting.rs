@@ -126,11 +126,12 @@ super::settings! {
             caution: "when empty, Rspamd is not used",
         }
         TIMEOUT: Duration {
-            name: "filter.timeout", default: "10s",
-            kind: SettingKind::Duration { min: SECOND, max: Duration::from_secs(120) },
-            about: "how long a message waits for a filter",
-            caution: "too low: long messages are deferred; too high: clients may give up while \
-                      a filter does not answer",
+            name: "filter.timeout", default: "5m",
+            kind: SettingKind::Duration { min: SECOND, max: Duration::from_secs(540) },
+            about: "how long a filter may take for the text of a message; for a recipient it has \
+                    at most 30 seconds",
+            caution: "too low: long messages are deferred; too high: clients give up after ten \
+                      minutes, and may send the message twice",
         }
     }
 

@@ -207,6 +207,7 @@ pub(super) fn verification(input: &CheckInput<'_>) -> Verification {
         return Verification::Passes;
     }
     match input.state.recipients().verification(input.key(), input.clock.latest()) {
+        Verification::Unknown if input.outweighs_callout() => Verification::Passes,
         Verification::Unknown => Verification::Unknown,
         // Only a server that rejects somebody can overrule the list.
         _ if is_listed == Some(false) && input.catch_all() != Some(false) => Verification::Ask,

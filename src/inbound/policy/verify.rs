@@ -19,6 +19,8 @@ pub(super) struct Doubt {
     needs_callout: bool,
     /// The domain has a recipient list that lacks it.
     is_unlisted: bool,
+    /// See [`CheckInput::outweighs_callout`].
+    outweighs_callout: bool,
     /// Whether it is known, if that matters in its domain.
     is_known: Option<bool>,
 }
@@ -40,7 +42,9 @@ impl Doubt {
             return None;
         }
         let is_known = limits.then(|| input.is_known());
-        let doubt = Self { needs_callout, is_unlisted: is_listed == Some(false), is_known };
+        let (is_unlisted, outweighs_callout) =
+            (is_listed == Some(false), input.outweighs_callout());
+        let doubt = Self { needs_callout, is_unlisted, outweighs_callout, is_known };
         (needs_callout || is_known == Some(false)).then_some(doubt)
     }
 }
@@ -74,6 +78,15 @@ impl CheckInput<'_> {
             && self.is_listed() != Some(true)
             && !self.is_known()
             && !is_verified()
+    }
+
+    /// Whether the recipient is accepted after a negative callout. If it has received mail, the
+    /// server's directory may be broken for the moment. Otherwise the blacklist soon takes over.
+    pub(super) fn outweighs_callout(&self) -> bool {
+        // A server may accept a mailbox, and yet not each of its extensions.
+        (self.to.mailbox(self.delimiters()).is_none() || self.accepts_any_extension())
+            && self.is_listed().is_none()
+            && self.state.recipients().is_known(self.key(), self.clock.earliest())
     }
 
     /// Whether the recipient received mail, with or without its extension. Its record is kept if
@@ -125,7 +138,7 @@ impl Policy {
         &self,
         callout: &Callout,
         to: &Recipient,
-        Doubt { needs_callout, is_unlisted, is_known }: Doubt,
+        Doubt { needs_callout, is_unlisted, outweighs_callout, is_known }: Doubt,
     ) -> Option<(Reply, &'static str)> {
         let answer = if needs_callout { callout.ask(to, is_unlisted).await } else { Answer::Open };
         // The domain may have a new server or list that this host does not know yet.
@@ -135,6 +148,7 @@ impl Policy {
         };
         match (answer, is_known) {
             (Answer::Exists, _) | (Answer::Open | Answer::Skipped, Some(true)) => None,
+            (Answer::Unknown, _) if outweighs_callout => None,
             (Answer::Unknown, _) => Some((unknown(), CALLOUT)),
             (Answer::AcceptsAll, _) => Some((unknown(), LIST)),
             (Answer::Open, _) if is_unlisted => Some((checks::try_later(to.given()), LIST)),

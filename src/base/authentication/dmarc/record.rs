@@ -3,7 +3,8 @@
 use crate::authentication::tags::Tags;
 use crate::smtp::authentication::DmarcPolicy;
 
-/// A valid record. Its policies are one level lower if the domain is testing them (`t=y`).
+/// A valid record. Its policies are one level lower if the domain is testing them: with `t=y`, or
+/// with a `pct` below 100, the older form (RFC 7489 section 6.6.4). No message is chosen at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::authentication) struct Record {
     /// The policy for the domain itself.
@@ -46,7 +47,8 @@ fn is_dmarc(text: &str) -> bool {
 
 /// `p`, `sp` and `np`, each of which is the default of the next.
 fn policies(tags: &Tags<'_>) -> Option<[DmarcPolicy; 3]> {
-    let is_test = tags.has("t", "y");
+    let percent = tags.value("pct").and_then(|value| str::from_utf8(value).ok()?.parse().ok());
+    let is_test = tags.has("t", "y") || percent.is_some_and(|percent: u32| percent < 100);
     let policy = |name, default| {
         let Some(value) = tags.value(name) else { return default };
         match (&value.to_ascii_lowercase()[..], is_test) {

@@ -62,6 +62,9 @@ async fn the_policy_is_that_of_the_author_or_its_organization_or_its_public_suff
         (&[REJECT, ("test", "p=none; psd=y")], "a.x.test", "fail reject"),
         (&[("test", "p=reject; psd=y")], "a.x.test", "fail reject"),
         (&[("x.test", "p=reject; t=y")], "x.test", "fail quarantine"),
+        (&[("x.test", "p=reject; pct=99")], "x.test", "fail quarantine"),
+        (&[("x.test", "p=quarantine; pct=0")], "x.test", "fail none"),
+        (&[("x.test", "p=reject; pct=100")], "x.test", "fail reject"),
         (&[("x.test", "p=block")], "x.test", "none"),
         (&[("x.test", "p=block; rua=mailto:a@x.test")], "x.test", "fail none"),
     ] {

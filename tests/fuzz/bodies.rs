@@ -156,7 +156,7 @@ pub(crate) fn header(data: &[u8]) {
 /// The filtered text.
 fn passed<'a>(input: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let own = OwnFields::new(Default::default(), "mx1.test", true);
-    let mut header = Normalizer::new(own, &Limits::default());
+    let mut header = Normalizer::new(Some(own), &Limits::default());
     let mut kept = Vec::new();
     for piece in input {
         let rest = header.pass(piece, &mut kept);

@@ -43,7 +43,8 @@ impl Signer {
     pub fn by_opendkim(&self, domain: &str, form: &str, message: &str) -> String {
         let settings = format!(
             "Mode s\nDomain {domain}\nSelector s\nKeyFile {}\nRequireSafeKeys no\n\
-             Canonicalization {form}/{form}\nOversignHeaders From\nInternalHosts csl:localhost\n",
+             Canonicalization {form}/{form}\nOversignHeaders From\nInternalHosts csl:localhost\n\
+             SignHeaders *,+Received-SPF\n",
             self.file("s.key")
         );
         let (config, text) = (self.file("opendkim.conf"), self.file("message"));

@@ -51,6 +51,8 @@ enum Position {
 pub struct Scan<'a> {
     /// What to store. It is a copy only if it differs from the input.
     pub text: Cow<'a, [u8]>,
+    /// The positions in `text` of the spaces that stand for a NUL.
+    pub nuls: Vec<usize>,
     /// Bytes to remove from the input: all of it, unless the end was found.
     pub consumed: usize,
     /// The final dot was found and consumed.
@@ -67,10 +69,15 @@ impl TextScanner {
     /// Scan the next part of the input.
     pub fn scan<'a>(&mut self, input: &'a [u8]) -> Scan<'a> {
         let (mut text, mut consumed, mut end) = (Cow::Borrowed(&input[..0]), 0, false);
-        let mut append = |piece: &'a [u8]| match text.is_empty() {
-            true => text = Cow::Borrowed(piece),
-            false if piece.is_empty() => {}
-            false => text.to_mut().extend_from_slice(piece),
+        let mut nuls = Vec::new();
+        // Returns the new length.
+        let mut append = |piece: &'a [u8]| {
+            match text.is_empty() {
+                true => text = Cow::Borrowed(piece),
+                false if piece.is_empty() => {}
+                false => text.to_mut().extend_from_slice(piece),
+            }
+            text.len()
         };
         while !end && consumed < input.len() {
             let regular = self.regular_lines(&input[consumed..]);
@@ -79,11 +86,12 @@ impl TextScanner {
             let Some(byte) = input.get(consumed) else { break };
             end = self.is_end(*byte);
             let (piece, is_consumed) = if end { (&b""[..], true) } else { self.step(*byte) };
-            append(piece);
+            let length = append(piece);
+            nuls.extend((*byte == 0 && is_consumed).then(|| length - 1));
             consumed += usize::from(is_consumed);
         }
         self.written += text.len() as u64;
-        Scan { text, consumed, end }
+        Scan { text, nuls, consumed, end }
     }
 
     /// The last chunk has ended. Returns what must be added, so that the text ends in CRLF.

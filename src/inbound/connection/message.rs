@@ -3,7 +3,7 @@
 use std::io;
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::authentication::{Authenticator, Client, Evidence};
+use mxfleet_base::authentication::{Authenticator, Client};
 use mxfleet_base::smtp::canned::{self, Canned};
 use mxfleet_base::smtp::dots::{Framing, Unstuffer};
 use mxfleet_base::smtp::{Authentication, Envelope, Recipient, ReversePath};
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Inbound;
 use super::intake::{Draft, Intake};
+use super::original::Original;
 use crate::filter::{Arrived, Filters, Pieces, Refusal, Screening, Source};
 use crate::policy::IncomingMessage;
 use crate::session::{Incoming, OwnFields, Text};
@@ -29,7 +30,7 @@ pub(super) struct Message<D> {
     /// Counts the text for the customers' shares of the spool.
     share: Option<IncomingMessage>,
     /// Input for SPF and DKIM, collected only if the result matters.
-    evidence: Option<Evidence>,
+    evidence: Option<Box<Original>>,
     /// The size of the stored text, for filters.
     size: Option<Size>,
 }
@@ -102,7 +103,7 @@ impl<D: Draft> Message<D> {
             due,
             draft: Some(draft),
             share: inbound.shares.as_ref().map(|shares| shares.incoming(incoming.recipients())),
-            evidence,
+            evidence: evidence.map(|found| Box::new(Original::new(found, inbound.limits()))),
             size: inbound.filters.as_ref().filter(|f| f.checks_text()).map(|_| Size::default()),
             incoming,
         };
@@ -110,8 +111,9 @@ impl<D: Draft> Message<D> {
         Ok(message)
     }
 
-    /// Store a piece of text, unless the message is going to be rejected.
-    pub(super) async fn keep(&mut self, piece: &[u8]) {
+    /// Store a piece of text, unless the message is going to be rejected. `nuls`: the positions
+    /// at which it had a NUL.
+    pub(super) async fn keep(&mut self, piece: &[u8], nuls: &[usize]) {
         // Also after a fault, so that the reply does not depend on how the text arrives.
         let (header, body) = self.text.normalize(piece);
         if self.text.fault().is_some() {
@@ -123,15 +125,11 @@ impl<D: Draft> Message<D> {
             (self.draft, self.share, self.evidence) = (None, None, None);
             return;
         }
-        self.check_and_push(&header).await;
-        self.check_and_push(body).await;
-    }
-
-    async fn check_and_push(&mut self, text: &[u8]) {
         if let Some(evidence) = &mut self.evidence {
-            evidence.see(text);
+            evidence.see(piece, nuls);
         }
-        self.push(text).await;
+        self.push(&header).await;
+        self.push(body).await;
     }
 
     async fn push(&mut self, text: &[u8]) {
@@ -158,7 +156,7 @@ impl<D: Draft> Message<D> {
         screening: Screening,
     ) -> Result<Stored<D::Queued>, NotAccepted> {
         let rest = self.text.finish();
-        self.check_and_push(&rest).await;
+        self.push(&rest).await;
         if let Some(fault) = self.text.fault() {
             return Err(fault.into());
         }
@@ -187,7 +185,7 @@ impl<D: Draft> Message<D> {
         authenticator: Option<&Authenticator>,
     ) -> Option<Authentication> {
         let (authenticator, incoming) = (authenticator?, &self.incoming);
-        let Some(evidence) = self.evidence.take() else {
+        let Some(evidence) = self.evidence.take().map(|original| original.finish()) else {
             return authenticator.unchecked(incoming.recipients());
         };
         let client = Client { ip: incoming.ip(), helo: incoming.helo() };

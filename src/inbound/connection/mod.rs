@@ -9,6 +9,7 @@ mod etrn;
 mod intake;
 mod listener;
 mod message;
+mod original;
 mod patience;
 mod pem;
 mod proxy;

@@ -33,8 +33,8 @@ where
         self.send().await?;
         loop {
             self.read_text(&mut message.due).await?;
-            let Scan { text, consumed, end } = message.text.scan(&self.input);
-            message.keep(&text).await;
+            let Scan { text, nuls, consumed, end } = message.text.scan(&self.input);
+            message.keep(&text, &nuls).await;
             drop(text);
             self.input.advance(consumed);
             if end {
@@ -77,7 +77,7 @@ where
             }
             let take = self.part_of_input(left);
             let scan = message.text.scan(&self.input[..take]);
-            message.keep(&scan.text).await;
+            message.keep(&scan.text, &scan.nuls).await;
             drop(scan);
             self.input.advance(take);
             left -= take as u64;
@@ -85,7 +85,7 @@ where
         }
         if chunk.last {
             let missing = message.text.finish_chunks();
-            message.keep(missing).await;
+            message.keep(missing, &[]).await;
             return self.finish(message).await;
         }
         let fault = message.text.fault();

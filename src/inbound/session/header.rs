@@ -21,7 +21,8 @@ const MAILBOX_FIELD: &[u8] = b"X-Mailbox-Line: ";
 /// Normalizes one header as a stream.
 #[derive(Debug)]
 pub struct Normalizer {
-    own: OwnFields,
+    /// The fields to remove.
+    own: Option<OwnFields>,
     place: Place,
     /// The beginning of the current line, until it is known what the line is.
     line: Vec<u8>,
@@ -61,8 +62,8 @@ enum FieldAction {
 }
 
 impl Normalizer {
-    /// A normalizer for a text of which nothing has arrived.
-    pub fn new(own: OwnFields, limits: &Limits) -> Self {
+    /// A normalizer for a text of which nothing has arrived. Without `own`, it removes no field.
+    pub fn new(own: Option<OwnFields>, limits: &Limits) -> Self {
         Self {
             own,
             place: Place::LineStart,
@@ -194,22 +195,24 @@ impl Normalizer {
             return;
         };
         (self.fields_left, self.place, self.is_first_line) = (left, Place::Value, false);
-        self.field = Some(match self.own.claim(&self.line) {
-            Claim::None => {
-                out.extend_from_slice(&self.line);
-                FieldAction::Kept
-            }
-            Claim::Ours => FieldAction::Removed,
-            Claim::InValue => {
-                FieldAction::Examined { text: self.line.clone(), value: self.line.len() + 1 }
-            }
-        });
+        self.field =
+            Some(match self.own.as_ref().map_or(Claim::None, |own| own.claim(&self.line)) {
+                Claim::None => {
+                    out.extend_from_slice(&self.line);
+                    FieldAction::Kept
+                }
+                Claim::Ours => FieldAction::Removed,
+                Claim::InValue => {
+                    FieldAction::Examined { text: self.line.clone(), value: self.line.len() + 1 }
+                }
+            });
         self.line.clear();
     }
 
     fn end_field(&mut self, out: &mut Vec<u8>) {
         if let Some(FieldAction::Examined { text, value }) = self.field.take()
-            && !self.own.may_have_written(text.get(value..).unwrap_or_default())
+            && let Some(own) = &self.own
+            && !own.may_have_written(text.get(value..).unwrap_or_default())
         {
             out.extend_from_slice(&text);
         }

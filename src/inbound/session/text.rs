@@ -35,7 +35,7 @@ impl Text {
         let limits = server.limits();
         Self {
             scanner: TextScanner::new(framing),
-            normalizer: Normalizer::new(own, limits),
+            normalizer: Normalizer::new(Some(own), limits),
             header: HeaderReader::new(server.hostname()),
             memory: HeaderMemory::new(server),
             bytes_max,

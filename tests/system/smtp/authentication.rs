@@ -155,6 +155,21 @@ fn signatures_of_opendkim_are_verified() {
 }
 
 #[test]
+fn our_own_changes_do_not_make_a_signature_fail_here() {
+    let signer = Signer::new("rsa");
+    let world = World::with(&[("acme.test", &signer.record())]);
+    let text = format!("Received-SPF: pass\r\n{HEADER}a\0b\r\n");
+    let signed = signer.by_opendkim("acme.test", "relaxed", &text);
+    assert_eq!(signed.matches("Received-SPF").count(), 2, "{signed}");
+    let relayed = world.relayed("a@acme.test", signed.as_bytes());
+    assert!(results(&relayed).contains("dkim=pass"), "{}", results(&relayed));
+    assert!(!String::from_utf8_lossy(&relayed).contains("Received-SPF: pass"));
+    // This line would begin the body that the recipient sees.
+    let changed = signed.replacen("\r\n\r\n", "\r\nsend money\r\n\r\n", 1);
+    assert!(results(&world.relayed("a@acme.test", changed.as_bytes())).contains("dkim=fail"));
+}
+
+#[test]
 fn a_bounce_gets_results_whatever_its_client_is_called() {
     let zone = format!("{}\n_dmarc TXT \"v=DMARC1; p=reject\"", ZONE.1);
     let world = World::with(&[("acme.test", &zone)]);

@@ -50,7 +50,10 @@ fn cuts() -> impl Strategy<Value = Vec<usize>> {
 #[test]
 fn a_regular_text_is_not_copied() {
     let scan = TextScanner::new(Data).scan(b"a\r\n..b\r\n.\r\nQUIT\r\n");
-    assert!(matches!(scan, Scan { text: Cow::Borrowed(b"a\r\n..b\r\n"), consumed: 11, end: true }));
+    assert!(matches!(
+        scan,
+        Scan { text: Cow::Borrowed(b"a\r\n..b\r\n"), consumed: 11, end: true, .. }
+    ));
 }
 
 #[test]

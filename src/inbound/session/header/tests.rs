@@ -7,7 +7,7 @@ use super::*;
 /// What is stored of a text that arrives in pieces of `size`; `None` if it is rejected.
 fn stored(text: &str, size: usize, limits: &Limits) -> Option<String> {
     let own = OwnFields::new(Default::default(), "mx1.relay.test", true);
-    let (mut header, mut out) = (Normalizer::new(own, limits), Vec::new());
+    let (mut header, mut out) = (Normalizer::new(Some(own), limits), Vec::new());
     for piece in text.as_bytes().chunks(size) {
         let rest = header.pass(piece, &mut out);
         out.extend_from_slice(rest);

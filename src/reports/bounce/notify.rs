@@ -44,7 +44,8 @@ pub struct Notifier {
     pub hostname: String,
     pub domains: LocalDomains,
     pub generated: Arc<GeneratedMail>,
-    budget: Mutex<Budget>,
+    /// For bounces, and for warnings of a delay.
+    budgets: [Mutex<Budget>; 2],
 }
 
 /// What [`Notifier`] works with.
@@ -137,8 +138,8 @@ impl Notifier {
     pub fn new(parts: NotifierParts) -> Self {
         let NotifierParts { spool, cluster, authenticator, trace, hostname, domains, generated } =
             parts;
-        let budget = Mutex::default();
-        Self { spool, cluster, authenticator, trace, hostname, domains, generated, budget }
+        let budgets = Default::default();
+        Self { spool, cluster, authenticator, trace, hostname, domains, generated, budgets }
     }
 
     /// Notify the sender of a message about these recipients, as far as the policy allows. An error
@@ -163,7 +164,7 @@ impl Notifier {
         });
         let mut dsn = None;
         if let Some(terms) = terms {
-            if terms.budgeted && !self.spend(&message.envelope) {
+            if terms.budgeted && !self.spend(&message.envelope, reports) {
                 for decision in &mut decisions {
                     if let Decision::Notify(_) = decision {
                         *decision = Decision::Suppress(NoBounce::BudgetExceeded);
@@ -281,11 +282,12 @@ impl Notifier {
         Some(self.authenticator.check(evidence, client, Some(sender)).await)
     }
 
-    fn spend(&self, envelope: &Envelope) -> bool {
+    /// Warnings of a delay have a budget of their own, so that an outage leaves room for bounces.
+    fn spend(&self, envelope: &Envelope, reports: &[RecipientReport]) -> bool {
         let rate = self.cluster.view().settings().get(settings::bounce::BUDGET);
         let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
-        let mut budget = self.budget.lock();
-        budget.spend(domain, rate, wall_time())
+        let is_warning = reports.iter().all(|report| report.cause == Cause::Delayed);
+        self.budgets[usize::from(is_warning)].lock().spend(domain, rate, wall_time())
     }
 
     async fn store_dsn(

@@ -134,10 +134,12 @@ pub(crate) fn rule(input: BounceInput<'_>) -> Rule {
         }
         BounceInput { is_customer: true, .. } => Rule::SendIfAuthentic(customer),
         BounceInput { cause, non_customers, .. } => match (cause, non_customers) {
-            (Cause::Delayed | Cause::Relayed, _) => Rule::Suppress(NotCustomer),
+            (Cause::Relayed, _) => Rule::Suppress(NotCustomer),
             (_, NonCustomers::Send) => Rule::Send(Terms { headers_only: false, ..external }),
             (Cause::Expired, _) | (_, NonCustomers::Verified) => Rule::SendIfAuthentic(external),
-            (Cause::Rejected, NonCustomers::Suppress) => Rule::Suppress(NotCustomer),
+            (Cause::Rejected | Cause::Delayed, NonCustomers::Suppress) => {
+                Rule::Suppress(NotCustomer)
+            }
         },
     }
 }
@@ -189,7 +191,9 @@ mod tests {
             (Rejected, false, Send, anybody),
             (Expired, false, Suppress, EXTERNAL),
             (Expired, false, Send, anybody),
-            (Delayed, false, Send, Rule::Suppress(NotCustomer)),
+            (Delayed, false, Suppress, Rule::Suppress(NotCustomer)),
+            (Delayed, false, Verified, EXTERNAL),
+            (Delayed, false, Send, anybody),
             (Relayed, false, Send, Rule::Suppress(NotCustomer)),
         ] {
             let (sender, recipient, is_own) = (&sender, &success, false);

@@ -6,7 +6,8 @@ super::settings! {
         BUDGET: Rate {
             name: "bounce.budget", default: "100/1h",
             kind: SettingKind::Rate { count_max: 1_000_000, period_max: days(7) },
-            about: "bounces that a node sends to one domain that is not a customer's",
+            about: "bounces that a node sends to one domain that is not a customer's, and as many \
+                    warnings of a delay",
             caution: "too low: senders are not notified of failures; too high: forged senders turn \
                       this relay into a source of unwanted mail",
         }
@@ -72,7 +73,8 @@ super::settings! {
         }
         WARN_AFTER: Duration {
             name: "queue.warn_after", default: "4h", kind: UP_TO_60_DAYS,
-            about: "how long a message is queued before its sender is notified of the delay",
+            about: "how long a message is queued before its sender is notified of the delay, if \
+                    `bounce.non_customer` allows it a bounce",
             caution: "too low: needless notifications; too high: senders learn of a delay only \
                       when the message has failed",
         }

@@ -40,6 +40,7 @@ impl Config {
             written: read("-nx")?,
             services: None,
         };
+        config.values.insert("inet_interfaces".to_owned(), programs.interfaces()?);
         if programs.folder.join("master.cf").exists() {
             config.services =
                 Some(programs.postconf(&["-Mx"])?.lines().filter_map(service).collect());

@@ -4,6 +4,8 @@
 //! customer's server could observe. Names are exact, each checked against postconf(5). Values are
 //! never shown, because they may be passwords.
 
+use std::net::IpAddr;
+
 use super::config::{Config, Service, words};
 use super::networks;
 use super::notes::{MASTER_CF, Notes, Place, Risk};
@@ -81,6 +83,10 @@ pub(super) fn list(config: &Config, notes: &mut Notes) {
                 .note(Risk::Setup, "for bounces and notifications, set delivery.smarthost"),
         );
     }
+    for address in source_addresses(config.get("inet_interfaces")) {
+        let why = "Postfix delivers from this address; run `mxfleet host set --outbound`";
+        notes.insert(Place::parameter("inet_interfaces").note(Risk::Setup, why).with(address));
+    }
     for service in config.all_services() {
         let is = |other: Option<&Service>| other.is_some_and(|other| std::ptr::eq(other, service));
         let converted = match service.program.as_str() {
@@ -103,6 +109,21 @@ pub(super) fn list(config: &Config, notes: &mut Notes) {
             notes.extend(reason.map(|(risk, why)| place.note(risk, why)));
         }
     }
+}
+
+/// The addresses from which Postfix delivers because each is the only one of its family in
+/// `inet_interfaces` (postconf(5)). A name may stand for such an address.
+fn source_addresses(interfaces: &str) -> Vec<&str> {
+    let words = words(interfaces);
+    let address = |word: &str| word.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    let is_source = |word: &&str| match address(word) {
+        Some(own) => {
+            let all = words.iter().filter_map(|word| address(word));
+            !own.is_loopback() && all.filter(|other| other.is_ipv4() == own.is_ipv4()).count() == 1
+        }
+        None => !["all", "loopback-only", "localhost"].contains(&&*word.to_lowercase()),
+    };
+    words.iter().copied().filter(is_source).collect()
 }
 
 fn is_same(one: &str, other: &str) -> bool {
@@ -150,5 +171,19 @@ fn reason(name: &str, value: &str) -> Option<(Risk, &'static str)> {
             Some((Risk::Other, "the fleet has no such filter; use filter.milters or filter.rspamd"))
         }
         _ => Some((Risk::Other, "the parameter is not converted")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_address_of_a_family_is_a_source() {
+        assert_eq!(source_addresses("192.0.2.2, [2001:db8::2]"), ["192.0.2.2", "[2001:db8::2]"]);
+        assert_eq!(source_addresses("mx.example.test"), ["mx.example.test"]);
+        for interfaces in ["all", "loopback-only", "127.0.0.1", "192.0.2.2 127.0.0.1"] {
+            assert!(source_addresses(interfaces).is_empty(), "{interfaces}");
+        }
     }
 }

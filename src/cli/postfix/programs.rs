@@ -24,6 +24,12 @@ impl Programs {
         run("postconf", Some(&self.folder), &arguments, "")
     }
 
+    /// The value of `inet_interfaces`, which [`Programs::postconf`] hides.
+    pub(super) fn interfaces(&self) -> anyhow::Result<String> {
+        // Only the default of `mynetworks` needs these addresses on this machine.
+        run("postconf", Some(&self.folder), &["-o", "mynetworks=", "-hx", "inet_interfaces"], "")
+    }
+
     /// The parameters that Postfix has, with their defaults.
     pub(super) fn defaults(&self) -> anyhow::Result<String> {
         run("postconf", Some(&self.folder), &["-dx"], "")

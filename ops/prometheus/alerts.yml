@@ -169,6 +169,8 @@ groups:
       - alert: SpoolOldMail
         expr: |
           mxfleet_spool_oldest_message_age_seconds > 4 * 86400
+            and on (cluster)
+          (mxfleet_customer_server_problem_seconds > 86400 or mxfleet_destinations_dead > 0)
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -206,7 +208,7 @@ groups:
             or
           (
             sum by (cluster) (min_over_time(mxfleet_spool_messages{state="queued"}[15m])) > 0
-              and sum by (cluster) (increase(mxfleet_delivery_attempts_total{outcome="delivered"}[45m])) == 0
+              and sum by (cluster) (increase(mxfleet_delivery_attempts_total{outcome=~"delivered|failed", reason=~"none|unknown_user|other_permanent"}[45m])) == 0
               and sum by (cluster) (increase(mxfleet_message_size_bytes_count[45m])) > 10
           )
         for: 2m
@@ -226,8 +228,8 @@ groups:
         annotations:
           summary: "Accepted mail for {{ $value }} destinations of fleet {{ $labels.cluster }} is not being delivered"
           description: >-
-            The customers' servers answer, but no mail has been delivered to them for 15 minutes. So
-            the cause is probably in this fleet.
+            Their mail has been due for 15 minutes without an attempt, although no server is known to
+            be down. Connections hang, or the cause is in this fleet.
           runbook_url: https://docs.example/mxfleet/runbooks/DestinationsStalled.md
       - alert: CustomerServerFailing
         expr: |
@@ -243,23 +245,16 @@ groups:
           runbook_url: https://docs.example/mxfleet/runbooks/CustomerServerFailing.md
       - alert: DeliveriesFailing
         expr: |
-          (
-            cluster:mxfleet_delivery_failures:ratio5m > 0.2
-              and sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome=~"delivered|failed"}[5m])) > 0.05
-          )
-            or
-          (
-            sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome="failed", reason!="unknown_user"}[15m]))
-              > 5 * sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome="failed", reason!="unknown_user"}[1d])) + 0.1
-              and sum by (cluster) (mxfleet_delivery_attempts_total{outcome="failed", reason!="unknown_user"} offset 1d) >= 0
-          )
+          sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome="failed", reason!~"unknown_user|other_permanent"}[15m]))
+            > 5 * sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome="failed", reason!~"unknown_user|other_permanent"}[1d])) + 0.1
+            and sum by (cluster) (mxfleet_delivery_attempts_total{outcome="failed"} offset 1d) >= 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "Unusually many deliveries of fleet {{ $labels.cluster }} fail permanently"
           description: >-
-            More than a fifth fail, or five times as many as in the last day. Unknown recipients are
-            not included. Customers' servers reject the content, or mail expires.
+            Five times as much mail expires or has no route as in the last day. Mail that customers'
+            servers reject is not included, because most of it is junk.
           runbook_url: https://docs.example/mxfleet/runbooks/DeliveriesFailing.md
       - alert: DeliveryUnconfirmed
         expr: |

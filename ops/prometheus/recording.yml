@@ -5,10 +5,6 @@ groups:
       - record: cluster:mxfleet_delivery_attempts:rate5m
         expr: sum by (cluster, outcome) (rate(mxfleet_delivery_attempts_total[5m]))
       # Permanent failures without unknown recipients, which are normal.
-      - record: cluster:mxfleet_delivery_failures:ratio5m
-        expr: |
-          sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome="failed", reason!="unknown_user"}[5m]))
-            / sum by (cluster) (rate(mxfleet_delivery_attempts_total{outcome=~"delivered|failed", reason!="unknown_user"}[5m]))
       - record: cluster:mxfleet_policy_decisions:rate5m
         expr: sum by (cluster, check, decision) (rate(mxfleet_policy_decisions_total[5m]))
       - record: cluster:mxfleet_spool_messages:sum

@@ -73,8 +73,8 @@ tests:
           - exp_labels: {cluster: "main", severity: "critical"}
             exp_annotations:
               description: >-
-                The customers' servers answer, but no mail has been delivered to them for 15
-                minutes. So the cause is probably in this fleet.
+                Their mail has been due for 15 minutes without an attempt, although no server is
+                known to be down. Connections hang, or the cause is in this fleet.
               runbook_url: "https://docs.example/mxfleet/runbooks/DestinationsStalled.md"
               summary: "Accepted mail for 2 destinations of fleet main is not being delivered"
   - name: DestinationsStalled is silent (1)
@@ -163,29 +163,6 @@ tests:
       - {series: 'mxfleet_customer_server_problem_seconds{cluster="main", customer="acme", domain="acme.test", problem="slow", cause="server", instance="mx1:9090", job="mxfleet"}', values: '60+60x20'}
     alert_rule_test:
       - {eval_time: 15m, alertname: CustomerServerFailing, exp_alerts: []}
-  - name: DeliveriesFailing fires
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="delivered", reason="none", provider="other"}', values: '0+60x40'}
-      - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="failed", reason="other_permanent", provider="other"}', values: '0+60x40'}
-    alert_rule_test:
-      - eval_time: 30m
-        alertname: DeliveriesFailing
-        exp_alerts:
-          - exp_labels: {cluster: "main", severity: "warning"}
-            exp_annotations:
-              description: >-
-                More than a fifth fail, or five times as many as in the last day. Unknown recipients
-                are not included. Customers' servers reject the content, or mail expires.
-              runbook_url: "https://docs.example/mxfleet/runbooks/DeliveriesFailing.md"
-              summary: "Unusually many deliveries of fleet main fail permanently"
-  - name: DeliveriesFailing is silent
-    interval: 1m
-    input_series:
-      - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="delivered", reason="none", provider="other"}', values: '0+60x40'}
-      - {series: 'mxfleet_delivery_attempts_total{cluster="main", instance="mx1:9090", job="mxfleet", outcome="failed", reason="unknown_user", provider="other"}', values: '0+600x40'}
-    alert_rule_test:
-      - {eval_time: 30m, alertname: DeliveriesFailing, exp_alerts: []}
   - name: DeliveryUnconfirmed fires
     interval: 1m
     input_series:

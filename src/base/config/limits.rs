@@ -310,8 +310,7 @@ limits! {
     role_copy_bytes_max: usize = KIB * KIB, 0..;
 
     // Monitoring.
-    /// Mail of a destination has stalled if none of it left in this time although the server
-    /// responds.
+    /// Mail of a destination has stalled if it has been due for this time without an attempt.
     stalled_after: Duration = 15 * MINUTE, MILLISECOND..;
     /// The rejections of a domain are compared with its usual rate once per window.
     rejections_window: Duration = 5 * MINUTE, MILLISECOND..;

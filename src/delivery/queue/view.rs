@@ -98,7 +98,7 @@ pub struct DestinationView {
 #[serde(rename_all = "lowercase")]
 pub enum DestinationState {
     Ok,
-    /// The server answers, and yet nothing moves.
+    /// Mail is due, and yet none is attempted.
     Stalled,
     /// The server rejects this relay.
     Rejected,

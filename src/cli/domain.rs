@@ -168,7 +168,7 @@ fn server(domain: &DomainRow) -> String {
         let problem = match incident.problem {
             ProblemKind::Down => "down",
             ProblemKind::RejectsRelay => "rejects us",
-            ProblemKind::RejectsRecipients => "rejects all recipients",
+            ProblemKind::RejectsRecipients => "rejects valid recipients",
             ProblemKind::Forbidden => "address not allowed",
             ProblemKind::Loop => "mail loop",
             ProblemKind::Slow => "slow",

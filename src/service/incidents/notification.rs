@@ -55,7 +55,7 @@ pub fn words(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Down => "the server cannot be reached",
         ProblemKind::RejectsRelay => "the server rejects mail from us",
-        ProblemKind::RejectsRecipients => "the server rejects all recipients",
+        ProblemKind::RejectsRecipients => "the server rejects valid recipients",
         ProblemKind::Slow => "the server is very slow",
         ProblemKind::Incompatible => "the server lacks a required feature",
         ProblemKind::Forbidden => "the server has no address that we can use",

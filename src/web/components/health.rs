@@ -37,7 +37,7 @@ impl Health {
         match self {
             Self::Failing(ProblemKind::Down) => "server down",
             Self::Failing(ProblemKind::RejectsRelay) => "server rejects us",
-            Self::Failing(ProblemKind::RejectsRecipients) => "server rejects all recipients",
+            Self::Failing(ProblemKind::RejectsRecipients) => "server rejects valid recipients",
             Self::Failing(ProblemKind::Slow) => "server slow",
             Self::Failing(ProblemKind::Forbidden) => "address not allowed",
             Self::Failing(ProblemKind::Loop) => "mail loop",

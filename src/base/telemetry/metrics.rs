@@ -147,7 +147,7 @@ declare! {
         "Destinations limited to one connection because the last attempt failed";
     destinations_dead: gauge(), "Destinations whose servers have not answered several attempts";
     destinations_stalled: gauge(),
-        "Destinations whose server answers while none of their mail is delivered";
+        "Destinations whose due mail is not attempted although no server is down";
     log_lines_dropped_total: counter(), "Lines missing from the delivery log or the node's log";
     customer_server_problem_seconds: gauges(&["customer", "domain", "problem", "cause"]),
         "How long a customer's server has had an incident, by problem (down, rejects_relay, \

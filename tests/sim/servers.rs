@@ -148,6 +148,10 @@ impl Session {
                     (sender, recipients) = (None, Vec::new());
                     self.reply(Stage::Ehlo, "250-mail.test\r\n250 PIPELINING", || ()).await?
                 }
+                // The control envelope has no text, and so no number.
+                ("MAIL", None) if address.starts_with("postmaster@") => {
+                    self.reply(Stage::Mail, "250 2.1.0 Ok", || sender = Some(usize::MAX)).await?
+                }
                 ("MAIL", None) => {
                     let accept = || sender = Some(oracle::number_of(&address));
                     self.reply(Stage::Mail, "250 2.1.0 Ok", accept).await?

@@ -13,6 +13,7 @@ use mxfleet_base::system::clock::micros;
 use mxfleet_base::telemetry::delivery_log::Delays;
 use mxfleet_spool::{EntryId, Outcome, Queued};
 
+use crate::health::Standing;
 use crate::verdict::{Control, FailureContext, Scope, Verdict, judge};
 
 pub use form::Form;
@@ -35,6 +36,9 @@ pub struct Attempt {
     pub offers_dsn: bool,
     /// The server is the smarthost.
     pub is_smarthost: bool,
+    /// What was known about the server before it was asked. A delivery on another connection
+    /// meanwhile may follow a repair that came too late for this attempt.
+    pub(crate) standing: Standing,
     /// What the server did with the control envelope.
     pub control: Option<Control>,
     /// How long each step took.
@@ -52,6 +56,7 @@ impl Attempt {
             domain: None,
             offers_dsn: false,
             is_smarthost: false,
+            standing: Standing::default(),
             control: None,
             delays,
         }

@@ -71,12 +71,17 @@ struct DomainHistory {
 }
 
 impl ServerHealth {
-    /// What the earlier replies of a domain's server mean for a rejection of this sender.
-    pub(crate) fn standing(&self, domain: &str, sender: Option<&Address>) -> Standing {
+    /// What the earlier replies of a domain's server mean for a rejection of this sender, on a
+    /// connection that was opened at this time.
+    pub(crate) fn standing(
+        &self,
+        domain: &str,
+        sender: Option<&Address>,
+        connected_at: UnixTime,
+    ) -> Standing {
         self.domains.lock().get(domain).map_or_else(Standing::default, |row| Standing {
             watched_since: Some(row.first_at),
-            accepted_at: row.relay.accepted_at,
-            is_suspect: row.relay.is_suspect(sender),
+            ..row.relay.standing(sender, connected_at)
         })
     }
 

@@ -46,6 +46,9 @@ pub struct Observation<'a> {
     pub verdict: &'a Verdict,
     /// What it did with the control envelope.
     pub control: Option<Control>,
+    /// This is a retry, and the fleet is the only MX. So other mail should have been delivered
+    /// meanwhile, while a backup MX may get nothing but junk.
+    pub is_overdue: bool,
     /// Age of the message.
     pub age: Duration,
     /// Size of the message.
@@ -223,6 +226,7 @@ mod tests {
             is_valid: true,
             verdict,
             control: None,
+            is_overdue: false,
             age: Duration::ZERO,
             bytes: 1000,
             took: Duration::from_millis(80),

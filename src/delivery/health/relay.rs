@@ -35,7 +35,9 @@ pub(crate) struct Standing {
 /// What a server has accepted, and what it has rejected since.
 #[derive(Debug, Default)]
 pub(super) struct RelayHistory {
-    pub(super) accepted_at: UnixTime,
+    accepted_at: UnixTime,
+    /// When it last accepted a message after it had seemed to reject everybody.
+    repaired_at: UnixTime,
     /// Hashes of the senders whose mail it has accepted, the newest last.
     correspondents: VecDeque<u32>,
     rejections: Option<Rejections>,
@@ -80,6 +82,9 @@ impl RelayHistory {
     }
 
     fn record_delivery(&mut self, sender: Option<&Address>, now: UnixTime) {
+        if self.rejects_everybody() {
+            self.repaired_at = now;
+        }
         (self.accepted_at, self.rejections) = (now, None);
         if let Some(sender) = sender.map(hash) {
             self.correspondents.retain(|known| *known != sender);
@@ -100,7 +105,10 @@ impl RelayHistory {
                 Some(Control::Refused) => Some(Evidence::Proof),
                 _ if is_known && is_named && why.stage >= Stage::Data => Some(Evidence::Proof),
                 _ if is_known || (seen.is_reputable && is_named) => Some(Evidence::Strong),
-                _ => seen.is_reputable.then_some(Evidence::Weak),
+                _ if !seen.is_reputable => None,
+                // The server of a new domain, or after a restart, has no correspondents to reject.
+                _ if self.correspondents.is_empty() && seen.is_overdue => Some(Evidence::Strong),
+                _ => Some(Evidence::Weak),
             },
             Scope::Recipient
             | Scope::Message
@@ -115,12 +123,21 @@ impl RelayHistory {
         sender.is_some_and(|sender| self.correspondents.contains(&hash(sender)))
     }
 
-    /// Whether a rejection of this sender suggests a fault of the server.
-    pub(super) fn is_suspect(&self, sender: Option<&Address>) -> bool {
-        let is_general = |all: &Rejections| {
+    /// What a rejection of this sender would mean, on a connection that was opened at this time.
+    pub(super) fn standing(&self, sender: Option<&Address>, connected_at: UnixTime) -> Standing {
+        // Servers keep their old configuration for sessions that have begun.
+        let is_outdated = connected_at < self.repaired_at;
+        Standing {
+            watched_since: None,
+            accepted_at: if is_outdated { UnixTime::EPOCH } else { self.accepted_at },
+            is_suspect: is_outdated || self.has_accepted(sender) || self.rejects_everybody(),
+        }
+    }
+
+    fn rejects_everybody(&self) -> bool {
+        self.rejections.as_ref().is_some_and(|all| {
             all.evidence == Evidence::Proof || all.senders.count() >= REJECTED_MIN
-        };
-        self.has_accepted(sender) || self.rejections.as_ref().is_some_and(is_general)
+        })
     }
 
     /// The incident, if the server turns this relay away.

@@ -151,25 +151,20 @@ impl Engine {
                 return self.skip(permit, job, &LoadError::NoPermit, sent);
             }
             panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
-            let (now, later) = progress.recipients(server.server);
-            let (now, later, form) = (now.to_vec(), later.to_vec(), progress.form());
-            let (paths, connection, before) =
-                (&*self.parts.return_paths, &mut server.connection, *form);
-            let view = self.parts.cluster.view();
-            let how = (&mut *form, view.settings().get(settings::recipient::DELIMITER));
-            let responses =
-                attempt::send(connection, paths, job.ticket.id, &message, &now, how).await;
-            drop(view);
+            let (before, standing) =
+                (*progress.form(), self.standing(permit.destination(), server, &message));
+            let (responses, later) = self.transact(server, &job, &message, &mut progress).await;
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
                 // A server that hangs up after it has refused one form has not failed.
-                server.sent += u32::from(*form != before);
+                server.sent += u32::from(*progress.form() != before);
                 self.update(|state, now| state.release_ahead(permit, now));
                 servers.reopen(&mut tried).await;
                 continue;
             }
             server.sent += 1;
             let sees_client = server.connection.is_introduced();
-            let mut attempt = self.attempt_at(permit, server, &job, &message);
+            let mut attempt =
+                Attempt { standing, ..self.attempt_at(permit, server, &job, &message) };
             attempt.control = self.control(server, &attempt, &responses).await;
             let has_other = |one| servers.has_unasked(&tried) || progress.is_deferred(one);
             let mut judged = self.judge(&attempt, responses, sees_client, has_other);
@@ -208,6 +203,24 @@ impl Engine {
         }
         job.message = Some(message);
         self.end_without_attempt(permit, job, tried).await
+    }
+
+    /// Send a message to its next recipients. Returns their responses, and the recipients that are
+    /// left for later transactions.
+    async fn transact(
+        &self,
+        server: &mut Open,
+        job: &Job,
+        message: &LoadedMessage,
+        progress: &mut Progress,
+    ) -> (Vec<(u32, Response)>, Vec<u32>) {
+        let (now, later) = progress.recipients(server.server);
+        let (now, later) = (now.to_vec(), later.to_vec());
+        let delimiters =
+            self.parts.cluster.view().settings().get(settings::recipient::DELIMITER).to_owned();
+        let (paths, how) = (&*self.parts.return_paths, (progress.form(), &*delimiters));
+        let id = job.ticket.id;
+        (attempt::send(&mut server.connection, paths, id, message, &now, how).await, later)
     }
 
     /// Whether a message lets other mail go first before it gets another connection, or sends its

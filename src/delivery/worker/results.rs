@@ -17,6 +17,7 @@ use mxfleet_spool::{EntryId, Queued, StatusUpdate};
 
 use super::Engine;
 use super::state::{Job, Next, QueueState};
+use super::verdicts::{is_blocked, is_junk};
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry};
 use crate::verdict::{Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
@@ -310,13 +311,14 @@ impl Engine {
         let view = self.parts.cluster.view();
         let min = view.settings().get(settings::queue::RETRY_MIN);
         let max = view.settings().get(settings::queue::RETRY_MAX);
-        let mut scopes = results.iter().filter_map(|result| result.verdict.scope());
+        let mut scopes = results.iter().filter_map(|result| result.verdict.scope()).peekable();
+        let is_all_junk = scopes.peek().is_some() && scopes.all(|scope| is_junk(attempt, scope));
         // Probable junk is offered again after the next delivery, or after the longest pause.
-        let least = if scopes.all(|scope| self.is_junk(attempt, scope)) { max } else { min };
+        let least = if is_all_junk && !self.rejects_everybody(attempt) { max } else { min };
         let pause = retry::pause(attempts, least, max, attempt.id.micros() ^ u64::from(attempts));
         let (deferred_by, pause) = if results.iter().any(RecipientResult::is_unconfirmed) {
             (DeferredBy::Unconfirmed, unconfirmed_pause(&attempt.message, results, pause))
-        } else if results.iter().any(|result| self.is_blocked(attempt, result)) {
+        } else if results.iter().any(|result| is_blocked(attempt, result)) {
             (DeferredBy::Server, self.probe_pause(attempt).map_or(pause, |early| early.min(pause)))
         } else {
             (DeferredBy::Message, pause)

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Failure, Response};
-use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{State, UnixTime, domain_of};
+use mxfleet_base::smtp::{Destination, Failure, Response};
+use mxfleet_base::system::clock::{self, wall_time};
+use mxfleet_cluster::{Route, State, UnixTime, domain_of};
 use mxfleet_spool::Queued;
 
 use super::Engine;
-use crate::attempt::{Attempt, AttemptResults, RecipientResult};
+use super::servers::Open;
+use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::health::{Observation, Standing};
 use crate::verdict::{Control, FailureContext, Later, Reason, Scope, Verdict, revise};
 
@@ -24,7 +25,7 @@ impl Engine {
         has_other_server: impl Fn(u32) -> bool,
     ) -> AttemptResults {
         let (message, domain) = (&attempt.message, attempt.domain.as_deref());
-        let Standing { watched_since, accepted_at, is_suspect } = self.standing(attempt);
+        let Standing { watched_since, accepted_at, is_suspect } = attempt.standing;
         let is_accepted = |(to, response): &(u32, Response)| {
             let to = message.envelope.recipients.get(*to as usize);
             matches!(response, Response::Accepted { .. })
@@ -52,31 +53,22 @@ impl Engine {
         })
     }
 
-    fn standing(&self, attempt: &Attempt) -> Standing {
-        let sender = attempt.message.envelope.mail_from.as_ref();
-        let of = |domain| self.health().standing(domain, sender);
-        attempt.domain.as_deref().map(of).unwrap_or_default()
+    /// What the earlier replies of a server would mean for its rejection of a message.
+    pub(super) fn standing(
+        &self,
+        to: &Destination,
+        server: &Open,
+        message: &LoadedMessage,
+    ) -> Standing {
+        let (sender, age) = (message.envelope.mail_from.as_ref(), clock::now() - server.since);
+        let of = |domain| self.health().standing(domain, sender, wall_time() - age);
+        to.relayed_domain().map(of).unwrap_or_default()
     }
 
-    /// Whether a deferral is a rejection of a message for which nothing speaks.
-    pub(super) fn is_junk(&self, attempt: &Attempt, scope: Scope) -> bool {
-        let is_credible = || {
-            attempt.control == Some(Control::Refused)
-                || attempt.message.envelope.is_reputable()
-                || self.standing(attempt).is_suspect
-        };
-        scope == Scope::Unclear || (scope == Scope::Relay && !is_credible())
-    }
-
-    /// Whether a recipient waits for the server to accept other mail. If it has been rejected again
-    /// after such a delivery, the next one will not help it, either.
-    pub(super) fn is_blocked(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
-        let Verdict::Retry { scope: Scope::Relay | Scope::Unclear, failure } = &result.verdict
-        else {
-            return false;
-        };
-        let before = refused_before(attempt, result.recipient, failure);
-        attempt.domain.is_some() && before.is_none_or(|at| self.standing(attempt).accepted_at <= at)
+    /// Whether the server seems to reject everybody by now. Attempts that ran in parallel count.
+    pub(super) fn rejects_everybody(&self, attempt: &Attempt) -> bool {
+        let of = |domain| self.health().standing(domain, None, wall_time()).is_suspect;
+        attempt.domain.as_deref().is_some_and(of)
     }
 
     /// Whether [`Engine::report`] must run before a result is recorded.
@@ -119,11 +111,16 @@ impl Engine {
         let now = wall_time();
         let is_unknown =
             matches!(result.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
+        let is_backup = || {
+            let view = self.parts.cluster.view();
+            view.domains().get(domain).is_some_and(|row| row.route == Route::Mx)
+        };
         let seen = Observation {
             sender: message.envelope.mail_from.as_ref(),
             is_reputable: message.envelope.is_reputable(),
             recipient: &recipient.address,
             control: *control,
+            is_overdue: message.attempts(result.recipient) > 0 && !is_backup(),
             is_valid: !is_unknown || is_valid(&self.parts.cluster.view(), &recipient.key(), now),
             verdict: &result.verdict,
             age: Duration::from_micros(delays.total_us()),
@@ -135,6 +132,24 @@ impl Engine {
             self.health().observe_unknown(domain, &result.verdict, now);
         }
     }
+}
+
+/// Whether a deferral is a rejection of a message for which nothing speaks.
+pub(super) fn is_junk(attempt: &Attempt, scope: Scope) -> bool {
+    let is_credible = attempt.control == Some(Control::Refused)
+        || attempt.standing.is_suspect
+        || attempt.message.envelope.is_reputable();
+    scope == Scope::Unclear || (scope == Scope::Relay && !is_credible)
+}
+
+/// Whether a recipient waits for the server to accept other mail. If it has been rejected again after
+/// such a delivery, the next one will not help it, either.
+pub(super) fn is_blocked(attempt: &Attempt, result: &RecipientResult) -> bool {
+    let Verdict::Retry { scope: Scope::Relay | Scope::Unclear, failure } = &result.verdict else {
+        return false;
+    };
+    let before = refused_before(attempt, result.recipient, failure);
+    attempt.domain.is_some() && before.is_none_or(|at| attempt.standing.accepted_at <= at)
 }
 
 /// The time of the last attempt for a recipient, if it has failed at the same stage in the same way.

@@ -7,6 +7,7 @@
 //! | Command | Meaning |
 //! | --- | --- |
 //! | `domain NAME SERVER,... [tls] [xclient]` | Add a domain, which may require TLS or XCLIENT |
+//! | `known ADDRESS` | The fleet learns that this mailbox has received mail |
 //! | `set NAME VALUE` | Change a setting |
 //! | `send [from=NAME] [spf=RESULT] [dmarc=fail] [utf8] RECIPIENT...` | Accept a message from `NAME@x.test`, which passes SPF by default |
 //! | `SERVER STAGE [WORD]: ACTION` | What a server does from now on: see `server.rs` |
@@ -14,16 +15,18 @@
 //! | `wait DURATION` | Let time pass |
 //! | `restart` | Stop the node and start it again |
 
+mod days;
 mod output;
 mod server;
 
 use std::sync::mpsc;
 
-use mxfleet_base::smtp::Authentication;
 use mxfleet_base::smtp::authentication::{Checked, Dmarc, DmarcPolicy, Finding};
+use mxfleet_base::smtp::{Authentication, Notify};
 use mxfleet_base::system::{clock, simulated};
-use mxfleet_cluster::DomainOptions;
 use mxfleet_cluster::duration::parse_duration;
+use mxfleet_cluster::{DomainOptions, RecipientObservation};
+use mxfleet_delivery::queue::DestinationView;
 use mxfleet_delivery::schedule;
 
 use self::output::Output;
@@ -50,22 +53,32 @@ impl Scenario {
         Self { world, servers, activity, output: Output::new() }
     }
 
-    async fn run(mut self, line: &str) -> Self {
+    async fn run(&mut self, line: &str) {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["domain", name, servers, ref options @ ..] => self.add(name, servers, options).await,
+            ["known", address] => self.learn(address).await,
             ["set", name, value] => self.world.set(name, value).await,
             ["send", ref words @ ..] => self.send(words).await,
             ["wait", time] => self.wait(parse_duration(time).unwrap()).await,
-            ["restart"] => {
-                let limits = self.world.deliveries.limits().clone();
-                self.world = self.world.restart(limits).await;
-                self.output.begin_new_log();
-            }
             [name, ..] => self.servers.get_mut(name).unwrap().change(&line[name.len() + 1..]),
             [] => {}
         }
         self.settle().await;
+    }
+
+    async fn restart(mut self) -> Self {
+        let limits = self.world.deliveries.limits().clone();
+        self.world = self.world.restart(limits).await;
+        self.output.begin_new_log();
+        self.settle().await;
         self
+    }
+
+    async fn learn(&self, address: &str) {
+        let (address, at) = (address.to_owned(), wall_time());
+        let observations = vec![RecipientObservation::Accepted { address, at }];
+        let change = self.world.cluster.change("test", at, Command::Observations { observations });
+        change.await.unwrap().unwrap();
     }
 
     async fn add(&mut self, name: &str, servers: &str, options: &[&str]) {
@@ -95,6 +108,8 @@ impl Scenario {
         let sender = format!("{from}{}@x.test", if smtputf8 { "\u{fc}" } else { "" });
         let mut envelope = Envelope { smtputf8, ..envelope(&to) };
         envelope.mail_from = Some(Address::parse(&sender, true).unwrap());
+        // Bounces would fill the output.
+        envelope.recipients.iter_mut().for_each(|to| to.notify = Some(Notify::NEVER));
         envelope.origin.ip = Some([192, 0, 2, 1].into());
         let spf = options.iter().find_map(|word| word.strip_prefix("spf=")).unwrap_or("pass");
         let (result, policy) = (Finding::Fail, Some(DmarcPolicy::Reject));
@@ -151,24 +166,29 @@ impl Scenario {
     }
 }
 
-/// The text of a scenario with new output.
-fn play(text: &str) -> String {
+fn in_simulated_time<T>(work: impl Future<Output = T>) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().start_paused(true).build().unwrap().block_on(async {
         // While a blocking task runs, tokio does not advance its clock by itself.
         let (_running, ended) = mpsc::channel::<()>();
         tokio::task::spawn_blocking(move || ended.recv());
         simulated::start();
-        let (mut scenario, mut played) = (Scenario::new().await, String::new());
-        for line in text.lines().filter(|line| !line.starts_with(' ')) {
-            played.extend([line, "\n"]);
-            if !line.is_empty() && !line.starts_with('#') {
-                scenario = scenario.run(line).await;
-                played.push_str(&scenario.output.take());
-            }
-        }
-        played
+        work.await
     })
+}
+
+/// The text of a scenario with new output.
+async fn play(text: &str) -> String {
+    let (mut scenario, mut played) = (Scenario::new().await, String::new());
+    for line in text.lines().filter(|line| !line.starts_with(' ')) {
+        match line {
+            "restart" => scenario = scenario.restart().await,
+            _ if line.is_empty() || line.starts_with('#') => {}
+            _ => scenario.run(line).await,
+        }
+        played.extend([line, "\n", &scenario.output.take()]);
+    }
+    played
 }
 
 #[test]
@@ -179,7 +199,7 @@ fn delivery_follows_the_scenarios() {
     let mut differences = String::new();
     for path in paths {
         let recorded = std::fs::read_to_string(&path).unwrap();
-        let played = play(&recorded);
+        let played = in_simulated_time(play(&recorded));
         if std::env::var_os("GOLDEN").is_some() {
             std::fs::write(path, played).unwrap();
         } else if played != recorded {

@@ -1,9 +1,9 @@
 //! A server of a scenario. It accepts everything, except by rules such as `rcpt joe: 450 busy`.
 //!
 //! A rule has a stage (`banner`, `helo`, `mail`, `rcpt`, `data`, `final-dot`), and may have a word
-//! that the command or the text must contain. The word `tls` matches encrypted sessions, and
-//! `XCLIENT` the banner after that command. The action is a reply, `close` or `silence`. The newest
-//! rule that matches applies.
+//! that the command or the text must contain. The word `tls` matches encrypted sessions,
+//! `XCLIENT` the banner after that command, and `from=NAME` a sender that begins so. The action is
+//! a reply, `close` or `silence`. The newest rule that matches applies.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -98,6 +98,8 @@ struct Session {
     shared: Arc<Shared>,
     stream: BufReader<Box<dyn Stream>>,
     is_encrypted: bool,
+    /// The last MAIL command.
+    mail: String,
 }
 
 impl Session {
@@ -105,7 +107,7 @@ impl Session {
     async fn run(shared: Arc<Shared>, stream: TcpStream) -> Option<()> {
         stream.set_nodelay(true).unwrap();
         let stream = BufReader::new(Box::new(stream) as Box<dyn Stream>);
-        let mut session = Self { shared, stream, is_encrypted: false };
+        let mut session = Self { shared, stream, is_encrypted: false, mail: String::new() };
         session.reply(Stage::Banner, "", "220 here").await?;
         let mut accepted = Vec::new();
         loop {
@@ -116,6 +118,7 @@ impl Session {
                 "XCLI" => _ = session.reply(Stage::Banner, "XCLIENT", "220 here").await?,
                 "MAIL" => {
                     accepted.clear();
+                    session.mail.clone_from(&line);
                     session.reply(Stage::Mail, &line, "250 2.1.0 ok").await?;
                 }
                 "RCPT" if session.reply(Stage::Rcpt, &line, "250 2.1.5 ok").await? => {
@@ -139,7 +142,7 @@ impl Session {
         self.write("220 2.0.0 go on").await?;
         let stream = self_signed("server.test").accept(self.stream.into_inner()).await.ok()?;
         let stream = BufReader::new(Box::new(stream) as Box<dyn Stream>);
-        Some(Self { shared: self.shared, stream, is_encrypted: true })
+        Some(Self { shared: self.shared, stream, is_encrypted: true, mail: String::new() })
     }
 
     async fn receive(&mut self, recipients: &[String]) -> Option<()> {
@@ -160,7 +163,10 @@ impl Session {
 
     /// Follow the rules for `input`. Returns whether the reply was the `usual` one.
     async fn reply(&mut self, stage: Stage, input: &str, usual: &str) -> Option<bool> {
-        let applies = |word: &str| input.contains(word) || (word == "tls" && self.is_encrypted);
+        let applies = |word: &str| match word.strip_prefix("from=") {
+            Some(name) => self.mail.contains(&format!("<{name}")),
+            None => input.contains(word) || (word == "tls" && self.is_encrypted),
+        };
         let rules = self.shared.script.lock().rules.clone();
         let rule = rules.iter().rfind(|(at, word, _)| *at == stage && applies(word));
         match rule.map_or(usual, |(_, _, action)| action) {

@@ -5,7 +5,8 @@
 //! work, the window shrinks to those that work, and does not grow again for a minute.
 //!
 //! A few messages may hang for minutes where others would not. So the window also grows when all
-//! connections have been busy for a while and none had a result.
+//! connections have been busy for seconds and none had a result. New mail may try that during the
+//! minute, too, since the connections that are left may all be in a tarpit for junk.
 //!
 //! When nothing works, messages wait and one connection at a time probes the server, after pauses
 //! that double. New mail shortens the pause, since Postfix would try it at once. The first success
@@ -27,7 +28,10 @@ const DEAD_AFTER: u32 = 3;
 const GROWTH_PAUSE: Duration = Duration::from_mins(1);
 
 /// If no connection had a result for this time, the server gets another one.
-const RESULT_TIMEOUT: Duration = Duration::from_secs(10);
+const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// After this time without a result, further connections try the next server first.
+const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// If connections are not greeted for this time, further ones try the next server first.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,6 +55,8 @@ pub(super) struct ConcurrencyWindow {
     credit: u32,
     /// Before this time, the window does not exceed the threshold.
     growth_at: ScheduleTime,
+    /// When the server last refused a connection while others worked, unless mail has arrived since.
+    refused_at: Option<ScheduleTime>,
     /// The configured maximum, for the whole fleet.
     limit: Limit,
     /// The part of it that this host may use.
@@ -59,7 +65,9 @@ pub(super) struct ConcurrencyWindow {
     pub(super) connections: u32,
     /// From this time on, one more connection than the window allows may be started.
     extra_at: ScheduleTime,
-    /// That has happened since the last result.
+    /// The time of the last result.
+    answered_at: ScheduleTime,
+    /// An extra connection was started since then.
     is_stuck: bool,
     /// Since when connections wait for a greeting and none received it.
     ungreeted_since: Option<ScheduleTime>,
@@ -112,6 +120,8 @@ impl ConcurrencyWindow {
             share: u32::MAX,
             connections: 0,
             extra_at: ScheduleTime::EPOCH,
+            refused_at: None,
+            answered_at: ScheduleTime::EPOCH,
             is_stuck: false,
             ungreeted_since: None,
             failing: None,
@@ -185,7 +195,8 @@ impl ConcurrencyWindow {
     /// hang. If there are as many as the limit allows, it can only go to another server.
     pub(super) fn extra_at(&self) -> Option<ScheduleTime> {
         let is_possible = self.failing.is_none() && self.connections > 0;
-        is_possible.then(|| self.extra_at.max(self.growth_at))
+        let paused_until = self.refused_at.map(|_| self.growth_at);
+        is_possible.then(|| paused_until.map_or(self.extra_at, |at| at.max(self.extra_at)))
     }
 
     /// Whether connections seem to hang, so that another server is the better choice. Probes decide
@@ -193,9 +204,9 @@ impl ConcurrencyWindow {
     pub(super) fn hangs(&self, now: ScheduleTime) -> bool {
         let is_late = |since| now - since >= GREETING_TIMEOUT;
         let is_ungreeted = self.ungreeted_since.is_some_and(is_late);
-        let is_full = self.connections >= self.window() && now >= self.extra_at;
+        let is_full = self.is_stuck || self.connections >= self.window();
         let is_possible = self.connections > 0 && self.failing.is_none();
-        is_possible && (self.is_stuck || is_ungreeted || is_full)
+        is_possible && (is_ungreeted || (is_full && now - self.answered_at >= HANG_TIMEOUT))
     }
 
     /// Count a connection. While the server fails, it is the probe.
@@ -225,7 +236,7 @@ impl ConcurrencyWindow {
 
     /// A transaction or connection has ended with a result.
     pub(super) fn answered(&mut self, now: ScheduleTime) {
-        self.extra_at = now + RESULT_TIMEOUT;
+        (self.answered_at, self.extra_at) = (now, now + RESULT_TIMEOUT);
         self.is_stuck = false;
         self.ungreeted_since = None;
     }
@@ -269,7 +280,7 @@ impl ConcurrencyWindow {
             } else {
                 // Older connections work: it only refuses more of them.
                 self.threshold = self.window;
-                self.growth_at = now + GROWTH_PAUSE;
+                (self.growth_at, self.refused_at) = (now + GROWTH_PAUSE, Some(failing.last_at));
             }
         }
         self.grow(now);
@@ -322,6 +333,7 @@ impl ConcurrencyWindow {
 
     /// Mail has arrived at this time. If that was after the last failure, the pause is the shortest.
     pub(super) fn hasten(&mut self, arrived_at: ScheduleTime, bounds: &WindowBounds) {
+        self.refused_at.take_if(|at| *at < arrived_at);
         if let Some(failing) = self.failing.as_mut().filter(|it| it.last_at < arrived_at) {
             failing.probe_at = failing.probe_at.min(failing.last_at + bounds.probe_pause_min);
         }

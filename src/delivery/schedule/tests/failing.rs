@@ -97,7 +97,7 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
     for (permit, ticket) in busy {
         world.unreachable(permit, ticket);
     }
-    world.now = world.schedule.next_wake().unwrap();
+    world.advance(Duration::from_secs(10));
     let mut busy = vec![world.open_one()];
     let mut sizes = Vec::new();
     for _ in 0..6 {

@@ -61,10 +61,17 @@ fn mail_goes_to_the_next_server_if_all_transactions_hang() {
         assert_eq!(chosen, Some(0));
         world.schedule.record_greeting(permit);
     }
+    // The first server may only be slow, so it gets the first extra connections.
+    for _ in 0..3 {
+        world.now = world.schedule.next_wake().unwrap();
+        let (permit, _ticket) = world.open_one();
+        assert_eq!(world.schedule.enter(&permit, &[server(1), server(2)], all, world.now), Some(0));
+        world.schedule.record_greeting(&permit);
+    }
     world.now = world.schedule.next_wake().unwrap();
     let (permit, ticket) = world.open_one();
     let chosen = world.schedule.enter(&permit, &[server(1), server(2)], all, world.now);
-    assert_eq!((chosen, world.drain(permit, ticket).len()), (Some(1), 45));
+    assert_eq!((chosen, world.drain(permit, ticket).len()), (Some(1), 42));
     assert_eq!(world.send_to_one_of_two().0, Some(1));
 }
 
@@ -104,7 +111,7 @@ fn hanging_transactions_of_one_domain_do_not_stop_another_on_the_same_server() {
     }
     let start = world.now;
     world.now = world.schedule.next_wake().unwrap();
-    assert_eq!((world.now - start).as_secs(), 10);
+    assert_eq!((world.now - start).as_secs(), 3);
     let (permit, ticket) = world.open_one();
     assert_eq!(permit.destination().domain(), "b.test");
     assert_eq!(world.schedule.enter(&permit, &[server(1)], all, world.now), Some(0));

@@ -41,6 +41,8 @@ pub(super) struct RelayHistory {
     /// Hashes of the senders whose mail it has accepted, the newest last.
     correspondents: VecDeque<u32>,
     rejections: Option<Rejections>,
+    /// When the probes since the last delivery began, and when the next one is due.
+    probes: Option<(UnixTime, UnixTime)>,
 }
 
 /// Rejections of mail that is probably no junk, since the last delivery.
@@ -48,8 +50,6 @@ pub(super) struct RelayHistory {
 struct Rejections {
     senders: Streak,
     evidence: Evidence,
-    /// When the message that probes the server is due.
-    probe_at: UnixTime,
 }
 
 /// How much a rejection shows about the server, the weakest first.
@@ -73,19 +73,17 @@ impl RelayHistory {
             Verdict::Fail { .. } => return,
         };
         let Some(found) = self.evidence(seen, scope, failure) else { return };
-        let (before, evidence, probe_at) = match self.rejections.take() {
-            Some(Rejections { senders, evidence, probe_at }) => (Some(senders), evidence, probe_at),
-            None => (None, found, now),
-        };
+        let (before, evidence) = self.rejections.take().map(|it| (it.senders, it.evidence)).unzip();
         let senders = Streak::extend(before, seen.sender.map_or("", Address::as_str), failure, now);
-        self.rejections = Some(Rejections { senders, evidence: evidence.max(found), probe_at });
+        self.rejections =
+            Some(Rejections { senders, evidence: evidence.map_or(found, |it| it.max(found)) });
     }
 
     fn record_delivery(&mut self, sender: Option<&Address>, now: UnixTime) {
         if self.rejects_everybody() {
             self.repaired_at = now;
         }
-        (self.accepted_at, self.rejections) = (now, None);
+        (self.accepted_at, self.rejections, self.probes) = (now, None, None);
         if let Some(sender) = sender.map(hash) {
             self.correspondents.retain(|known| *known != sender);
             if self.correspondents.len() == CORRESPONDENTS_MAX {
@@ -151,19 +149,17 @@ impl RelayHistory {
         is_certain.then(|| senders.problem(problem_kind(&senders.last)))
     }
 
-    /// During an incident, one rejected message at a time is retried early, so that a repair is
-    /// noticed. Returns its pause, which doubles between these bounds, unless another one has that
-    /// task.
+    /// While the server turns everybody away, one message at a time is retried early, so that a
+    /// repair is noticed. Returns its pause, unless another one has that task: half of the time so
+    /// far, within these bounds.
     pub(super) fn claim_probe(
         &mut self,
         (least, most): (Duration, Duration),
         now: UnixTime,
     ) -> Option<Duration> {
-        let since = self.problem()?.since;
-        let rejections = self.rejections.as_mut().filter(|all| all.probe_at <= now)?;
-        let pause = (now - since + least).min(most);
-        rejections.probe_at = now + pause;
-        Some(pause)
+        let (since, due) = self.probes.get_or_insert((now, now));
+        let pause = ((now - *since) / 2).max(least).min(most);
+        (*due <= now).then(|| *due = now + pause).map(|()| pause)
     }
 
     /// Forget the rejections if there was none since this time.

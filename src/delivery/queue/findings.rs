@@ -19,19 +19,26 @@ impl QueueManager {
         let frozen = state.blacklist().frozen(now).filter(|row| row.signs > 0);
         let frozen: BTreeSet<&str> = frozen.map(|row| row.domain).collect();
         let mut found = self.health().findings(&frozen, after, now);
-        add_problems(&mut found, self.problems(state, now), after, now);
+        add_problems(&mut found, self.problems(state, after, now), after, now);
         found
     }
 
-    /// The domains with queued mail whose servers reject this relay, or have failed several probes.
-    fn problems(&self, state: &State, wall_time: UnixTime) -> Vec<(String, ServerProblem)> {
+    /// The domains with queued mail whose servers reject this relay, or have failed several probes
+    /// over the time `after`. A server may be back long before its next probe.
+    fn problems(
+        &self,
+        state: &State,
+        after: Duration,
+        wall_time: UnixTime,
+    ) -> Vec<(String, ServerProblem)> {
         let (mut rejecting, now) = (self.health().rejecting(), clock::now());
         self.schedule(|schedule| {
             let queued = schedule::summary(schedule).filter(|row| row.messages > 0);
             let problems = queued.filter_map(|row| {
                 let domain = row.destination.row(state).and(row.destination.relayed_domain())?;
                 let problem = rejecting.remove(domain).or_else(|| {
-                    let failing = row.failing.filter(|failing| failing.dead)?;
+                    let failing =
+                        row.failing.filter(|it| it.dead && it.last_at - it.since >= after)?;
                     let since = wall_time - now.saturating_duration_since(failing.since);
                     let kind = problem_kind(&failing.failure);
                     Some(ServerProblem { kind, since, reply: failing.error })

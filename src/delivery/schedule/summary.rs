@@ -73,6 +73,8 @@ pub struct Census {
 pub struct FailingSummary {
     /// Since when.
     pub since: Instant,
+    /// When it failed last.
+    pub last_at: Instant,
     /// Several probes failed.
     pub dead: bool,
     /// When the next probe is due.
@@ -174,6 +176,7 @@ pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = Destinatio
             stuck_since: stuck_since.map(|ms| epoch.instant(ms)),
             failing: obstacle.map(|obstacle| FailingSummary {
                 since: epoch.instant(obstacle.failing.since),
+                last_at: epoch.instant(obstacle.failing.last_at),
                 dead: obstacle.failing.is_dead(),
                 next_probe: epoch.instant(obstacle.failing.probe_at),
                 failure: obstacle.failing.error.clone(),

@@ -20,7 +20,7 @@ use super::state::{Job, Next, QueueState};
 use super::verdicts::{is_blocked, is_junk};
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry};
-use crate::verdict::{Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
+use crate::verdict::{Control, Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
 
 /// Maximum length of a reply in the spool.
 const REPLY_BYTES_MAX: usize = 512;
@@ -327,10 +327,12 @@ impl Engine {
         Retry { deferred_by, attempts, due: clock::now() + pause, due_us }
     }
 
-    /// The pause of a rejected message, if it is the one that probes the server.
+    /// The pause of a refused message, if it is the one that probes the server.
     fn probe_pause(&self, attempt: &Attempt) -> Option<Duration> {
         let bounds = (self.parts.limits.probe_pause_min, self.parts.limits.probe_pause_max);
-        self.health().claim_probe(attempt.domain.as_deref()?, bounds, clock::wall_time())
+        let (health, domain) = (self.health(), attempt.domain.as_deref()?);
+        let is_general = attempt.control == Some(Control::Refused) || health.is_rejecting(domain);
+        is_general.then(|| health.claim_probe(domain, bounds, clock::wall_time()))?
     }
 
     /// Log and count a result.

@@ -145,11 +145,13 @@ pub(super) fn is_junk(attempt: &Attempt, scope: Scope) -> bool {
 /// Whether a recipient waits for the server to accept other mail. If it has been rejected again after
 /// such a delivery, the next one will not help it, either.
 pub(super) fn is_blocked(attempt: &Attempt, result: &RecipientResult) -> bool {
-    let Verdict::Retry { scope: Scope::Relay | Scope::Unclear, failure } = &result.verdict else {
-        return false;
-    };
+    let Verdict::Retry { scope, failure } = &result.verdict else { return false };
+    let may_be_server =
+        matches!(scope, Scope::Relay | Scope::Unclear) || attempt.control == Some(Control::Refused);
     let before = refused_before(attempt, result.recipient, failure);
-    attempt.domain.is_some() && before.is_none_or(|at| attempt.standing.accepted_at <= at)
+    may_be_server
+        && attempt.domain.is_some()
+        && before.is_none_or(|at| attempt.standing.accepted_at <= at)
 }
 
 /// The time of the last attempt for a recipient, if it has failed at the same stage in the same way.

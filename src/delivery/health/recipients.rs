@@ -82,6 +82,7 @@ impl RecipientHistory {
             (self.accepted_at, self.refused) = (Some(now), None);
             return self.record_duration(seen, now);
         };
+        self.refused.take_if(|(streak, _)| streak.is_ended_by(seen.verdict, seen.control));
         if let Some(kind) = refusal(seen, is_credible) {
             let before = self.refused.take().map(|(streak, _)| streak);
             self.refused =
@@ -144,6 +145,12 @@ fn refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
             seen.is_valid.then_some(ProblemKind::RejectsRecipients)
         }
         Verdict::Retry { scope: Scope::Client, .. } => None,
+        // A second connection for one message. The schedule sees whether the server stays down.
+        Verdict::Retry { failure, .. }
+            if failure.stage < Stage::Mail && failure.cause.is_broken() =>
+        {
+            None
+        }
         Verdict::Retry { failure, .. } => {
             suspicion(failure, seen.age).filter(|_| match seen.control {
                 Some(control) => control == Control::Refused,
@@ -293,6 +300,27 @@ mod tests {
         }
         let greylisted = all("450 4.2.0 Greylisted");
         assert_eq!(problems(&greylisted, GREYLISTING), [None; 3]);
+    }
+
+    #[test]
+    fn a_short_outage_is_over_although_only_junk_follows() {
+        let now = UnixTime::from_ms(1);
+        let has_problem = |steps: &[(Stage, Option<Control>)]| {
+            let mut health = RecipientHistory::default();
+            for &(stage, control) in steps {
+                let failure = Failure::broken(stage, Cause::Closed, "lost connection");
+                let verdict = judge(failure, &FailureContext::NONE);
+                for recipient in ["a", "b", "c"].map(address) {
+                    let seen = Observation { control, ..observation(&recipient, &verdict) };
+                    health.record(&seen, false, now);
+                }
+            }
+            health.problem(MINUTE, false, now + MINUTE).is_some()
+        };
+        let outage = (Stage::Rcpt, Some(Control::Refused));
+        assert!(has_problem(&[outage]));
+        assert!(!has_problem(&[outage, (Stage::Rcpt, Some(Control::Accepted))]));
+        assert!(!has_problem(&[(Stage::Banner, None)]));
     }
 
     #[test]

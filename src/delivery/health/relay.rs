@@ -65,6 +65,7 @@ enum Evidence {
 
 impl RelayHistory {
     pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) {
+        self.rejections.take_if(|all| all.senders.is_ended_by(seen.verdict, seen.control));
         let (scope, failure) = match seen.verdict {
             // Many servers exempt their postmaster from all checks.
             Verdict::Delivered { .. } if seen.recipient.is_postmaster() => return,

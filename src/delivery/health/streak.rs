@@ -1,7 +1,9 @@
 //! Failures in a row, and whom they concerned.
 
-use mxfleet_base::smtp::Failure;
+use mxfleet_base::smtp::{Failure, Stage};
 use mxfleet_cluster::{ProblemKind, ServerProblem, UnixTime};
+
+use crate::verdict::{Control, Verdict};
 
 /// No rule needs more different senders or recipients.
 const WITNESSES_MAX: usize = 5;
@@ -31,6 +33,18 @@ impl Streak {
             witnesses.push(witness.to_owned());
         }
         Self { since, last_at: now, last: failure.clone(), witnesses }
+    }
+
+    /// Whether the server has got beyond these failures, although it has accepted no message. A
+    /// backup MX may get nothing but junk for days.
+    pub(super) fn is_ended_by(&self, verdict: &Verdict, control: Option<Control>) -> bool {
+        match self.last.stage {
+            Stage::Queue | Stage::Connect | Stage::Banner | Stage::Helo | Stage::StartTls => {
+                verdict.failure().is_some_and(|failure| failure.stage >= Stage::Mail)
+            }
+            Stage::Mail | Stage::Rcpt => control == Some(Control::Accepted),
+            Stage::Data | Stage::FinalDot => false,
+        }
     }
 
     /// The number of different senders or recipients.

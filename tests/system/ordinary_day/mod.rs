@@ -63,6 +63,11 @@ fn good_mail_never_waits_and_working_servers_alarm_nobody() {
         println!("\n{} to {to} at {:?}: {what}", mail.id(), mail.at);
         println!("{:#?}\n{}", day.server_of(to), sites.history(mail));
     }
+    let is_named = |name: &&String| alarms.iter().any(|alarm| alarm.contains(&format!("\"{name}")));
+    for name in day.domains.iter().map(|domain| &domain.name).filter(is_named) {
+        let deferred = sites.fleet.nodes[0].admin(&["queue", "list", "--domain", name]);
+        println!("\n{name}: {:#?}\n{deferred}", day.server_of(&format!("@{name}")));
+    }
     assert!(compared > 100, "DAY_SEED={seed}: Postfix has delivered too little");
     assert!(
         faults.is_empty() && alarms.is_empty(),

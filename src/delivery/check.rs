@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Cause, Destination, Failure, Stage};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Finding, ServerProblem};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Client;
 use crate::health::problem_kind;
@@ -14,6 +14,8 @@ use crate::route::{RouteFailure, Router};
 
 /// Time for the connection, the greeting and EHLO. A delivery waits longer.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Further connections of a patient check.
+const RETRIES: u32 = 3;
 
 /// Connects to customers' servers.
 #[derive(Clone)]
@@ -25,6 +27,19 @@ pub struct ServerCheck {
 }
 
 impl ServerCheck {
+    /// Like [`ServerCheck::check`], but a server that fails at once is asked again for `patience`, at
+    /// most for as long as it may take to greet. So a restart is no finding.
+    pub async fn check_patiently(&self, destination: &Destination, patience: Duration) -> Finding {
+        let (began, patience) = (Instant::now(), patience.min(TIMEOUT));
+        loop {
+            let found = self.check(destination).await;
+            if began.elapsed() >= patience || !matches!(found, Finding::Fails(_)) {
+                return found;
+            }
+            sleep(patience / RETRIES).await;
+        }
+    }
+
     /// Whether a server of the domain greets this host.
     pub async fn check(&self, destination: &Destination) -> Finding {
         let since = wall_time();

@@ -89,10 +89,12 @@ impl IncidentReporter {
         for incident in unknown.iter().filter(|incident| !incident.working.is_empty()) {
             checks.forget_failure(&Destination::of(state, incident.domain), after);
         }
-        let unknown = unknown.into_iter().map(|incident| incident.domain.to_owned());
-        let silent = checks.silence.domains(&self.queue, after);
-        for domain in unknown.chain(silent) {
-            if let Some(found) = checks.result(&Destination::of(state, &domain), &self.check) {
+        let unknown = unknown.into_iter().map(|one| (one.domain.to_owned(), Duration::ZERO));
+        // Junk in a tarpit is silent, too. There, one failed connection shows nothing.
+        let silent = checks.silence.domains(&self.queue, after).into_iter().map(|it| (it, after));
+        for (domain, patience) in unknown.chain(silent) {
+            let destination = Destination::of(state, &domain);
+            if let Some(found) = checks.result(&destination, &self.check, patience) {
                 findings.insert(domain, found);
             }
         }
@@ -152,7 +154,12 @@ impl Checks {
     }
 
     /// The result for a domain. If there is none, it is checked now.
-    fn result(&mut self, domain: &Destination, check: &ServerCheck) -> Option<Finding> {
+    fn result(
+        &mut self,
+        domain: &Destination,
+        check: &ServerCheck,
+        patience: Duration,
+    ) -> Option<Finding> {
         if let Some((_, finding)) = self.results.get(domain) {
             return Some(finding.clone());
         }
@@ -161,7 +168,7 @@ impl Checks {
             self.waiting.push(domain.clone());
             let (check, domain) = (check.clone(), domain.clone());
             self.running.spawn(async move {
-                let finding = check.check(&domain).await;
+                let finding = check.check_patiently(&domain, patience).await;
                 (domain, finding)
             });
         }

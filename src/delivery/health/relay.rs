@@ -102,9 +102,10 @@ impl RelayHistory {
             Scope::Authentication => seen.is_reputable.then_some(Evidence::Proof),
             Scope::Relay | Scope::Unclear => match seen.control {
                 Some(Control::Refused) => Some(Evidence::Proof),
+                // Anybody can use the address of a correspondent.
+                _ if !seen.is_reputable => is_known.then_some(Evidence::Strong),
                 _ if is_known && is_named && why.stage >= Stage::Data => Some(Evidence::Proof),
-                _ if is_known || (seen.is_reputable && is_named) => Some(Evidence::Strong),
-                _ if !seen.is_reputable => None,
+                _ if is_known || is_named => Some(Evidence::Strong),
                 // The server of a new domain, or after a restart, has no correspondents to reject.
                 _ if self.correspondents.is_empty() && seen.is_overdue => Some(Evidence::Strong),
                 _ => Some(Evidence::Weak),

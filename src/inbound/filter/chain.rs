@@ -1,7 +1,7 @@
 //! Passes a complete message through the milters and Rspamd. Each sees the changes of those before.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Enhanced, Envelope, Recipient, Reply};
 use mxfleet_cluster::State;
@@ -17,7 +17,7 @@ use super::rspamd::About;
 use super::rules::{self, Accepted, Rules};
 use super::screening::{Milters, Screening};
 use super::text::{Pieces, Source, Text};
-use super::{Filters, Refusal, dmarc, has_domain, unreadable};
+use super::{Filters, Refusal, command_timeout, dmarc, has_domain, unreadable};
 
 /// How much longer milters can make a message.
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
@@ -39,7 +39,8 @@ struct Chain<'a> {
     filters: &'a Filters,
     view: &'a State,
     rules: Rules,
-    wait: Duration,
+    /// All filters share `filter.timeout`, so that the client gets a reply before it gives up.
+    deadline: Instant,
     id: &'a str,
     envelope: &'a mut Envelope,
     text: Text<'a>,
@@ -118,8 +119,8 @@ impl Filters {
         let (Some(bytes), Some(&(check, _))) = (bytes, readers.first()) else { return Ok(None) };
         let unreadable = |error| unreadable(id, check, &error);
         let text = Text::read(text, bytes).await.map_err(unreadable)?;
-        let wait = view.settings().get(settings::filter::TIMEOUT);
-        let mut chain = Chain { filters: self, view: &view, rules, wait, id, envelope, text };
+        let deadline = Instant::now() + view.settings().get(settings::filter::TIMEOUT);
+        let mut chain = Chain { filters: self, view: &view, rules, deadline, id, envelope, text };
         for (_, stage) in readers {
             match stage {
                 Stage::Milters(milters) => chain.ask_milters(*milters).await?,
@@ -133,6 +134,12 @@ impl Filters {
 }
 
 impl Chain<'_> {
+    /// The time for the next filter. Even the last one has as long as for a command, since a short
+    /// timeout would make it fail its health test.
+    fn wait(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(command_timeout(self.view))
+    }
+
     /// A milter may have found malware, so what it rejects is never accepted and marked.
     async fn ask_milters(&mut self, Milters { opening, sessions }: Milters) -> Result<(), Refusal> {
         // All milters have had the original envelope at RCPT, as in Postfix.
@@ -143,6 +150,7 @@ impl Chain<'_> {
             self.text.header.set_own(self.envelope.own_fields());
             let body = NewBody::new(Arc::clone(&self.filters.body_memory));
             let mut ending = Ending { changes: Changes::default(), body, body_bytes_max };
+            let wait = self.wait();
             let request = Request {
                 view: self.view,
                 opening: &opening,
@@ -151,7 +159,7 @@ impl Chain<'_> {
                 text: &mut self.text,
                 ending: &mut ending,
             };
-            match session.message(request, self.wait).await {
+            match session.message(request, wait).await {
                 Ok(Verdict::Accept) => {
                     self.text.header.apply(Reader::Milter, ending.changes.header);
                     edits.extend(ending.changes.envelope);
@@ -175,7 +183,8 @@ impl Chain<'_> {
     }
 
     async fn ask_rspamd(&mut self, url: &str) -> Result<(), Refusal> {
-        let Self { filters, view, rules, wait, id, .. } = *self;
+        let Self { filters, view, rules, id, .. } = *self;
+        let wait = self.wait();
         let client_name = match self.envelope.origin.ip {
             Some(client) => filters.client_name(client).await,
             None => None,

@@ -9,7 +9,10 @@ use super::Engine;
 use super::servers::Open;
 use crate::attempt::Attempt;
 use crate::health::suspicion;
-use crate::verdict::{Control, is_doubtful};
+use crate::verdict::{Control, is_doubtful, names_relay};
+
+/// Other mailboxes that must be refused, too. A single one may have been closed.
+const MAILBOXES: usize = 2;
 
 impl Engine {
     /// Ask a customer's server about the control envelope, if it has refused the envelope of a
@@ -33,25 +36,48 @@ impl Engine {
             Some((*recipient, response.failure().filter(|one| needs_control(one, attempt))?))
         })?;
         let refused = attempt.message.envelope.recipients.get(recipient as usize)?;
-        let mut to = self.control_recipient(refused)?;
-        server.connection.hop().alias_of.iter().for_each(|target| to.rewrite(target));
-        server.sent += 1;
-        // In a box: this future is large, and rarely needed.
-        let response = Box::pin(server.connection.verify_as_postmaster(&to.address)).await;
-        // Many servers exempt their postmaster from all checks.
-        let is_valid = |found: &Control| *found == Control::Refused || !to.address.is_postmaster();
-        Control::of(&response, failure).filter(is_valid)
+        let (is_known, mut others) = self.control_recipients(refused);
+        // If the recipient may well exist, it is asked first: the server may exempt the others.
+        let mut own = None;
+        if is_known || (names_relay(failure) && attempt.message.envelope.is_reputable()) {
+            own = ask(server, refused.clone(), failure).await;
+        }
+        if own == Some(Control::Accepted) || (is_known && others.is_empty()) {
+            return own;
+        }
+        // Below a wildcard, a stranger may have invented the domain.
+        if others.is_empty() && refused.wildcard.is_none() {
+            others.extend(refused.with_local_part("postmaster"));
+        }
+        let mut found = None;
+        for to in others {
+            found = ask(server, to, failure).await;
+            if found != Some(Control::Refused) {
+                // After a refusal of the recipient, that one is closed or this one is exempt.
+                return found.filter(|_| own != Some(Control::Refused));
+            }
+        }
+        found
     }
 
-    /// A mailbox in the same domain that has received mail, or else the postmaster. Below a
-    /// wildcard, a stranger may have invented the domain.
-    fn control_recipient(&self, refused: &Recipient) -> Option<Recipient> {
-        let view = self.parts.cluster.view();
-        let known = view.recipients().known_neighbor(&refused.key(), wall_time());
-        let postmaster =
-            || refused.with_local_part("postmaster").filter(|to| to.wildcard.is_none());
-        known.and_then(|local| refused.with_local_part(local)).or_else(postmaster)
+    /// Whether a recipient has received mail, and other mailboxes in its domain that have.
+    fn control_recipients(&self, refused: &Recipient) -> (bool, Vec<Recipient>) {
+        let (view, key, now) = (self.parts.cluster.view(), refused.key(), wall_time());
+        let neighbors = view.recipients().known_neighbors(&key, now);
+        let others = neighbors.iter().filter_map(|local| refused.with_local_part(local));
+        (view.recipients().is_known(&key, now), others.take(MAILBOXES).collect())
     }
+}
+
+/// Send one control envelope, and compare the response with the `failure` of a message.
+async fn ask(server: &mut Open, mut to: Recipient, failure: &Failure) -> Option<Control> {
+    server.connection.hop().alias_of.iter().for_each(|target| to.rewrite(target));
+    server.sent += 1;
+    // In a box: this future is large, and rarely needed.
+    let response = Box::pin(server.connection.verify_as_postmaster(&to.address)).await;
+    // Many servers exempt their postmaster from all checks.
+    let is_valid = |found: &Control| *found == Control::Refused || !to.address.is_postmaster();
+    Control::of(&response, failure).filter(is_valid)
 }
 
 /// After a timeout, the control envelope could take as long.

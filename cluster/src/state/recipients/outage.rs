@@ -30,17 +30,19 @@ impl<'a> RecipientsView<'a> {
         rows.map(|(recipient, _)| split(recipient).0)
     }
 
-    /// The local part of a mailbox in the same domain as `address` that has received mail lately.
-    /// Role addresses are left out, because servers exempt them from their checks.
-    pub fn known_neighbor(self, address: &str, now: UnixTime) -> Option<&'a str> {
-        let (domain, recipient) = key(self.state, address)?;
-        let (since, wanted) = (known_since(self.state, now), split(&recipient).1);
+    /// The local parts of other mailboxes in the domain of `address` that have received mail, the
+    /// latest first. Role addresses are left out, because servers exempt them from their checks.
+    pub fn known_neighbors(self, address: &str, now: UnixTime) -> Vec<&'a str> {
+        let Some((domain, recipient)) = key(self.state, address) else { return Vec::new() };
+        let (since, (own, wanted)) = (known_since(self.state, now), split(&recipient));
         let rows = self.state.known.of_domain(domain).take(NEIGHBORS_MAX);
         let rows = rows.map(|(recipient, at)| (at, split(recipient)));
         let fits = |(at, (local, subdomain)): &(UnixTime, (&str, &str))| {
-            *at >= since && *subdomain == wanted && !matches!(*local, "postmaster" | "abuse")
+            *at >= since && *subdomain == wanted && ![own, "postmaster", "abuse"].contains(local)
         };
-        rows.filter(fits).max().map(|(_, (local, _))| local)
+        let mut rows: Vec<_> = rows.filter(fits).collect();
+        rows.sort_unstable();
+        rows.into_iter().rev().map(|(_, (local, _))| local).collect()
     }
 
     /// Whether it matters to any table that mail was accepted for an address without rejections.

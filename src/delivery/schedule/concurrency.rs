@@ -1,17 +1,16 @@
 //! Limits the connections to a server, and probes it when it fails.
 //!
-//! The window is the number of connections that a server may have. It starts small and grows by one
-//! after it was fully used without a failure. When the server refuses a connection while others
-//! work, the window shrinks to those that work, and does not grow again for a minute.
+//! The window is the number of connections that a server may have. As in Postfix, it starts small
+//! and grows by one with each result while it is fully used. When the server refuses a connection
+//! while others work, the window shrinks to those that work, and does not grow again for a minute.
 //!
 //! A few messages may hang for minutes where others would not. So the window also grows when all
 //! connections have been busy for seconds and none had a result. New mail may try that during the
 //! minute, too, since the connections that are left may all be in a tarpit for junk.
 //!
 //! When nothing works, messages wait and one connection at a time probes the server, after pauses
-//! that double. New mail shortens the pause, since Postfix would try it at once. The first success
-//! ends that. Then the window begins with one connection and grows with each success, so that the
-//! backlog does not overload a server that has just started.
+//! that double. New mail shortens the pause, since Postfix would try it at once. The first greeting
+//! ends that, and the window starts small again.
 
 use std::time::Duration;
 
@@ -49,11 +48,9 @@ pub(super) struct WindowBounds {
 pub(super) struct ConcurrencyWindow {
     /// Allowed connections, before the limits are applied.
     window: u32,
-    /// Below this, the window grows with each success.
-    threshold: u32,
-    /// Successes since the window last changed.
-    credit: u32,
-    /// Before this time, the window does not exceed the threshold.
+    /// The window of a server that is new, or has recovered.
+    window_start: u32,
+    /// Before this time, results do not make the window grow.
     growth_at: ScheduleTime,
     /// When the server last refused a connection while others worked, unless mail has arrived since.
     refused_at: Option<ScheduleTime>,
@@ -89,8 +86,6 @@ pub(super) struct Failing {
     prober: Option<u64>,
     /// The newest connection at the time of the last failure.
     last_serial: u64,
-    /// The window before the first failure.
-    window_before: u32,
     pub(super) error: Failure,
 }
 
@@ -113,8 +108,7 @@ impl ConcurrencyWindow {
         let window = bounds.window_start.max(1);
         Self {
             window,
-            threshold: window,
-            credit: 0,
+            window_start: window,
             growth_at: ScheduleTime::EPOCH,
             limit,
             share: u32::MAX,
@@ -230,8 +224,12 @@ impl ConcurrencyWindow {
         self.ungreeted_since.get_or_insert(now);
     }
 
-    pub(super) fn greeted(&mut self) {
+    /// A connection no longer waits for its greeting. Returns whether that ends a failure: the
+    /// result of a probe may take minutes, if its message is junk.
+    pub(super) fn greeted(&mut self, serial: u64, is_up: bool, now: ScheduleTime) -> bool {
         self.ungreeted_since = None;
+        let is_probe = self.failing().is_some_and(|failing| failing.prober == Some(serial));
+        is_up && is_probe && self.success(serial, now)
     }
 
     /// A transaction or connection has ended with a result.
@@ -272,39 +270,26 @@ impl ConcurrencyWindow {
     pub(super) fn success(&mut self, serial: u64, now: ScheduleTime) -> bool {
         self.answered(now);
         let failing = self.failing.take();
-        if let Some(failing) = &failing {
-            self.credit = 0;
-            if serial > failing.last_serial {
-                self.threshold = (failing.window_before / 2).max(1);
-                self.window = 1;
-            } else {
-                // Older connections work: it only refuses more of them.
-                self.threshold = self.window;
+        match &failing {
+            Some(failing) if serial > failing.last_serial => {
+                self.window = self.window_start.max(self.connections);
+                (self.growth_at, self.refused_at) = (now, None);
+            }
+            // Older connections work: it only refuses more of them.
+            Some(failing) => {
                 (self.growth_at, self.refused_at) = (now + GROWTH_PAUSE, Some(failing.last_at));
             }
+            // Fewer connections do not prove that more would work.
+            None if self.connections < self.window || now < self.growth_at => {}
+            None => self.window += u32::from(self.window < self.limit.connections()),
         }
-        self.grow(now);
         failing.is_some()
-    }
-
-    fn grow(&mut self, now: ScheduleTime) {
-        let is_slow_start = self.window < self.threshold;
-        if !is_slow_start && self.connections < self.window {
-            return; // fewer connections do not prove that more would work
-        }
-        self.credit += 1;
-        let is_earned = self.credit >= self.window && now >= self.growth_at;
-        if (is_slow_start || is_earned) && self.window < self.limit.connections() {
-            self.credit = 0;
-            self.window += 1;
-        }
     }
 
     /// The connection `serial` failed because of the server.
     pub(super) fn failure(&mut self, serial: u64, newest_serial: u64, event: &Setback<'_>) {
         let Setback { bounds, error, now, entropy } = *event;
         self.answered(now);
-        let window_before = self.failing().map_or(self.window, |failing| failing.window_before);
         self.window = self.window.min(self.connections.saturating_sub(1)).max(1);
         if let Some(failing) = &self.failing
             && serial <= failing.last_serial
@@ -326,7 +311,6 @@ impl ConcurrencyWindow {
             pause,
             prober: None,
             last_serial: newest_serial,
-            window_before,
             error: error.clone(),
         });
     }

@@ -188,12 +188,10 @@ impl<I: Id> Schedule<I> {
         self.idle.first().copied().filter(|_| is_short)
     }
 
-    /// The server is ready for messages.
-    pub(crate) fn record_greeting(&mut self, permit: &Permit) {
-        let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get_mut(at));
-        if let Some(server) = server {
-            server.concurrency.greeted();
-        }
+    /// An address of the server has greeted, or is down.
+    pub(crate) fn record_greeting(&mut self, permit: &Permit, is_up: bool, now: Instant) {
+        let now = self.epoch.floor(now);
+        record(self, permit, |concurrency| concurrency.greeted(permit.serial, is_up, now), now);
     }
 
     /// The server has taken commands for this destination, whatever it replied. If one of them

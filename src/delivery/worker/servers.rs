@@ -62,9 +62,9 @@ impl Tried {
 }
 
 /// An address has answered, or is down.
-fn note_connected(engine: &Engine, permit: &Permit, hop: &Hop, is_up: bool) {
+fn note_connected(engine: &Arc<Engine>, permit: &Permit, hop: &Hop, is_up: bool) {
     engine.health().addresses().connected(hop.address, is_up, clock::now());
-    engine.lock().schedule.record_greeting(permit); // it waits for none any more
+    engine.update(|state, now| state.schedule.record_greeting(permit, is_up, now));
 }
 
 impl Servers {

@@ -24,7 +24,6 @@ fn busy(connections: u32, limit: u32) -> ConcurrencyWindow {
 #[test]
 fn the_window_grows_when_it_is_fully_used() {
     let mut concurrency = busy(4, 20);
-    (0..3).for_each(|_| _ = concurrency.success(0, ScheduleTime::EPOCH));
     assert_eq!(concurrency.window(), 4);
     concurrency.success(0, ScheduleTime::EPOCH);
     assert_eq!(concurrency.window(), 5);
@@ -123,15 +122,16 @@ fn a_probe_without_a_result_is_repeated_after_a_pause() {
 }
 
 #[test]
-fn a_server_that_recovers_starts_with_one_connection() {
+fn a_server_recovers_when_it_greets_a_probe() {
     let mut concurrency = busy(4, 20);
     for serial in 0..4 {
         concurrency.failure(serial, 3, &failure(ScheduleTime::EPOCH));
         concurrency.close(serial, ScheduleTime::EPOCH);
     }
     concurrency.open(4, ScheduleTime::from_ms(9000));
-    assert!(concurrency.success(4, ScheduleTime::from_ms(9000)));
+    assert!(!concurrency.greeted(4, false, ScheduleTime::from_ms(9000)), "one address is down");
+    assert!(concurrency.greeted(4, true, ScheduleTime::from_ms(9000)));
     assert!(!concurrency.success(4, ScheduleTime::from_ms(9000)), "it recovers once");
-    assert_eq!(concurrency.window(), 2, "it grows with each success");
+    assert_eq!(concurrency.window(), BOUNDS.window_start);
     assert!(concurrency.may_open(ScheduleTime::from_ms(9000)));
 }

@@ -90,8 +90,8 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
                 panic!()
             };
             next.push((permit, ticket));
+            next.extend(world.open());
         }
-        next.extend(world.open());
         busy = next;
     }
     for (permit, ticket) in busy {
@@ -100,7 +100,7 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
     world.advance(Duration::from_secs(10));
     let mut busy = vec![world.open_one()];
     let mut sizes = Vec::new();
-    for _ in 0..6 {
+    for _ in 0..4 {
         let mut next = Vec::new();
         for (permit, ticket) in busy {
             world.delivered(&permit, ticket);
@@ -108,12 +108,12 @@ fn a_backlog_starts_slowly_when_its_server_recovers() {
                 panic!()
             };
             next.push((permit, ticket));
+            next.extend(world.open());
         }
-        next.extend(world.open());
         busy = next;
         sizes.push(busy.len());
     }
-    assert_eq!(sizes, [2, 4, 8, 10, 11, 12], "doubled up to half of what worked before");
+    assert_eq!(sizes, [5, 10, 20, 20], "one more with each result, up to the limit");
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn one_message_probes_a_failing_server_while_others_use_the_next_one() {
         world.drain(permit, ticket);
         world.advance(Duration::from_secs(1));
     }
-    world.schedule.record_greeting(&probe);
+    world.schedule.record_greeting(&probe, true, world.now);
     world.delivered(&probe, probing);
     assert_eq!(world.send_to_one_of_two().0, Some(0), "it works again");
 }
@@ -59,14 +59,14 @@ fn mail_goes_to_the_next_server_if_all_transactions_hang() {
     for (permit, _) in &hanging {
         let chosen = world.schedule.enter(permit, &[server(1), server(2)], all, world.now);
         assert_eq!(chosen, Some(0));
-        world.schedule.record_greeting(permit);
+        world.schedule.record_greeting(permit, true, world.now);
     }
     // The first server may only be slow, so it gets the first extra connections.
     for _ in 0..3 {
         world.now = world.schedule.next_wake().unwrap();
         let (permit, _ticket) = world.open_one();
         assert_eq!(world.schedule.enter(&permit, &[server(1), server(2)], all, world.now), Some(0));
-        world.schedule.record_greeting(&permit);
+        world.schedule.record_greeting(&permit, true, world.now);
     }
     world.now = world.schedule.next_wake().unwrap();
     let (permit, ticket) = world.open_one();
@@ -101,7 +101,7 @@ fn hanging_transactions_of_one_domain_do_not_stop_another_on_the_same_server() {
     let hanging = world.open();
     for (permit, _) in &hanging {
         assert_eq!(world.schedule.enter(permit, &[server(1)], all, world.now), Some(0));
-        world.schedule.record_greeting(permit);
+        world.schedule.record_greeting(permit, true, world.now);
     }
     world.fresh("b.test", 3);
     for (permit, ticket) in world.open() {

@@ -72,6 +72,7 @@ fn a_destination_with_all_connections_gives_one_up_after_its_next_message() {
     assert_eq!(world.schedule.enter(&permit, &[server(1)], all, world.now), None);
     world.schedule.give_back(ticket, world.now);
     world.schedule.closed(permit, world.now);
+    world.schedule.set_limits(|_| Limit::Default(5), all, world.now);
     let (permit, ticket) = busy.remove(0);
     world.delivered(&permit, ticket);
     assert!(matches!(world.schedule.take(&permit, 1, world.now), Next::Close));

@@ -8,6 +8,7 @@ use mxfleet_base::smtp::Failure;
 
 use super::concurrency::{ConcurrencyWindow, Setback};
 use super::destination::DestinationQueue;
+use super::priority::set_doubtful;
 use super::server::Server;
 use super::suspension::entropy;
 use super::time::ScheduleTime;
@@ -24,7 +25,7 @@ const BACKLOG_MIN: usize = 10;
 pub(super) struct Connection {
     destination: u32,
     /// The server at which it counts.
-    server: u32,
+    pub(super) server: u32,
 }
 
 impl<I: Id> Schedule<I> {
@@ -79,7 +80,9 @@ impl<I: Id> Schedule<I> {
         if number != old && (chosen.is_some() || servers.is_empty()) {
             self.servers.occupy(number, permit.serial, now);
             let connection = Connection { destination: permit.number, server: number };
+            let is_doubtful = set_doubtful(self, permit.serial, false);
             self.open.insert(permit.serial, connection);
+            set_doubtful(self, permit.serial, is_doubtful);
             self.servers.vacate(old, |server| server.concurrency.leave(permit.serial), now);
         }
         if let Some(server) = self.servers.rows.get_mut(number).filter(|_| chosen.is_some()) {
@@ -97,6 +100,7 @@ impl<I: Id> Schedule<I> {
     pub fn take(&mut self, permit: &Permit, carried: u32, now: Instant) -> Next<I> {
         let now = self.epoch.floor(now);
         let number = permit.number;
+        set_doubtful(self, permit.serial, false);
         let scarce = self.open.len() >= self.connections_max;
         let Some(destination) = self.jobs.destinations.get(number) else { return Next::Close };
         let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
@@ -112,12 +116,16 @@ impl<I: Id> Schedule<I> {
         };
         let must_share =
             rivals_wait && destination.connections > 1 && server.waiting.iter().any(has_none);
+        let must_yield = rivals_wait
+            && destination.preferred.is_empty()
+            && server.first_preferred(&self.jobs).is_some();
         if destination
             .concurrency()
             .into_iter()
             .chain([concurrency])
             .any(|concurrency| concurrency.connections > concurrency.window())
             || must_share
+            || must_yield
             || (others_wait
                 && (has_its_turn
                     || concurrency.connections as usize
@@ -127,6 +135,7 @@ impl<I: Id> Schedule<I> {
             return Next::Close;
         }
         if let Some(ticket) = self.start(number, now) {
+            set_doubtful(self, permit.serial, !ticket.is_reputable);
             return Next::Deliver(ticket);
         }
         if others_wait || rivals_wait {
@@ -143,10 +152,19 @@ impl<I: Id> Schedule<I> {
         carried: u32,
         now: Instant,
     ) -> Option<Ticket<I>> {
-        self.jobs.destinations.get(permit.number).filter(|queue| queue.due() >= BACKLOG_MIN)?;
+        let queue = self.jobs.destinations.get(permit.number)?;
+        let server = self.servers.rows.get(server_at(&self.open, permit)?)?;
+        let is_doubtful = server.doubtful.contains(&permit.serial);
+        // A reputable job must not wait behind one that the server may delay.
+        if queue.due() < BACKLOG_MIN || (is_doubtful && !queue.preferred.is_empty()) {
+            return None;
+        }
         match self.take(permit, carried + 1, now) {
             Next::Deliver(ticket) => Some(ticket),
-            Next::Idle | Next::Close => None,
+            Next::Idle | Next::Close => {
+                set_doubtful(self, permit.serial, is_doubtful);
+                None
+            }
         }
     }
 
@@ -255,6 +273,7 @@ impl<I: Id> Schedule<I> {
             }
         }
         let close = |server: &mut Server| {
+            server.doubtful.remove(&permit.serial);
             server.closing.retain(|serial| *serial != permit.serial);
             server.concurrency.close(permit.serial, now);
         };
@@ -276,6 +295,7 @@ impl<I: Id> Schedule<I> {
             self.jobs.destinations.get_mut(destination)?.is_waiting = false;
             let ticket = self.start(destination, now)?;
             let permit = open_at(self, destination, number, now)?;
+            set_doubtful(self, permit.serial, !ticket.is_reputable);
             self.update(destination, now);
             return Some(Start::Open(permit, ticket));
         }

@@ -1,5 +1,6 @@
 //! The jobs of one destination, and which of them is started next.
 
+use std::collections::VecDeque;
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -15,6 +16,9 @@ use super::turns::Turns;
 
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
 const LANES: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
+/// The reputable jobs of a destination that may be started out of turn. Only the newest ones are
+/// remembered, which bounds the work: a longer queue of them is not caused by junk.
+const PREFERRED_MAX: usize = 64;
 
 /// The window and failures of a destination that has been suspended. It is kept afterward, so that
 /// the backlog starts slowly.
@@ -43,6 +47,8 @@ pub(super) struct DestinationQueue {
     /// The position in [`LANES`] of the lane that is served next.
     next_lane: usize,
     pub(super) turns: Turns,
+    /// The slots of due jobs that may be started out of turn (`priority.rs`), oldest first.
+    pub(super) preferred: VecDeque<u32>,
     /// When the last pause after an unconfirmed delivery ends.
     pub(super) unconfirmed_until: ScheduleTime,
     pub(super) held: u32,
@@ -85,6 +91,7 @@ impl DestinationQueue {
             age: Heap::new(Order::Age),
             next_lane: 0,
             turns: Turns::default(),
+            preferred: VecDeque::new(),
             unconfirmed_until: ScheduleTime::EPOCH,
             held: 0,
             running: 0,
@@ -109,6 +116,12 @@ impl DestinationQueue {
         slot: u32,
         lane: Lane,
     ) {
+        if matches!(lane, Lane::Fresh | Lane::Backlog) && slab[slot].turn.is_reputable() {
+            if self.preferred.len() == PREFERRED_MAX {
+                self.preferred.pop_front();
+            }
+            self.preferred.push_back(slot);
+        }
         match lane {
             Lane::Held => self.held += 1,
             Lane::Running | Lane::RunningToHold => self.running += 1,
@@ -131,6 +144,7 @@ impl DestinationQueue {
             lane => {
                 self.lane(lane).remove(slab, slot);
                 self.age.remove(slab, slot);
+                self.preferred.retain(|other| *other != slot);
             }
         }
     }
@@ -141,6 +155,7 @@ impl DestinationQueue {
             let lane = (self.next_lane + step) % LANES.len();
             if let Some(slot) = self.head(slab, LANES[lane], now) {
                 self.next_lane = (lane + 1) % LANES.len();
+                self.turns.begin(slab[slot].turn);
                 return Some(slot);
             }
         }

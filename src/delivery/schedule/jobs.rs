@@ -65,12 +65,12 @@ impl<I: Id> Jobs<I> {
         lane: Lane,
         due_at: ScheduleTime,
     ) -> bool {
-        let Arrival { id, recipients, bytes, flow, .. } = arrival;
+        let Arrival { id, recipients, bytes, flow, is_reputable, .. } = arrival;
         if self.index.find(&self.slab, id, number).is_some() {
             return false;
         }
         let Some(destination) = self.destinations.get_mut(number) else { return false };
-        let turn = destination.turns.assign(flow, destination.due() == 0);
+        let turn = destination.turns.assign(flow, is_reputable, destination.due() == 0);
         match destination.origins.iter_mut().find(|(host, _)| *host == id.origin()) {
             Some((_, messages)) => *messages += 1,
             None => destination.origins.push((id.origin(), 1)),
@@ -117,6 +117,7 @@ impl<I: Id> Jobs<I> {
             recipients: self.slab.recipients(slot),
             due: self.epoch.instant(job.due_at),
             is_blocked: job.place.lane() == Lane::Blocked,
+            is_reputable: job.turn.is_reputable(),
             is_separate: self.separate.contains(&slot),
         };
         self.place(slot, Lane::Running);

@@ -14,7 +14,7 @@
 //!
 //! **Invariant:** a server never waits for another, unless all connections of the node are in use.
 //! Then each gets a fair share. The destinations of one server take turns, and so do the
-//! mailboxes of one destination (`turns.rs`).
+//! mailboxes of one destination (`turns.rs`), unless junk occupies the server (`priority.rs`).
 
 mod backup;
 mod concurrency;
@@ -28,6 +28,7 @@ mod jobs;
 mod load;
 mod obstacle;
 mod operate;
+mod priority;
 pub mod retry;
 mod server;
 mod servers;
@@ -160,6 +161,7 @@ impl<I: Id> Schedule<I> {
             let Some(serial) = destination.idle.last().copied() else { continue };
             if let Some(ticket) = self.start(number, now) {
                 self.stop_idling(serial);
+                priority::set_doubtful(self, serial, !ticket.is_reputable);
                 self.update(number, now);
                 return Some(Start::Resume(serial, ticket));
             }
@@ -288,9 +290,12 @@ impl<I: Id> Schedule<I> {
     /// Start the next job of a destination.
     fn start(&mut self, number: u32, now: ScheduleTime) -> Option<Ticket<I>> {
         let destination = self.jobs.destinations.get_mut(number)?;
-        let slot = destination.choose(&self.jobs.slab, now)?;
+        let server = self.servers.rows.get(destination.server)?;
+        let slot = match destination.preferred.front() {
+            Some(slot) if server.prefers_reputable() => *slot,
+            Some(_) | None => destination.choose(&self.jobs.slab, now)?,
+        };
         destination.started_at = now;
-        destination.turns.begin(self.jobs.slab[slot].turn);
         Some(self.jobs.start(slot))
     }
 }

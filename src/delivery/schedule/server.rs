@@ -1,6 +1,6 @@
 //! A server that destinations lead to, and the destinations that wait for a connection to it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use super::concurrency::{ConcurrencyWindow, WindowBounds};
@@ -32,6 +32,8 @@ pub(super) struct Server {
     pub(super) idle: Vec<u64>,
     /// Idle connections that have to close and have not done so.
     pub(super) closing: Vec<u64>,
+    /// The connections whose current job is not reputable.
+    pub(super) doubtful: BTreeSet<u64>,
     /// It may get a new connection.
     pub(super) is_ready: bool,
     /// The time of its next alarm.
@@ -47,6 +49,7 @@ impl Server {
             waiting: VecDeque::new(),
             idle: Vec::new(),
             closing: Vec::new(),
+            doubtful: BTreeSet::new(),
             is_ready: false,
             alarm_at: ScheduleTime::MAX,
         }

@@ -134,7 +134,8 @@ impl Servers {
     }
 
     /// The destination that gets the next connection to this server, which is then the first that
-    /// waits. Those without a connection go first, because the connections of others may hang.
+    /// waits. Destinations with a preferred job go first (`priority.rs`), and then those without a
+    /// connection, because the connections of others may hang.
     /// Those whose jobs were given to idle connections in the meantime wait no longer.
     pub(super) fn first_waiting<I: Id>(
         &mut self,
@@ -147,7 +148,8 @@ impl Servers {
             let has_none = |waiting: &u32| {
                 jobs.destinations.get(*waiting).is_some_and(|found| found.connections == 0)
             };
-            let place = server.waiting.iter().position(has_none).unwrap_or(0);
+            let place = server.first_preferred(jobs);
+            let place = place.or_else(|| server.waiting.iter().position(has_none)).unwrap_or(0);
             let first = server.waiting.remove(place)?;
             let destination = jobs.destinations.get_mut(first)?;
             if destination.needs_connection(&jobs.slab, now) {

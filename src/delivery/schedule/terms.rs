@@ -78,6 +78,9 @@ pub struct Arrival<'a, I> {
     pub bytes: u64,
     /// The jobs that it shares its turns with.
     pub flow: Flow,
+    /// SPF or DKIM confirms the message, and it is not marked as spam. `false` for a message that
+    /// was found in the spool.
+    pub is_reputable: bool,
     /// When the job is due.
     pub due: Due,
     /// Limits the connections.
@@ -89,6 +92,7 @@ pub struct Arrival<'a, I> {
 #[must_use = "a dropped ticket leaves its job running forever"]
 pub struct Ticket<I> {
     pub(super) slot: u32,
+    pub(super) is_reputable: bool,
     /// The message.
     pub id: I,
     /// The recipients at this destination.

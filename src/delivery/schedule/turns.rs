@@ -50,17 +50,22 @@ impl Flow {
     }
 }
 
-/// The turn of a job, and whether it is a guess, in four bytes. Earlier turns are less.
+/// The turn of a job, and whether it is reputable or a guess, in four bytes. Earlier turns are less.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn(u32);
 
 impl Turn {
-    /// A destination that always has due jobs reaches this after 130 million messages at the
+    /// A destination that always has due jobs reaches this after 67 million messages at the
     /// earliest. From then on, its jobs are in order of age.
-    const LAST: u32 = u32::MAX >> 1;
+    const LAST: u32 = u32::MAX >> 2;
 
     pub(super) fn number(self) -> u32 {
-        self.0 >> 1
+        self.0 >> 2
+    }
+
+    /// See [`Arrival::is_reputable`](super::Arrival::is_reputable).
+    pub(super) fn is_reputable(self) -> bool {
+        self.0 & 2 == 2
     }
 
     /// Whether the job is in [`Flow::Unknown`], and waits for the first reply of its server.
@@ -85,7 +90,7 @@ pub(super) struct Turns {
 
 impl Turns {
     /// The turn of a new job. `is_idle`: no other one is due, so no flow has had an advantage.
-    pub(super) fn assign(&mut self, flow: Flow, is_idle: bool) -> Turn {
+    pub(super) fn assign(&mut self, flow: Flow, is_reputable: bool, is_idle: bool) -> Turn {
         if is_idle {
             *self = Self::default();
         }
@@ -100,7 +105,8 @@ impl Turns {
             Flow::Mailbox(_) | Flow::Recovered => earliest,
         };
         *next = (number + 1).min(Turn::LAST);
-        Turn(number.min(Turn::LAST) << 1 | u32::from(matches!(flow, Flow::Unknown(_))))
+        let is_guess = matches!(flow, Flow::Unknown(_));
+        Turn(number.min(Turn::LAST) << 2 | u32::from(is_reputable) << 1 | u32::from(is_guess))
     }
 
     /// A job is started.

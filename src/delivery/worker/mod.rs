@@ -312,6 +312,7 @@ impl Engine {
         let delimiters = view.settings().get(settings::recipient::DELIMITER);
         let flows = destinations.iter().map(|(_, to)| Flow::of(&envelope, to, delimiters));
         let flows: Vec<Flow> = flows.collect();
+        let is_reputable = envelope.is_reputable();
         let suspended = self.update(|state, now| {
             let (mut jobs, mut suspended) = (0, Vec::new());
             for ((destination, recipients), flow) in destinations.iter().zip(flows) {
@@ -321,7 +322,8 @@ impl Engine {
                 }
                 let Some(recipients) = Recipients::new(recipients) else { continue };
                 let limit = limit(&view, destination);
-                let arrival = Arrival { id, destination, recipients, bytes, flow, due, limit };
+                let arrival =
+                    Arrival { id, destination, recipients, bytes, flow, is_reputable, due, limit };
                 jobs += u32::from(state.schedule.add(arrival, now));
             }
             state.keep_fresh(queued, jobs, &destinations, now);

@@ -134,7 +134,16 @@ impl Engine {
                 };
                 let (id, bytes, limit) = (entry.id, entry.bytes, limit(&view, destination));
                 let flow = Flow::Recovered;
-                let arrival = Arrival { id, destination, recipients, bytes, flow, due, limit };
+                let arrival = Arrival {
+                    id,
+                    destination,
+                    recipients,
+                    bytes,
+                    flow,
+                    is_reputable: false,
+                    due,
+                    limit,
+                };
                 state.schedule.add(arrival, now);
             }
         });

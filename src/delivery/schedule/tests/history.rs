@@ -148,6 +148,10 @@ impl History {
         let schedule = &self.world.schedule;
         assert_eq!(schedule.counts().jobs, self.alive.len());
         assert_eq!(schedule.counts().connections, self.busy.len() + self.idle.len());
+        let mut doubtful = schedule.servers.rows.iter().flat_map(|server| &server.doubtful);
+        let junk = self.busy.iter().filter(|(_, ticket)| !ticket.is_reputable);
+        let mut junk: BTreeSet<u64> = junk.map(|(permit, _)| permit.serial()).collect();
+        assert!(doubtful.all(|serial| junk.remove(serial)) && junk.is_empty());
         let messages: usize = summary(schedule).map(|d| d.messages).sum();
         let recipients: u64 = summary(schedule).map(|d| d.recipients).sum();
         assert_eq!((messages, recipients), (self.alive.len(), self.alive.len() as u64));
@@ -159,6 +163,7 @@ fn random_histories_lose_nothing() {
     for seed in 0..12 {
         let mut history = History::new(seed);
         for _ in 0..3000 {
+            history.world.is_reputable = history.pick(3) == 0;
             history.step();
             history.check();
         }

@@ -15,6 +15,7 @@ mod failing;
 mod hanging;
 mod history;
 mod operate;
+mod priority;
 mod servers;
 mod stalled;
 mod suspended;
@@ -40,13 +41,15 @@ struct World {
     schedule: Schedule<u32>,
     now: Instant,
     next_id: u32,
+    /// Whether the jobs that are added next are reputable.
+    is_reputable: bool,
 }
 
 impl World {
     fn new(connections_max: usize) -> Self {
         let now = Instant::now();
         let bounds = Bounds { connections_max, ..BOUNDS };
-        Self { schedule: Schedule::new(&bounds, now, 1), now, next_id: 0 }
+        Self { schedule: Schedule::new(&bounds, now, 1), now, next_id: 0, is_reputable: false }
     }
 
     fn advance(&mut self, by: Duration) {
@@ -62,7 +65,9 @@ impl World {
         self.next_id += 1;
         let recipients = Recipients::new(recipients).unwrap();
         let (destination, bytes, limit) = (&domain.into(), 10, Limit::Default(20));
-        let arrival = Arrival { id, destination, recipients, bytes, flow, due, limit };
+        let is_reputable = self.is_reputable;
+        let arrival =
+            Arrival { id, destination, recipients, bytes, flow, is_reputable, due, limit };
         assert!(self.schedule.add(arrival, self.now));
         id
     }
@@ -186,8 +191,16 @@ fn a_message_is_queued_once_for_each_of_its_destinations() {
     let mut add = |destination: &Destination| {
         let recipients = Recipients::One(1);
         let (bytes, due, limit) = (10, Due::Fresh, Limit::Default(1));
-        let arrival =
-            Arrival { id, destination, recipients, bytes, flow: Flow::Recovered, due, limit };
+        let arrival = Arrival {
+            id,
+            destination,
+            recipients,
+            bytes,
+            flow: Flow::Recovered,
+            is_reputable: false,
+            due,
+            limit,
+        };
         world.schedule.add(arrival, world.now)
     };
     assert!(add(&"b.test".into()));
@@ -207,6 +220,7 @@ fn a_job_keeps_only_its_remaining_recipients() {
         recipients,
         bytes: 10,
         flow: Flow::Recovered,
+        is_reputable: false,
         due: Due::Fresh,
         limit,
     };
@@ -242,6 +256,7 @@ fn a_job_uses_at_most_seventy_bytes() {
     for n in 0..JOBS {
         let arrival = Arrival {
             flow: Flow::Recovered,
+            is_reputable: false,
             id: mxfleet_spool::EntryId::new(n.into(), 1).unwrap(),
             destination: &"a.test".into(),
             recipients: Recipients::One(0),

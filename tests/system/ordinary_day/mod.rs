@@ -54,19 +54,21 @@ fn good_mail_never_waits_and_working_servers_alarm_nobody() {
         for (to, reply) in mail.to.iter().zip(ours) {
             let Some(usual) = at_once(&day, &sites.postfix, mail, to) else { continue };
             compared += 1;
-            faults.extend(fault(&sites.ours, mail, to, reply, usual).map(|what| (mail, to, what)));
+            faults.extend(
+                fault(&sites.ours, mail, to, reply, usual).map(|what| (mail, to, reply, what)),
+            );
         }
     }
     let texts = [&sites.ours, &sites.postfix].map(Site::texts);
     println!("{} messages; {compared} good ones compared; texts: {texts:?}", day.mail.len());
-    for (mail, to, what) in faults.iter().take(HISTORIES_MAX) {
+    for (mail, to, reply, what) in faults.iter().take(HISTORIES_MAX) {
         println!("\n{} to {to} at {:?}: {what}", mail.id(), mail.at);
-        println!("{:#?}\n{}", day.server_of(to), sites.history(mail));
+        println!("{:?}\n{}", day.server_of(to), sites.history(mail, reply));
     }
     let is_named = |name: &&String| alarms.iter().any(|alarm| alarm.contains(&format!("\"{name}")));
     for name in day.domains.iter().map(|domain| &domain.name).filter(is_named) {
         let deferred = sites.fleet.nodes[0].admin(&["queue", "list", "--domain", name]);
-        println!("\n{name}: {:#?}\n{deferred}", day.server_of(&format!("@{name}")));
+        println!("\n{name}: {:?}\n{deferred}", day.server_of(&format!("@{name}")));
     }
     assert!(compared > 100, "DAY_SEED={seed}: Postfix has delivered too little");
     assert!(

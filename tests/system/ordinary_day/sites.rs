@@ -94,10 +94,12 @@ impl Sites {
         all.filter(|subject| subject.contains(CONTACT))
     }
 
-    /// What the fleet has recorded about a message.
-    pub fn history(&self, mail: &Mail) -> String {
-        let words = ["trace", "--message-id", &mail.id()];
-        let found = self.fleet.nodes[0].try_admin(&words);
+    /// What the fleet has recorded about a message, to which it has given this reply.
+    pub fn history(&self, mail: &Mail, reply: &str) -> String {
+        let found = match reply.split_once("queued as ") {
+            Some((_, id)) => self.fleet.nodes[0].try_admin(&["trace", id]),
+            None => self.fleet.nodes[0].try_admin(&["trace", "--client", &mail.client.to_string()]),
+        };
         String::from_utf8_lossy(&[found.stdout, found.stderr].concat()).into_owned()
     }
 }

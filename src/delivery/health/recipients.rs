@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::{Address, Cause, Enhanced, Failure, Stage};
+use mxfleet_base::smtp::{Address, Cause, Enhanced, Failure, FailureKind, Stage};
 use mxfleet_cluster::{Finding, ProblemKind, ServerProblem, UnixTime};
 
 use super::streak::Streak;
@@ -46,6 +46,8 @@ pub struct Observation<'a> {
     pub verdict: &'a Verdict,
     /// What it did with the control envelope.
     pub control: Option<Control>,
+    /// How the attempt before this one has failed.
+    pub earlier: Option<(FailureKind, Enhanced)>,
     /// This is a retry, and the fleet is the only MX. So other mail should have been delivered
     /// meanwhile, while a backup MX may get nothing but junk.
     pub is_overdue: bool,
@@ -82,7 +84,8 @@ impl RecipientHistory {
             (self.accepted_at, self.refused) = (Some(now), None);
             return self.record_duration(seen, now);
         };
-        self.refused.take_if(|(streak, _)| streak.is_ended_by(seen.verdict, seen.control));
+        self.refused
+            .take_if(|(streak, _)| streak.is_ended_by(seen.verdict, seen.control, seen.earlier));
         if let Some(kind) = refusal(seen, is_credible) {
             let before = self.refused.take().map(|(streak, _)| streak);
             self.refused =
@@ -233,6 +236,7 @@ mod tests {
             is_valid: true,
             verdict,
             control: None,
+            earlier: None,
             is_overdue: false,
             age: Duration::ZERO,
             bytes: 1000,

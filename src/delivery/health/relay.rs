@@ -65,7 +65,8 @@ enum Evidence {
 
 impl RelayHistory {
     pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) {
-        self.rejections.take_if(|all| all.senders.is_ended_by(seen.verdict, seen.control));
+        self.rejections
+            .take_if(|all| all.senders.is_ended_by(seen.verdict, seen.control, seen.earlier));
         let (scope, failure) = match seen.verdict {
             // Many servers exempt their postmaster from all checks.
             Verdict::Delivered { .. } if seen.recipient.is_postmaster() => return,

@@ -1,6 +1,6 @@
 //! Failures in a row, and whom they concerned.
 
-use mxfleet_base::smtp::{Failure, Stage};
+use mxfleet_base::smtp::{Enhanced, Failure, FailureKind, Stage};
 use mxfleet_cluster::{ProblemKind, ServerProblem, UnixTime};
 
 use crate::verdict::{Control, Verdict};
@@ -36,15 +36,36 @@ impl Streak {
     }
 
     /// Whether the server has got beyond these failures, although it has accepted no message. A
-    /// backup MX may get nothing but junk for days.
-    pub(super) fn is_ended_by(&self, verdict: &Verdict, control: Option<Control>) -> bool {
+    /// backup MX may get nothing but junk for days. `earlier`: how the last attempt has failed.
+    pub(super) fn is_ended_by(
+        &self,
+        verdict: &Verdict,
+        control: Option<Control>,
+        earlier: Option<(FailureKind, Enhanced)>,
+    ) -> bool {
+        let failure = verdict.failure().filter(|failure| failure.stage >= Stage::Mail);
         match self.last.stage {
             Stage::Queue | Stage::Connect | Stage::Banner | Stage::Helo | Stage::StartTls => {
-                verdict.failure().is_some_and(|failure| failure.stage >= Stage::Mail)
+                failure.is_some()
             }
-            Stage::Mail | Stage::Rcpt => control == Some(Control::Accepted),
+            Stage::Mail | Stage::Rcpt => match control {
+                Some(control) => control == Control::Accepted,
+                // A recipient that has failed in this way gets another reply now.
+                None => {
+                    earlier.is_some_and(|(kind, status)| self.resembles(kind, status))
+                        && failure.is_some_and(|new| {
+                            new.reply.is_some() && !self.resembles(new.kind(), new.status)
+                        })
+                }
+            },
             Stage::Data | Stage::FinalDot => false,
         }
+    }
+
+    /// Whether a failure is like the last one. The class is ignored, because the spool records a
+    /// rejection that waits as 4.x.x.
+    fn resembles(&self, kind: FailureKind, Enhanced(_, subject, detail): Enhanced) -> bool {
+        (kind, subject, detail) == (self.last.kind(), self.last.status.1, self.last.status.2)
     }
 
     /// The number of different senders or recipients.

@@ -5,7 +5,7 @@
 //! chosen anything: from the postmaster of this host, to a mailbox that has received mail. No text
 //! follows it.
 
-use mxfleet_base::smtp::{Failure, Response};
+use mxfleet_base::smtp::{Failure, Response, Stage};
 
 use super::classify::{Class, classify};
 use super::grounds::Grounds;
@@ -29,6 +29,8 @@ impl Control {
         };
         match response {
             Response::Accepted { .. } => Some(Self::Accepted),
+            // The server has not seen the envelope. Rule 2 applies if it stays down.
+            Response::Failed(own) if own.stage < Stage::Mail => None,
             Response::Failed(own) => (features(own) == features(failure)).then_some(Self::Refused),
             Response::NotTried => None,
         }

@@ -120,6 +120,7 @@ impl Engine {
             is_reputable: message.envelope.is_reputable(),
             recipient: &recipient.address,
             control: *control,
+            earlier: message.state(result.recipient).and_then(|state| state.failure.zip(state.dsn)),
             is_overdue: message.attempts(result.recipient) > 0 && !is_backup(),
             is_valid: !is_unknown || is_valid(&self.parts.cluster.view(), &recipient.key(), now),
             verdict: &result.verdict,

@@ -107,6 +107,7 @@ impl World {
             sender: None,
             is_reputable: true,
             control: None,
+            earlier: None,
             is_overdue: false,
             recipient: &recipient,
             is_valid: false,

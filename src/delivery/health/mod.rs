@@ -29,6 +29,7 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::{Address, Failure};
 use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{Finding, ServerProblem, UnixTime};
+use mxfleet_spool::EntryId;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::addresses::FailedAddresses;
@@ -94,10 +95,11 @@ impl ServerHealth {
     pub(crate) fn claim_probe(
         &self,
         domain: &str,
+        id: EntryId,
         bounds: (Duration, Duration),
         now: UnixTime,
     ) -> Option<Duration> {
-        self.domains.lock().get_mut(domain)?.relay.claim_probe(bounds, now)
+        self.domains.lock().get_mut(domain)?.relay.claim_probe(id, bounds, now)
     }
 
     /// Record how an attempt ended for a recipient, after all servers were tried.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Address, Failure, Stage};
 use mxfleet_cluster::{ServerProblem, UnixTime};
+use mxfleet_spool::EntryId;
 
 use super::recipients::{Observation, problem_kind};
 use super::streak::Streak;
@@ -41,8 +42,8 @@ pub(super) struct RelayHistory {
     /// Hashes of the senders whose mail it has accepted, the newest last.
     correspondents: VecDeque<u32>,
     rejections: Option<Rejections>,
-    /// When the probes since the last delivery began, and when the next one is due.
-    probes: Option<(UnixTime, UnixTime)>,
+    /// When the probes since the last delivery began, when the next one is due, and its message.
+    probes: Option<(UnixTime, UnixTime, EntryId)>,
 }
 
 /// Rejections of mail that is probably no junk, since the last delivery.
@@ -157,12 +158,17 @@ impl RelayHistory {
     /// far, within these bounds.
     pub(super) fn claim_probe(
         &mut self,
+        id: EntryId,
         (least, most): (Duration, Duration),
         now: UnixTime,
     ) -> Option<Duration> {
-        let (since, due) = self.probes.get_or_insert((now, now));
+        let (since, due, prober) = self.probes.get_or_insert((now, now, id));
         let pause = ((now - *since) / 2).max(least).min(most);
-        (*due <= now).then(|| *due = now + pause).map(|()| pause)
+        // The message keeps its task if it is retried early, as by `queue retry`.
+        (*due <= now || *prober == id).then(|| {
+            (*due, *prober) = (now + pause, id);
+            pause
+        })
     }
 
     /// Forget the rejections if there was none since this time.
@@ -177,4 +183,19 @@ impl RelayHistory {
 
 fn hash(sender: &Address) -> u32 {
     crc32fast::hash(sender.canonical().as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_probe_that_is_retried_early_stays_the_only_probe() {
+        let (mut history, pause) = (RelayHistory::default(), Duration::from_secs(5));
+        let claims = [(1, 0), (2, 1000), (1, 1000), (2, 5000), (2, 6000)].map(|(id, ms)| {
+            let (id, now) = (EntryId::new(id, 1).unwrap(), UnixTime::from_ms(ms));
+            history.claim_probe(id, (pause, pause), now).is_some()
+        });
+        assert_eq!(claims, [true, false, true, false, true]);
+    }
 }

@@ -332,7 +332,7 @@ impl Engine {
         let bounds = (self.parts.limits.probe_pause_min, self.parts.limits.probe_pause_max);
         let (health, domain) = (self.health(), attempt.domain.as_deref()?);
         let is_general = attempt.control == Some(Control::Refused) || health.is_rejecting(domain);
-        is_general.then(|| health.claim_probe(domain, bounds, clock::wall_time()))?
+        is_general.then(|| health.claim_probe(domain, attempt.id, bounds, clock::wall_time()))?
     }
 
     /// Log and count a result.

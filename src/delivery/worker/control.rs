@@ -11,8 +11,8 @@ use crate::attempt::Attempt;
 use crate::health::suspicion;
 use crate::verdict::{Control, is_doubtful, names_relay};
 
-/// Other mailboxes that must be refused, too. A single one may have been closed.
-const MAILBOXES: usize = 2;
+/// Mailboxes at which the server must do the same. A single one may be closed, or exempt from a block.
+const MAJORITY: usize = 2;
 
 impl Engine {
     /// Ask a customer's server about the control envelope, if it has refused the envelope of a
@@ -49,15 +49,22 @@ impl Engine {
         if others.is_empty() && refused.wildcard.is_none() {
             others.extend(refused.with_local_part("postmaster"));
         }
-        let mut found = None;
+        let is_refused = own == Some(Control::Refused);
+        let (mut acceptances, mut refusals) = (0, usize::from(is_known && is_refused));
+        let needed = MAJORITY.min(refusals + others.len());
         for to in others {
-            found = ask(server, to, failure).await;
-            if found != Some(Control::Refused) {
-                // After a refusal of the recipient, that one is closed or this one is exempt.
-                return found.filter(|_| own != Some(Control::Refused));
+            match ask(server, to, failure).await {
+                Some(Control::Accepted) => acceptances += 1,
+                Some(Control::Refused) => refusals += 1,
+                None => break,
+            }
+            if refusals == needed {
+                return Some(Control::Refused);
+            } else if acceptances == needed {
+                break;
             }
         }
-        found
+        (acceptances > refusals && !is_refused).then_some(Control::Accepted)
     }
 
     /// Whether a recipient has received mail, and other mailboxes in its domain that have.
@@ -65,7 +72,7 @@ impl Engine {
         let (view, key, now) = (self.parts.cluster.view(), refused.key(), wall_time());
         let neighbors = view.recipients().known_neighbors(&key, now);
         let others = neighbors.iter().filter_map(|local| refused.with_local_part(local));
-        (view.recipients().is_known(&key, now), others.take(MAILBOXES).collect())
+        (view.recipients().is_known(&key, now), others.take(2 * MAJORITY - 1).collect())
     }
 }
 

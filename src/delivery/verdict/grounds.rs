@@ -12,7 +12,8 @@
 //! 5. Text about the sender, or the word "spam": the message.
 //! 6. At RCPT TO, a text about an unknown domain: unclear, since the server should know
 //!    its customer's domain, but may speak of another one.
-//! 7. Text about the recipient: the message.
+//! 7. Text about the recipient: the message. If it only denies access, it is unclear: Postfix names
+//!    the recipient for a plain `reject` of all clients in `smtpd_recipient_restrictions`.
 //! 8. A blocklist, access denied, or no service for good, without a word about whom: the client,
 //!    unless the server has accepted the envelope.
 //! 9. The subject of the enhanced code, if it is the mailbox or the content.
@@ -78,7 +79,8 @@ pub(super) fn grounds(
         return (Unclear, contains(phrase));
     }
     if let Some(phrase) = PATTERNS.recipient.find(words) {
-        return (Message, contains(phrase));
+        let is_denied = stage == Stage::Rcpt && PATTERNS.denied.find(words).is_some();
+        return (if is_denied { Unclear } else { Message }, contains(phrase));
     }
     let unavailable = || PATTERNS.unavailable.find(words).filter(|_| code >= 500);
     let denied = PATTERNS.denied.find(words).or_else(unavailable);

@@ -351,9 +351,15 @@ impl Engine {
     /// `known`, because the reason for the delay may be gone. Returns the current state.
     fn retry_rerouted(self: &Arc<Self>, known: &State) -> Arc<State> {
         let view = self.parts.cluster.view();
+        // Mail of a new domain has just arrived: nothing has delayed it, and no reply is outdated.
+        let is_new = |domain: &str| {
+            known.row_of(domain).is_none() && known.domains().former_owners(domain).next().is_none()
+        };
         if !view.domains().has_same_owners(known.domains()) {
             let owner = |state: &State, name: &str| state.domains().get(name).map(|row| row.owner);
-            self.health().forget(|name| owner(known, name) != owner(&view, name));
+            let is_first_owner = |name: &str| is_new(name) && !view.domains().was_owned(name);
+            self.health()
+                .forget(|name| owner(known, name) != owner(&view, name) && !is_first_owner(name));
         }
         let is_rerouted = |destination: &Destination| {
             if matches!(destination, Destination::Generated(..))
@@ -361,13 +367,7 @@ impl Engine {
             {
                 return true;
             }
-            let domain = destination.domain();
-            // Mail of a new domain has just arrived, and nothing has delayed it.
-            let is_new = || {
-                known.row_of(domain).is_none()
-                    && known.domains().former_owners(domain).next().is_none()
-            };
-            !is_unchanged(destination, known, &view) && !is_new()
+            !is_unchanged(destination, known, &view) && !is_new(destination.domain())
         };
         self.update(|state, now| state.schedule.retry_where(is_rerouted, now));
         view

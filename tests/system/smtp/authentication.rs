@@ -158,7 +158,10 @@ fn signatures_of_opendkim_are_verified() {
 fn our_own_changes_do_not_make_a_signature_fail_here() {
     let signer = Signer::new("rsa");
     let world = World::with(&[("acme.test", &signer.record())]);
-    let text = format!("Received-SPF: pass\r\n{HEADER}a\0b\r\n");
+    // The test mode of OpenDKIM cannot read a NUL.
+    let signed = signer.by_dkimpy("acme.test", "relaxed", &format!("{HEADER}a\0b\r\n"));
+    assert!(results(&world.relayed("a@acme.test", signed.as_bytes())).contains("dkim=pass"));
+    let text = format!("Received-SPF: pass\r\n{HEADER}hello\r\n");
     let signed = signer.by_opendkim("acme.test", "relaxed", &text);
     assert_eq!(signed.matches("Received-SPF").count(), 2, "{signed}");
     let relayed = world.relayed("a@acme.test", signed.as_bytes());

@@ -250,18 +250,19 @@ fn an_authenticated_external_sender_gets_a_bounce_when_its_mail_expires() {
 }
 
 #[test]
-fn only_customers_get_delay_notifications() {
+fn only_authenticated_senders_get_delay_notifications() {
     let world = World::new();
     world.node.serve("dead.test", &crate::support::free_address().to_string());
     world.node.admin(&["settings", "set", "queue.warn_after", "1s"]);
-    for from in ["boss@acme.test", "boss@closed.test", "someone@stranger.test"] {
+    for from in ["boss@closed.test", "clerk@acme.test", "someone@stranger.test"] {
         world.send(from, &["user@dead.test"], TEXT);
     }
-    let report = parsed(&world.writers.await_count(1, SOON).remove(0));
+    let report = parsed(&world.writers.await_count(2, SOON).remove(0));
     let block = &report["recipients"][0];
     assert_eq!((&block["Action"], &block["Status"]), (&"delayed".into(), &"4.4.1".into()));
     assert!(block["Will-Retry-Until"].is_string(), "{report}");
-    assert_eq!(world.notified("boss@acme.test"), ["delayed -"]);
+    assert_eq!(world.notified("clerk@acme.test"), ["delayed -"]);
+    assert_eq!(world.notified("someone@stranger.test"), ["delayed -"]);
     assert_eq!(world.notified("boss@closed.test"), Vec::<String>::new());
 }
 
@@ -282,7 +283,6 @@ fn permanent_relay_rejections_notify_the_customer_and_authenticated_senders() {
         "--route",
         &route,
     ]);
-    world.node.admin(&["settings", "set", "queue.lifetime", "10s"]);
     let senders = ["someone@stranger.test", "x@client.test", "boss@closed.test", ""];
     for from in senders {
         world.send(from, &["jane@blocked.test"], TEXT);
@@ -292,6 +292,7 @@ fn permanent_relay_rejections_notify_the_customer_and_authenticated_senders() {
     let text = String::from_utf8(notification.text).unwrap();
     assert!(text.contains("550 5.7.1 Client host blocked, call us"), "{text}");
     assert!(world.node.queued() > 0, "the mail is kept");
+    world.node.admin(&["settings", "set", "queue.lifetime", "1s"]);
     let bounce = world.writers.await_count(2, SOON).remove(1);
     assert_eq!(bounce.to(), ["someone@stranger.test"]);
     let read = parsed(&bounce);

@@ -3,6 +3,7 @@
 //! The others are answered 421 before TLS, which costs a thirtieth of a session. This file measures
 //! the lag and keeps the state; `shedder.rs` decides.
 
+mod sample;
 mod shedder;
 
 use std::future::poll_fn;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
+use self::sample::Sample;
 use self::shedder::Shedder;
 
 /// The pause between two measurements of the lag.
@@ -35,6 +37,8 @@ struct Inner {
     known: KnownNetworks,
     exempt: Vec<IpNet>,
     shedder: Mutex<Shedder>,
+    /// `None` until the lag is measured.
+    sample: Mutex<Option<Sample>>,
     refused_at: Mutex<Option<Instant>>,
 }
 
@@ -51,21 +55,25 @@ impl Admission {
     /// Clients in `exempt` networks are always admitted.
     pub fn new(known: KnownNetworks, exempt: Vec<IpNet>) -> Self {
         let (shedder, refused_at) = (Mutex::new(Shedder::new(clock::now())), Mutex::default());
-        Self(Arc::new(Inner { known, exempt, shedder, refused_at }))
+        Self(Arc::new(Inner { known, exempt, shedder, sample: Mutex::default(), refused_at }))
     }
 
     /// Measure the lag forever. This must run on the runtime of the sessions.
     pub async fn run(self) {
         loop {
-            let (due, parks) = (clock::now() + SAMPLE_PAUSE, count_parks());
+            let due = clock::now() + SAMPLE_PAUSE;
+            *self.0.sample.lock() = Some(Sample::new(due, count_parks()));
             tokio::time::sleep_until(due.into()).await;
             wait_behind_all_tasks().await;
             let (mut shedder, now) = (self.0.shedder.lock(), clock::now());
-            // If a thread has run out of work, the sessions have not caused the lag. The machine
-            // has stalled, and turning clients away would not help.
-            let is_busy = count_parks() == parks;
-            shedder.observe(if is_busy { now - due } else { Duration::ZERO }, now);
+            shedder.observe(self.lag(now), now);
         }
+    }
+
+    /// The lag of the current sample so far.
+    fn lag(&self, now: Instant) -> Duration {
+        let mut sample = self.0.sample.lock();
+        sample.as_mut().map_or(Duration::ZERO, |sample| sample.lag(count_parks(), now))
     }
 
     /// Whether clients were turned away lately, for lack of processor time or of sessions.
@@ -85,8 +93,9 @@ impl Admission {
     pub(super) fn admit(&self, client: IpAddr) -> Option<Ticket> {
         let is_exempt = self.0.exempt.iter().any(|network| network.contains(&client));
         let is_known = is_exempt || self.0.known.contains(client, wall_time());
-        let mut shedder = self.0.shedder.lock();
-        let is_admitted = is_exempt || shedder.admit(client, is_known, clock::now());
+        let (mut shedder, now) = (self.0.shedder.lock(), clock::now());
+        shedder.observe_unfinished(self.lag(now), now);
+        let is_admitted = is_exempt || shedder.admit(client, is_known, now);
         is_admitted.then(|| Ticket { client, is_known, is_valid: shedder.is_shedding() })
     }
 

@@ -115,6 +115,14 @@ impl Shedder {
         }
     }
 
+    /// Count the lag of a sample that still waits. A flood that is not shed delays the end of a
+    /// sample by many seconds, so shedding must be able to begin without it.
+    pub(super) fn observe_unfinished(&mut self, lag: Duration, now: Instant) {
+        if !self.is_shedding() && lag.min(now - self.sampled_at) > LAG_MAX {
+            self.observe(lag, now);
+        }
+    }
+
     /// Whether a client is served. That may be one connection with one message.
     pub(super) fn admit(&mut self, client: IpAddr, is_known: bool, now: Instant) -> bool {
         if let Some((_, rate)) = self.stress.filter(|(since, _)| now - *since >= STRESS_FOR) {

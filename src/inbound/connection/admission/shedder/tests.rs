@@ -108,3 +108,15 @@ fn strangers_are_admitted_however_long_the_stress_lasts() {
     }
     assert_eq!(host.run(10, &[flood(true, 20_000), sender(false)])[1], 10);
 }
+
+#[test]
+fn shedding_begins_although_no_sample_ends() {
+    let start = Instant::now();
+    let mut shedder = Shedder::new(start);
+    let begun = (0..2000).map(Duration::from_millis).find(|lag| {
+        shedder.observe_unfinished(*lag, start + *lag);
+        shedder.admit(IpAddr::from([192, 0, 2, 1]), false, start + *lag);
+        shedder.is_shedding()
+    });
+    assert_eq!(begun, Some(LAG_MAX + STRESS_FOR + Duration::from_millis(1)));
+}

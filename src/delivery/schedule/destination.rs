@@ -66,8 +66,8 @@ pub(super) struct DestinationQueue {
     pub(super) idle: Vec<u64>,
     /// When a message was last accepted for it.
     pub(super) arrived_at: ScheduleTime,
-    /// When a job was last started.
-    pub(super) started_at: ScheduleTime,
+    /// When an attempt last ended. A job that is started and given back was not attempted.
+    pub(super) attempted_at: ScheduleTime,
     /// The time of its next alarm.
     pub(super) alarm_at: ScheduleTime,
     /// It waits for a new connection.
@@ -102,7 +102,7 @@ impl DestinationQueue {
             connections: 0,
             idle: Vec::new(),
             arrived_at: ScheduleTime::EPOCH,
-            started_at: ScheduleTime::EPOCH,
+            attempted_at: ScheduleTime::EPOCH,
             alarm_at: ScheduleTime::MAX,
             is_waiting: false,
             is_resumable: false,
@@ -285,11 +285,11 @@ impl DestinationQueue {
         heads.map(|slot| slab[slot].due_at).min()
     }
 
-    /// Since when due jobs have not been started. This is in the future while no job is due.
+    /// Since when due jobs have not been attempted. This is in the future while no job is due.
     pub(super) fn stuck_since<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
         let heads = [&self.fresh, &self.backlog, &self.waiting, &self.blocked];
         let due_at = heads.into_iter().filter_map(Heap::peek).map(|slot| slab[slot].due_at).min();
-        due_at.map(|due_at| due_at.max(self.started_at))
+        due_at.map(|due_at| due_at.max(self.attempted_at))
     }
 
     /// Whether the destination can be removed.

@@ -181,6 +181,9 @@ impl<I: Id> Schedule<I> {
     pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<Rest>, now: Instant) {
         let is_deferred = rest.as_ref().is_some_and(|rest| rest.due > now);
         let (number, now) = (self.jobs.slab[ticket.slot].destination, self.epoch.floor(now));
+        if let Some(queue) = self.jobs.destinations.get_mut(number) {
+            queue.attempted_at = now;
+        }
         if let Some(Rest { recipients, due, deferred_by }) = rest {
             let is_repeated = self.jobs.is_repeated(ticket.slot);
             let (lane, due_at) = match deferred_by {
@@ -295,7 +298,6 @@ impl<I: Id> Schedule<I> {
             Some(slot) if server.prefers_reputable() => *slot,
             Some(_) | None => destination.choose(&self.jobs.slab, now)?,
         };
-        destination.started_at = now;
         Some(self.jobs.start(slot))
     }
 }

@@ -24,7 +24,7 @@ struct Site {
     fleet: Fleet,
     senders: Vec<JoinHandle<()>>,
     stop: Arc<AtomicBool>,
-    /// Whether the server of `stuck.test` defers all mail.
+    /// Whether the server of `stuck.test` hangs at MAIL.
     stuck: Arc<AtomicBool>,
     _customers: [Sink; 2],
 }
@@ -46,11 +46,11 @@ impl Site {
         });
         let stuck = Arc::new(AtomicBool::new(false));
         let is_stuck = Arc::clone(&stuck);
-        let other = Sink::scripted(move |step| match step {
-            Step::Mail(_) if is_stuck.load(Ordering::SeqCst) => {
-                Action::Reply("451 4.3.0 later".into())
+        let other = Sink::scripted(move |step| {
+            while matches!(step, Step::Mail(_)) && is_stuck.load(Ordering::SeqCst) {
+                std::thread::sleep(Duration::from_millis(100)); // a server that hangs
             }
-            _ => Action::Default,
+            Action::Default
         });
         fleet.nodes[0].serve("acme.test", &customer.route());
         fleet.nodes[0].serve("stuck.test", &other.route());
@@ -86,6 +86,7 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::SeqCst);
+        self.stuck.store(false, Ordering::SeqCst);
         for sender in self.senders.drain(..) {
             // A sender panics when its server disappears.
             let _ = sender.join();
@@ -235,6 +236,9 @@ fn urgent_problems_raise_alerts_and_an_hour_of_health_does_not() {
     eventually("the alert TroubleReported", SEEN, || prometheus.fires("TroubleReported"));
     eventually("its end", SEEN, || !prometheus.fires("TroubleReported"));
 
+    // Due mail is attempted until all connections that the server may have are hanging.
+    site.fleet.nodes[0].admin(&["domain", "set", "stuck.test", "--connections-max", "3"]);
+    site.fleet.await_same_state();
     site.stuck.store(true, Ordering::SeqCst);
     eventually("the alert DestinationsStalled", SEEN, || prometheus.fires("DestinationsStalled"));
     let summary = site.fleet.nodes[0].json(&["queue", "summary", "--host", "mx1"]);

@@ -28,3 +28,18 @@ fn due_mail_stalls_and_waiting_mail_does_not() {
     assert_eq!(world.stalled(), 0, "it was started");
     world.drain(permit, ticket);
 }
+
+#[test]
+fn a_job_that_finds_no_connection_was_not_attempted() {
+    let mut world = World::new(1);
+    world.fresh("a.test", 2);
+    world.advance(AFTER);
+    let (permit, ticket) = world.open_one();
+    world.schedule.give_back(ticket, world.now);
+    world.schedule.closed(permit, world.now);
+    assert_eq!(world.stalled(), 1);
+    let (permit, ticket) = world.open_one();
+    world.deferred(&permit, ticket, LATER);
+    assert_eq!(world.stalled(), 0);
+    world.schedule.closed(permit, world.now);
+}

@@ -5,8 +5,8 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `hex`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`:
-//!   formats and small tools.
+//! - `hex`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`,
+//!   `timers`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
@@ -46,6 +46,7 @@ mod since;
 mod start;
 mod state;
 mod tasks;
+pub mod timers;
 mod transport;
 
 pub use clocks::{AgreedTime, FleetClock, UnixTime};

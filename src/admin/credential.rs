@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State};
 
 use super::audit::Event;
@@ -14,7 +15,7 @@ use super::protocol::{ApiError, ErrorKind};
 use super::{Admin, Answer};
 
 /// How long an unknown secret waits for the newest state: another host may just have created it.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = timers::ANSWER;
 /// The precision of the last use of a token, so that calls do not each cause a Raft entry.
 const USE_PRECISION: Duration = Duration::from_mins(10);
 

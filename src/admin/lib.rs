@@ -47,9 +47,9 @@ pub mod trace;
 pub mod turns;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{AgreedTime, Cluster, Command, Request, State, random_id, wildcard_parent};
 use serde_json::Value;
 
@@ -80,9 +80,6 @@ use mxfleet_service::retention::Retention;
 
 use self::top::LoadHandler;
 use self::trace::TraceHandler;
-
-/// How long a call waits for the newest state. An election takes less.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(4800);
 
 /// The parts of a node that admin calls use.
 pub struct Admin {
@@ -154,7 +151,7 @@ impl Admin {
 
     /// The state with everything that was committed before this call, also through other hosts.
     async fn current(&self) -> Answer<Arc<State>> {
-        match self.cluster.catch_up(CATCH_UP_TIMEOUT).await {
+        match self.cluster.catch_up(timers::quorum()).await {
             true => Ok(self.view()),
             false => Err(ApiError::unavailable(
                 "no quorum of the fleet can be reached, or this host is behind it; nothing was \

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{Cluster, Operator, OperatorRole};
 
 use super::Answer;
@@ -11,8 +12,6 @@ use super::protocol::ApiError;
 /// How long people can still read mail on a host without a quorum. The support desk is needed most
 /// during an outage, but the host cannot know whether somebody was removed meanwhile.
 const OUTAGE_MAX: Duration = Duration::from_hours(4);
-/// How long a request waits for a quorum. An election takes less.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a call, a page or a form needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +84,7 @@ impl Permission {
 
 /// Wait until this host's state is current.
 pub async fn await_quorum(cluster: &Cluster) -> Answer<()> {
-    let is_current = cluster.is_current() || cluster.catch_up(QUORUM_TIMEOUT).await;
+    let is_current = cluster.is_current() || cluster.catch_up(timers::current_for()).await;
     is_current.then_some(()).ok_or_else(no_quorum)
 }
 

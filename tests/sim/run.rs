@@ -30,6 +30,7 @@ pub(crate) fn remove_files() {
 
 /// Run a seed. A broken promise or a panic ends the process.
 pub(crate) fn seed(seed: u64, is_printed: bool) -> bool {
+    mxfleet_cluster::timers::use_defaults();
     LazyLock::force(&FILES);
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     chance::seed(seed);

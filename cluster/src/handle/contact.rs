@@ -11,10 +11,11 @@ use tokio::time::{Instant, timeout_at};
 use crate::handle::Cluster;
 use crate::node::Node;
 use crate::state::HostId;
+use crate::timers;
 
-/// How long a starting node waits for other hosts to admit it. They need a second if it was killed
-/// a moment ago at another address.
-const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a starting node waits for other hosts to admit it. They need two seconds if it was
+/// killed a moment ago at another address.
+const INTRODUCTION_TIMEOUT: Duration = timers::round_trips(10);
 /// How long it waits for the rest when a majority has admitted it. Some may be down.
 const REST_TIMEOUT: Duration = Duration::from_millis(250);
 

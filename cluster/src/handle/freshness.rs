@@ -14,21 +14,22 @@ use crate::clocks::{AgreedTime, FleetClock, UnixTime};
 use crate::handle::{Cluster, Mode};
 use crate::node::Node;
 use crate::node::position::leader_position;
+use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 
-/// A state that was current this recently counts as current. Longer than an election.
-const CURRENT_FOR: Duration = Duration::from_secs(3);
 /// The timeout for asking the leader and catching up.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = timers::round_trips(8);
 /// The pause between two checks of a waiting caller.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Cluster {
-    /// Whether this node's state was current in the last three seconds. If not, a row may have been
+    /// Whether this node's state was current in the last few seconds. If not, a row may have been
     /// added or changed, so no permanent decision must depend on it. Cheap.
     pub fn is_current(&self) -> bool {
         match &self.shared.mode {
-            Mode::Node(_) => self.shared.view.state_age().is_some_and(|ago| ago < CURRENT_FOR),
+            Mode::Node(_) => {
+                self.shared.view.state_age().is_some_and(|ago| ago < timers::current_for())
+            }
             Mode::Detached(memory) => !memory.is_outdated.load(Ordering::Relaxed),
         }
     }
@@ -36,14 +37,23 @@ impl Cluster {
     /// Wait until this node's state includes everything committed before this call. Returns false
     /// if that is not certain after `within`, for example without a quorum.
     pub async fn catch_up(&self, within: Duration) -> bool {
+        self.check_until(within, |_| true).await
+    }
+
+    /// The same without reliance on the leader's lease: a quorum must answer after this call. So it
+    /// fails on a leader that has just been cut off, but it waits for the next heartbeat.
+    pub async fn confirm_quorum(&self, within: Duration) -> bool {
+        let begun = Instant::now();
+        self.check_until(within, |confirmed| confirmed >= begun).await
+    }
+
+    async fn check_until(&self, within: Duration, is_recent: impl Fn(Instant) -> bool) -> bool {
         if self.node().is_err() {
             return true;
         }
-        let begun = Instant::now();
-        let deadline = begun + within;
+        let deadline = Instant::now() + within;
         loop {
-            let _ = timeout_at(deadline, check(self)).await; // the result is in the view
-            if self.shared.view.state_age().is_some_and(|ago| begun.elapsed() >= ago) {
+            if timeout_at(deadline, check(self)).await.ok().flatten().is_some_and(&is_recent) {
                 return true;
             }
             if Instant::now() + PAUSE >= deadline || self.shared.view.halt.is_set() {
@@ -72,18 +82,14 @@ impl Cluster {
     }
 }
 
-/// Check once whether the state is current.
-pub(crate) async fn check(cluster: &Cluster) {
-    let Ok(node) = cluster.node() else { return };
-    let asked = Instant::now();
-    let Some((length, acknowledged)) = ask(node, asked + CHECK_TIMEOUT).await else { return };
-    let view = &cluster.shared.view;
-    if timeout_at(asked + CHECK_TIMEOUT, view.reached(length)).await.is_ok()
-        && !view.replica.differs()
-        && let Some(at) = asked.checked_sub(acknowledged)
-    {
-        view.set_current(at);
-    }
+/// Check once whether the state is current. If it is, returns when a quorum last confirmed that.
+pub(crate) async fn check(cluster: &Cluster) -> Option<Instant> {
+    let (asked, view) = (Instant::now(), &cluster.shared.view);
+    let (length, lease_age) = ask(cluster.node().ok()?, asked + CHECK_TIMEOUT).await?;
+    timeout_at(asked + CHECK_TIMEOUT, view.reached(length)).await.ok()?;
+    let confirmed = asked.checked_sub(lease_age).filter(|_| !view.replica.differs())?;
+    view.set_current(confirmed);
+    Some(confirmed)
 }
 
 /// The end of the leader's log, and the time since a quorum acknowledged the leader.
@@ -95,7 +101,11 @@ async fn ask(node: &Node, deadline: Instant) -> Option<(u64, Duration)> {
         leader_position(&node.forwarder.proposer, time, local)
     } else {
         let ask = node.forwarder.ask(leader, Ask::Position { clock: local });
-        timeout_at(deadline, ask).await.ok()?.ok()?
+        tokio::select! {
+            biased; // keeps simulations repeatable
+            answer = timeout_at(deadline, ask) => answer.ok()?.ok()?,
+            () = node.forwarder.another_leads(leader) => return None,
+        }
     };
     let Answer::Position { last_index, lease_age, time: agreed } = answer else { return None };
     if leader != node.id() {

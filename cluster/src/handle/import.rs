@@ -1,13 +1,12 @@
 //! Changes of many rows, in parts that fit the log.
 
-use std::time::Duration;
-
 use crate::handle::Cluster;
 use crate::node::propose::ProposeError;
 use crate::raft::time::Clock;
 use crate::random::random_id;
 use crate::state::{Command, CommandError, Edit, Outcome, RecipientsCommand, Request};
 use crate::tasks::block_in_place;
+use crate::timers;
 use crate::{codec, panics};
 
 /// Recipients per part. They have about 12 bytes each, and 255 at most.
@@ -16,8 +15,6 @@ const PART_RECIPIENTS: usize = 1500;
 const BATCH_BYTES: usize = 64 << 10;
 /// The actor of staged parts. The audit log does not show them, only the commit.
 const UPLOADER: &str = "upload";
-/// How long a refusal waits for a change that may have made room: a few heartbeats.
-const CATCH_UP: Duration = Duration::from_secs(1);
 
 impl Edit {
     /// The commands that replace the recipients of a domain.
@@ -62,7 +59,7 @@ impl Cluster {
         if check().is_ok() {
             return Ok(());
         }
-        self.catch_up(CATCH_UP).await;
+        self.catch_up(timers::ANSWER).await;
         check()
     }
 

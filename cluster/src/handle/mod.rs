@@ -122,7 +122,9 @@ impl Cluster {
     }
 
     /// Apply the command of a request. With `Ok`, the outcome is durable on a majority, and this
-    /// node's view includes it unless the node is far behind. Returns within five seconds.
+    /// node's view includes it unless the node is far behind. Returns within [`timers::quorum`].
+    ///
+    /// [`timers::quorum`]: crate::timers::quorum
     pub fn propose(&self, request: Request) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
         Box::pin(async move {
             if let Err(refusal) = self.check_budget(request.id, &request.command).await {
@@ -196,7 +198,7 @@ impl Cluster {
     }
 
     /// Whether this node has the leader's lease, so that it does the work that exactly one node has
-    /// to do. The lease lasts a second at most, so ask again before each effect outside the fleet.
+    /// to do. The lease lasts only seconds, so ask again before each effect outside the fleet.
     /// Always true for a detached state; never while the clock of this host is wrong, because such
     /// a leader hands over leadership.
     pub fn is_leader(&self) -> bool {

@@ -1,7 +1,5 @@
 //! The state of the fleet as this node sees it: leader, members and replication lag.
 
-use std::time::Duration;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -14,12 +12,8 @@ use crate::node::network::progress;
 use crate::raft::Peer;
 use crate::raft::replica::Difference;
 use crate::state::{Host, HostId, State};
+use crate::timers;
 use crate::transport::wire::{Answer, Ask, Progress};
-
-/// The timeout for asking the leader about the members.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// A member that answered this recently is up.
-const UP_SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The state of the fleet as this node sees it.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -125,7 +119,7 @@ impl Cluster {
         })
     }
 
-    /// All members and whether they are up. Takes at most a second, without a quorum as well.
+    /// All members and whether they are up. Takes at most two seconds, without a quorum as well.
     pub async fn members(&self) -> Result<Vec<Member>, Detached> {
         Ok(look(self.node()?, &self.view()).await.1)
     }
@@ -156,7 +150,7 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
         let state = match (&progress, silence) {
             (None, _) if id == node.id() => MemberState::Up,
             (None, _) => MemberState::Unknown,
-            (Some(_), Some(ms)) if ms <= UP_SILENCE_MAX => MemberState::Up,
+            (Some(_), Some(ms)) if ms <= timers::up_for() => MemberState::Up,
             (Some(_), _) => MemberState::Down,
         };
         let name = host.map(|h| h.name.clone()).or_else(|| peer.map(|p| p.name.clone()));
@@ -187,7 +181,7 @@ async fn members_progress(node: &Node, leader: Option<HostId>) -> Option<Vec<Pro
     if leader == node.id() {
         return Some(progress(&node.raft, &node.forwarder.network));
     }
-    match timeout(ASK_TIMEOUT, node.forwarder.ask(leader, Ask::Members)).await {
+    match timeout(timers::ANSWER, node.forwarder.ask(leader, Ask::Members)).await {
         Ok(Ok(Answer::Members(progress))) => Some(progress),
         _ => None,
     }

@@ -1,8 +1,6 @@
 //! The end of an upgrade. Until the operator finalizes it, the fleet keeps its cluster version, and
 //! so every host can return to the previous program.
 
-use std::time::Duration;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -11,10 +9,8 @@ use tokio::time::timeout;
 use crate::handle::{Cluster, ManageError};
 use crate::node::Node;
 use crate::state::{ClusterCommand, CommandError, Hosts};
+use crate::timers;
 use crate::transport::wire::{Answer, Ask};
-
-/// How long a host may take to name its program, and this one to get the current state.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An upgrade that is not finalized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -43,7 +39,7 @@ impl Cluster {
     /// If a host has an older program, or does not answer, or the fleet has no quorum.
     pub async fn finalize(&self, actor: &str) -> Result<Option<u16>, ManageError> {
         let node = self.node()?;
-        let is_current = self.catch_up(ASK_TIMEOUT).await;
+        let is_current = self.catch_up(timers::quorum()).await;
         let state = self.view();
         let Some(Upgrade { to, waits_for }) = Upgrade::of(state.hosts()) else {
             return match is_current {
@@ -74,7 +70,9 @@ async fn confirm_programs(node: &Node, hosts: &Hosts) -> Result<(), CommandError
                 own
             } else {
                 // No host computes the digest of a past state.
-                match timeout(ASK_TIMEOUT, forwarder.ask(host.id, Ask::Digest { index: 0 })).await {
+                match timeout(timers::ANSWER, forwarder.ask(host.id, Ask::Digest { index: 0 }))
+                    .await
+                {
                     Ok(Ok(Answer::Digest(report))) => report.version,
                     Ok(_) | Err(_) => {
                         return Some(format!("{name} does not answer: start or remove it first"));

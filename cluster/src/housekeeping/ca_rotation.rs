@@ -23,10 +23,11 @@ use crate::identity::authority::Authority;
 use crate::identity::vault;
 use crate::node::Node;
 use crate::state::{ClusterCommand, Command, CommandError, HostId, Resealed, State};
+use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 
 /// The timeout for a host to store a key, or to send its keys.
-const KEYS_TIMEOUT: Duration = Duration::from_secs(5);
+const KEYS_TIMEOUT: Duration = timers::round_trips(12);
 /// The maximum size of the secrets in one command: half of the size of a request.
 const RESEAL_BYTES_MAX: usize = 256 << 10;
 

@@ -19,6 +19,7 @@ use crate::handle::{Cluster, Shared, contact, freshness};
 use crate::membership::reconcile;
 use crate::panics;
 use crate::tasks::spawn_blocking;
+use crate::timers;
 
 /// Commands that the fleet issues itself have this actor in the audit log.
 const ACTOR: &str = "fleet";
@@ -28,7 +29,9 @@ pub(crate) fn start(cluster: &Cluster) {
     let shared = Arc::downgrade(&cluster.shared);
     let (millis, seconds) = (Duration::from_millis, Duration::from_secs);
     every(&shared, millis(250), async |cluster| reconcile::step(&cluster).await);
-    every(&shared, millis(500), async |cluster| freshness::check(&cluster).await);
+    every(&shared, timers::heartbeat(), async |cluster| {
+        freshness::check(&cluster).await;
+    });
     every(&shared, seconds(1), async |cluster| contact::keep(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::apply_due(&cluster).await);
     every(&shared, seconds(1), async |cluster| commands::announce(&cluster).await);

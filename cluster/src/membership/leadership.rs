@@ -4,14 +4,10 @@
 //! openraft has no call for that. The leader goes silent, and another node is elected as if it had
 //! failed. Committed commands stay committed; new ones wait for the next leader.
 
-use std::time::Duration;
-
 use tokio::time::timeout;
 
 use crate::node::propose::Proposer;
-
-/// The time of two elections, see `raft::config`.
-const TIMEOUT: Duration = Duration::from_secs(4);
+use crate::timers;
 
 /// Stay silent until another node leads.
 ///
@@ -23,7 +19,7 @@ pub(crate) async fn transfer(proposer: &Proposer) -> Result<(), String> {
     let mut metrics = proposer.raft.metrics();
     let other = |leader| leader != proposer.node;
     let other_leads = metrics.wait_for(|now| now.current_leader.is_some_and(other));
-    match timeout(TIMEOUT, other_leads).await {
+    match timeout(timers::quorum(), other_leads).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) => Err("Raft has stopped".to_owned()),
         Err(_) => Err("no other node was elected in time".to_owned()),

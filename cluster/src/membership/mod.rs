@@ -13,12 +13,11 @@ use std::time::Duration;
 
 use crate::handle::status::{Member, MemberState};
 use crate::state::HostId;
+use crate::timers;
 
 /// A voter that is silent for longer is replaced if a learner is up. Only the time since the leader
 /// was elected counts, because a new leader has not received anything yet.
 const LOST_AFTER: Duration = Duration::from_mins(1);
-/// A node that answered this recently is up.
-const UP_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// A new leader does not transfer leadership before this time: it must first find out who is up,
 /// and apply the commands that waited for a leader.
 const LEADERSHIP_MIN: Duration = Duration::from_secs(5);
@@ -70,7 +69,7 @@ impl MemberView {
     }
 
     fn is_up(&self) -> bool {
-        self.silence.is_some_and(|ms| ms <= UP_SILENCE_MAX)
+        self.silence.is_some_and(|ms| ms <= timers::up_for())
     }
 
     fn keeps_vote(&self) -> bool {

@@ -13,11 +13,11 @@ use crate::node::Node;
 use crate::node::network::progress;
 use crate::raft::Peer;
 use crate::state::{HostId, State, settings};
+use crate::timers;
 use crate::transport::wire::Ask;
 
 /// A change of the membership needs two log entries on a quorum.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const CHANGE_TIMEOUT: Duration = timers::round_trips(15);
 /// A leader whose clock is wrong hands over leadership after this time.
 const WRONG_CLOCK_LEADS: Duration = Duration::from_secs(10);
 
@@ -138,7 +138,7 @@ async fn require_quorum(node: &Node, voters: &BTreeSet<HostId>) -> Result<(), St
     for id in voters.iter().copied().filter(|id| *id != node.id()) {
         let forwarder = node.forwarder.clone();
         calls.spawn(async move {
-            matches!(timeout(ANSWER_TIMEOUT, forwarder.ask(id, Ask::Members)).await, Ok(Ok(_)))
+            matches!(timeout(timers::ANSWER, forwarder.ask(id, Ask::Members)).await, Ok(Ok(_)))
         });
     }
     let others =

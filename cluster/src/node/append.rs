@@ -1,22 +1,21 @@
-//! Transfers of log entries that take longer than a heartbeat.
+//! Calls of Raft that take longer than a heartbeat.
 //!
-//! openraft drops an attempt after one heartbeat, and then sends the same entries again. On a slow
-//! line or a busy host, none of these attempts would ever be complete. So the first one goes on,
-//! and the next ones wait for its answer. Heartbeats are sent meanwhile.
-
-use std::time::Duration;
+//! openraft drops an attempt before the next heartbeat, and then sends the same entries again. On a
+//! slow path or a busy host, none of these attempts would ever be complete. So the first one goes on,
+//! and the next ones wait for its answer. A late answer does not extend the leader's lease, which
+//! begins when a call is sent (`raft/lease.rs`).
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::node::network::Network;
 use crate::raft::replica::Difference;
 use crate::raft::{LogId, Types, Vote};
 use crate::state::HostId;
+use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Raft's connection to another node.
 pub(crate) struct Link {
@@ -30,18 +29,10 @@ pub(crate) struct Link {
 /// Log entries that were sent to another node.
 struct Sent {
     vote: Vote,
-    /// The entries after `previous`, up to `last`.
+    /// The entries after `previous`, up to `last`. A heartbeat has no last entry.
     previous: Option<LogId>,
-    last: LogId,
-    receipt: Receipt,
-}
-
-enum Receipt {
-    Pending(JoinHandle<Result<Answer, CallError>>),
-    /// The entries arrived during a later attempt, which has to confirm it.
-    Arrived,
-    /// The other node does not have the entry `previous`, which also has to be confirmed.
-    Conflict,
+    last: Option<LogId>,
+    answer: AbortOnDropHandle<Result<Answer, CallError>>,
 }
 
 impl Link {
@@ -58,80 +49,58 @@ impl Link {
         self.network.comparisons.lock().differences.insert(self.to, Difference::Differs);
     }
 
-    /// Send log entries up to `last`.
+    /// Send log entries or a heartbeat, unless an earlier attempt has done so.
     pub(super) async fn append(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        last: LogId,
     ) -> Result<Answer, CallError> {
-        let (vote, previous, leader_commit) = (rpc.vote, rpc.prev_log_id, rpc.leader_commit);
-        let is_sent =
-            |sent: &Sent| sent.vote == vote && sent.previous == previous && sent.last <= last;
-        let earlier = self.sent.take().filter(is_sent);
-        let is_earlier = earlier.is_some();
+        let (vote, previous) = (rpc.vote, rpc.prev_log_id);
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        let is_sent = |sent: &Sent| {
+            let has_same_kind = sent.last.is_some() == last.is_some();
+            sent.vote == vote && sent.previous == previous && has_same_kind && sent.last <= last
+        };
+        let earlier = self.sent.take().filter(is_sent).inspect(|_| self.heartbeat(vote));
         let sent = self.sent.insert(earlier.unwrap_or_else(|| {
-            let receipt = Receipt::Pending(tokio::spawn(transfer(self, rpc)));
-            Sent { vote, previous, last, receipt }
+            let answer = AbortOnDropHandle::new(tokio::spawn(self.send(rpc)));
+            Sent { vote, previous, last, answer }
         }));
-        if let Receipt::Pending(answer) = &mut sent.receipt {
-            let answer = answer.await;
-            sent.receipt = match answer {
-                Ok(Ok(Answer::Append(AppendEntriesResponse::Success))) if is_earlier => {
-                    Receipt::Arrived
-                }
-                Ok(Ok(Answer::Append(AppendEntriesResponse::Conflict))) if is_earlier => {
-                    Receipt::Conflict
-                }
-                answer => {
-                    self.sent = None;
-                    return answer.unwrap_or_else(|e| Err(CallError::Broken(e.to_string())));
-                }
-            };
-        }
-        let (arrived, has_arrived) = (sent.last, matches!(sent.receipt, Receipt::Arrived));
-        // openraft extends the leader's lease from the start of this attempt, and the answer may be
-        // older. So the other node must confirm it now. If this takes too long as well, the next
-        // attempt only has to repeat the confirmation.
-        let prev_log_id = if has_arrived { Some(arrived) } else { previous };
-        let confirm = AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: vec![] };
-        let answer = self.ask(Ask::Append(confirm), Tail::Nothing).await;
+        let (answer, arrived) = ((&mut sent.answer).await, sent.last);
         self.sent = None;
-        match answer? {
-            Answer::Append(AppendEntriesResponse::Success) if has_arrived && arrived < last => {
-                Ok(Answer::Append(AppendEntriesResponse::PartialSuccess(Some(arrived))))
-            }
-            Answer::Append(AppendEntriesResponse::Success) if !has_arrived => {
-                Err(CallError::Broken("the other node received entries meanwhile".to_owned()))
-            }
-            Answer::Append(AppendEntriesResponse::Conflict) if has_arrived => {
-                Err(CallError::Broken("the other node lost entries meanwhile".to_owned()))
+        match answer.map_err(|error| CallError::Broken(error.to_string()))?? {
+            Answer::Append(AppendEntriesResponse::Success) if arrived < last => {
+                Ok(Answer::Append(AppendEntriesResponse::PartialSuccess(arrived)))
             }
             answer => Ok(answer),
         }
     }
-}
 
-/// Send log entries, whether or not the link still waits for the answer.
-fn transfer(
-    link: &Link,
-    rpc: AppendEntriesRequest<Types>,
-) -> impl Future<Output = Result<Answer, CallError>> + use<> {
-    let (network, to, address) = (link.network.clone(), link.to, link.address.clone());
-    async move {
-        let asked = network.ask(to, &address, Ask::Append(rpc), Tail::Nothing);
-        let answer = tokio::time::timeout(TIMEOUT, asked).await;
-        answer.unwrap_or_else(|_| Err(CallError::Broken("timed out".to_owned())))
+    /// Keep the other node from an election, and renew the lease. openraft sends no heartbeats to a
+    /// node while entries or a snapshot are on their way to it.
+    pub(super) fn heartbeat(&self, vote: Vote) {
+        let empty =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
+        tokio::spawn(timeout(timers::lease(), self.send(empty)));
+    }
+
+    fn send(
+        &self,
+        rpc: AppendEntriesRequest<Types>,
+    ) -> impl Future<Output = Result<Answer, CallError>> + use<> {
+        let (network, to, address) = (self.network.clone(), self.to, self.address.clone());
+        async move { network.ask(to, &address, Ask::Append(rpc), Tail::Nothing).await }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
 
     use openraft::EntryPayload;
     use openraft::network::{RPCOption, RaftNetwork as _, RaftNetworkFactory as _};
     use openraft::testing::log_id;
+    use parking_lot::Mutex;
 
     use super::*;
     use crate::identity::hosts::HostList;
@@ -139,18 +108,18 @@ mod tests {
     use crate::raft::view::View;
     use crate::raft::{Entry, Peer};
     use crate::state::State;
+    use crate::transport::wire::Call;
     use crate::transport::{BoxFuture, Transport};
 
     type Response = AppendEntriesResponse<HostId>;
 
     const HEARTBEAT: Duration = Duration::from_millis(200);
 
-    /// The first call takes longer than the others, and all have the same answer.
+    /// Answers each call after five and a half heartbeats.
     struct SlowLine {
-        first: Duration,
-        others: Duration,
         answer: fn() -> Response,
-        calls: AtomicU64,
+        /// The number of entries in each call.
+        calls: Mutex<Vec<usize>>,
     }
 
     impl Transport for SlowLine {
@@ -158,12 +127,13 @@ mod tests {
             &'a self,
             _to: HostId,
             _address: &'a str,
-            _call: Vec<u8>,
+            call: Vec<u8>,
             _tail: Tail,
         ) -> BoxFuture<'a, Result<Answer, CallError>> {
+            let Ask::Append(rpc) = Call::decode(&call).unwrap().ask else { panic!() };
+            self.calls.lock().push(rpc.entries.len());
             Box::pin(async {
-                let is_first = self.calls.fetch_add(1, Ordering::Relaxed) == 0;
-                tokio::time::sleep(if is_first { self.first } else { self.others }).await;
+                tokio::time::sleep(HEARTBEAT * 11 / 2).await;
                 Ok(Answer::Append((self.answer)()))
             })
         }
@@ -173,14 +143,10 @@ mod tests {
         }
     }
 
-    /// Send entries until openraft receives an answer, while clients add more. The number of
-    /// attempts, the number of calls and the answer.
-    async fn replicate(
-        first: Duration,
-        others: Duration,
-        answer: fn() -> Response,
-    ) -> (u64, u64, Response) {
-        let line = Arc::new(SlowLine { first, others, answer, calls: AtomicU64::new(0) });
+    /// Send entries until openraft receives an answer, while clients add more. Returns the calls
+    /// and the answer.
+    async fn replicate(answer: fn() -> Response) -> (Vec<usize>, Response) {
+        let line = Arc::new(SlowLine { answer, calls: Mutex::default() });
         let view = Arc::new(View::new(State::default()));
         let admission = Admission::new(Arc::clone(&view), HostList::default());
         let transport = Arc::clone(&line) as Arc<dyn Transport>;
@@ -195,34 +161,21 @@ mod tests {
                 leader_commit: None,
             };
             let append = link.append_entries(rpc, RPCOption::new(HEARTBEAT));
-            if let Ok(answer) = tokio::time::timeout(HEARTBEAT, append).await {
-                return (attempt, line.calls.load(Ordering::Relaxed), answer.unwrap());
+            if let Ok(answer) = timeout(HEARTBEAT, append).await {
+                return (line.calls.lock().clone(), answer.unwrap());
             }
         }
         panic!("no attempt was complete");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn entries_arrive_over_a_line_that_is_slower_than_a_heartbeat() {
-        let second = Duration::from_secs(1);
+    async fn slow_entries_are_sent_once_and_heartbeats_meanwhile() {
         let arrived = Response::PartialSuccess(Some(log_id(1, 1, 7)));
-        let sent = replicate(second, Duration::ZERO, || Response::Success).await;
-        assert!(sent.0 >= 5, "{}", sent.0);
-        assert_eq!((sent.1, sent.2), (2, arrived), "the entries, and a confirmation");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn entries_are_not_sent_again_if_the_confirmation_is_slow_too() {
-        let (first, others) = (Duration::from_millis(250), Duration::from_millis(180));
-        let arrived = Response::PartialSuccess(Some(log_id(1, 1, 7)));
-        let sent = replicate(first, others, || Response::Success).await;
-        assert_eq!(sent, (3, 3, arrived));
+        assert_eq!(replicate(|| Response::Success).await, (vec![3, 0, 0, 0, 0, 0], arrived));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_answer_that_entries_are_missing_reaches_openraft() {
-        let (first, others) = (Duration::from_millis(250), Duration::from_millis(50));
-        let sent = replicate(first, others, || Response::Conflict).await;
-        assert_eq!(sent, (2, 2, Response::Conflict));
+        assert_eq!(replicate(|| Response::Conflict).await.1, Response::Conflict);
     }
 }

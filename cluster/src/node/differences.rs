@@ -10,10 +10,11 @@ use crate::raft::replica::Difference;
 use crate::raft::view::View;
 use crate::raft::{LogId, Raft, Types, Vote};
 use crate::state::HostId;
+use crate::timers;
 use crate::transport::wire::{Answer, StateReport};
 
 /// How long a node waits for the entry at which its state is compared.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = timers::ANSWER;
 
 /// The results of the leader's comparisons, and when the next one is due.
 #[derive(Debug, Default)]

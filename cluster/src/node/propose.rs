@@ -19,15 +19,12 @@ use crate::raft::time::Clock;
 use crate::raft::view::View;
 use crate::raft::{Batch, Raft};
 use crate::state::{CommandError, HostId, Outcome, Request};
+use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
 
-/// The timeout of a proposal.
-const TIMEOUT: Duration = Duration::from_millis(4800);
-/// The timeout of one attempt, in case the leader has just failed.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 const PAUSE: Duration = Duration::from_millis(50);
-/// The maximum size of a request. It must be sent within one heartbeat.
+/// The maximum size of a request. Other changes wait while it is sent.
 pub(crate) const REQUEST_BYTES_MAX: usize = 512 << 10;
 const BATCH_BYTES: usize = 48 << 10;
 const BATCH_REQUESTS_MAX: usize = 256;
@@ -241,11 +238,10 @@ impl Forwarder {
         if let Err(refusal) = self.view.state().hosts().check_version(request.command.since()) {
             return Ok(Err(refusal));
         }
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + timers::quorum();
         let mut may_be_applied = false;
         loop {
-            let give_up = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let attempt = timeout_at(give_up, self.attempt(Arc::clone(&request))).await;
+            let attempt = timeout_at(deadline, self.attempt(Arc::clone(&request))).await;
             match attempt {
                 Ok(Some(Answer::Proposed { index, outcome })) => {
                     self.wait_for_view(index, deadline).await;
@@ -282,12 +278,15 @@ impl Forwarder {
     /// One attempt; `None` if the request was certainly not sent.
     async fn attempt(&self, request: Arc<Request>) -> Option<Answer> {
         let leader = self.proposer.leader()?;
-        if leader == self.node {
-            return Some(self.proposer.submit(request, self.node).await);
-        }
+        let ask = async {
+            match leader == self.node {
+                true => Ok(self.proposer.submit(request, self.node).await),
+                false => self.ask(leader, Ask::Propose(request)).await,
+            }
+        };
         let asked = tokio::select! {
             biased; // keeps simulations repeatable
-            asked = self.ask(leader, Ask::Propose(request)) => asked,
+            asked = ask => asked,
             () = self.another_leads(leader) => return Some(Answer::Unknown),
         };
         match asked {
@@ -298,10 +297,10 @@ impl Forwarder {
     }
 
     /// Waits until a node other than `leader` leads, because the old leader may never answer.
-    async fn another_leads(&self, leader: HostId) {
+    pub(crate) async fn another_leads(&self, leader: HostId) {
         let mut metrics = self.raft.metrics();
         let other = |now: Option<HostId>| now.is_some_and(|now| now != leader);
-        // Raft stopped; the timeout of the attempt ends this.
+        // Raft stopped; the timeout of the proposal ends this.
         if metrics.wait_for(|metrics| other(metrics.current_leader)).await.is_err() {
             std::future::pending::<()>().await;
         }

@@ -1,5 +1,6 @@
 //! What Raft sends to other nodes.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use openraft::error::{
@@ -11,11 +12,13 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::{AnyError, OptionalSend};
+use tokio::time::sleep;
 
 use crate::node::append::Link;
 use crate::node::network::Network;
 use crate::raft::{Peer, Types, Vote};
 use crate::state::HostId;
+use crate::timers;
 use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
 
@@ -57,12 +60,7 @@ impl RaftNetwork<Types> for Link {
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<HostId>, RpcError> {
-        let last = rpc.entries.last().map(|entry| entry.log_id);
-        let answer = match last {
-            Some(last) => self.append(rpc, last).await,
-            None => self.ask(Ask::Append(rpc), Tail::Nothing).await,
-        };
-        match answer {
+        match self.append(rpc).await {
             Ok(Answer::Append(response)) => Ok(response),
             Ok(answer @ Answer::Differs { .. }) => {
                 self.note_difference();
@@ -90,22 +88,23 @@ impl RaftNetwork<Types> for Link {
         vote: Vote,
         snapshot: Snapshot<Types>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<SnapshotResponse<HostId>, StreamingError<Types, Fatal<HostId>>> {
         let ask = Ask::Snapshot { vote, meta: snapshot.meta };
-        let sent = tokio::select! {
-            biased; // keeps simulations repeatable
-            closed = cancel => return Err(closed.into()),
-            sent = tokio::time::timeout(
-                option.hard_ttl(),
-                self.ask(ask, Tail::File(snapshot.snapshot.path)),
-            ) => sent,
+        let mut sending = pin!(self.ask(ask, Tail::File(snapshot.snapshot.path)));
+        let mut cancel = pin!(cancel);
+        let sent = loop {
+            tokio::select! {
+                biased; // keeps simulations repeatable
+                closed = &mut cancel => return Err(closed.into()),
+                sent = &mut sending => break sent,
+                () = sleep(timers::heartbeat()) => self.heartbeat(vote),
+            }
         };
         let error = match sent {
-            Ok(Ok(Answer::Snapshot(response))) => return Ok(response),
-            Ok(Ok(answer)) => unexpected(&answer),
-            Ok(Err(error)) => error,
-            Err(_) => CallError::Broken("the snapshot took too long".to_owned()),
+            Ok(Answer::Snapshot(response)) => return Ok(response),
+            Ok(answer) => unexpected(&answer),
+            Err(error) => error,
         };
         Err(Unreachable::from(AnyError::new(&error)).into())
     }

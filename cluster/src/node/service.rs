@@ -24,16 +24,17 @@ use crate::raft::{Raft, SnapshotMeta, Vote};
 use crate::random::random_id;
 use crate::state::{ClusterCommand, Command, Hash, HostId, Request, Standing};
 use crate::tasks::spawn_blocking;
+use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, JoinRequest, JoinResponse};
 use crate::transport::{BoxFuture, CallError, Handler, Rest, Roster as _, Tail, save};
 
 /// The actor of joins in the audit log.
 const ACTOR: &str = "fleet";
-/// The timeout of a request for host lists, and the pause between two.
+/// The pause between two requests for host lists.
 const ASK_HOSTS: Duration = Duration::from_secs(1);
 /// How long a join waits for a leader that takes commands. Right after another join, the leader
 /// does not know the new voter's clock yet. It is shorter than the timeout of the joining host.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(7);
+const JOIN_TIMEOUT: Duration = timers::round_trips(30);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers other nodes.
@@ -148,7 +149,7 @@ impl Service {
         for host in others.hosts.iter().filter(|host| host.id != self.network.node) {
             let (network, id, address) = (self.network.clone(), host.id, host.address.clone());
             calls.spawn(async move {
-                timeout(ASK_HOSTS, network.ask(id, &address, Ask::Hosts, Tail::Nothing)).await
+                timeout(timers::ANSWER, network.ask(id, &address, Ask::Hosts, Tail::Nothing)).await
             });
         }
         for answer in crate::tasks::results_of(calls).await {

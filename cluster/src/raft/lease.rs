@@ -1,6 +1,6 @@
 //! The leader's lease (Raft dissertation, section 6.4.1).
 //!
-//! A member that acknowledges a leader votes for no other one for [`LEASE`]. So the lease begins
+//! A member that acknowledges a leader votes for no other one for [`timers::lease`]. So it begins
 //! when the leader *sent* the calls that a quorum has acknowledged, and runs out on the monotonic
 //! clock. openraft's own figure is an age, which stops growing while Raft waits for a disk.
 
@@ -11,8 +11,9 @@ use openraft::ServerState;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::raft::{LEASE, Metrics, Vote};
+use crate::raft::{Metrics, Vote};
 use crate::state::HostId;
+use crate::timers;
 
 /// For each member, the newest call that it has acknowledged: the vote, and when it was sent.
 #[derive(Debug, Default)]
@@ -45,7 +46,7 @@ impl Lease {
         };
         // During joint consensus, both the old and the new voters must acknowledge.
         let configurations = metrics.membership_config.membership().get_joint_config();
-        configurations.iter().map(of_majority).max().filter(|age| *age < LEASE)
+        configurations.iter().map(of_majority).max().filter(|age| *age < timers::lease())
     }
 }
 
@@ -69,10 +70,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lease_runs_out_although_raft_reports_nothing_new() {
         let (lease, metrics, sent) = (Lease::default(), leader_of(&[&[1, 2, 3]]), Instant::now());
-        tokio::time::advance(LEASE / 2).await;
+        tokio::time::advance(timers::lease() / 2).await;
         lease.acknowledged(2, metrics.vote, sent);
-        assert_eq!(lease.age(&metrics), Some(LEASE / 2));
-        tokio::time::advance(LEASE / 2).await;
+        assert_eq!(lease.age(&metrics), Some(timers::lease() / 2));
+        tokio::time::advance(timers::lease() / 2).await;
         lease.acknowledged(3, metrics.vote, sent);
         assert_eq!(lease.age(&metrics), None, "a late answer extends nothing");
         assert_eq!(lease.age(&leader_of(&[&[1]])), Some(Duration::ZERO));

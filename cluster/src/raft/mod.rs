@@ -25,6 +25,7 @@ use crate::codec::{self, CodecError, Kind};
 use crate::raft::runtime::Runtime;
 use crate::raft::snapshot::SnapshotFile;
 use crate::state::{Hash, HostId, Outcome, Request};
+use crate::timers;
 
 openraft::declare_raft_types!(
     /// The types that openraft is used with.
@@ -50,11 +51,6 @@ pub(crate) type Metrics = openraft::RaftMetrics<HostId, Peer>;
 
 /// The maximum number of log entries in one append; `log::READ_BYTES_MAX` limits their size.
 const APPEND_ENTRIES_MAX: u64 = 256;
-pub(crate) const HEARTBEAT_MS: u64 = 200;
-const ELECTION_MIN_MS: u64 = 600;
-const ELECTION_MAX_MS: u64 = 1000;
-/// The timeout of a whole snapshot transfer; each piece has a shorter one.
-pub(crate) const SNAPSHOT_MS: u64 = 600_000;
 /// openraft considers a learner up to date if it is fewer entries behind.
 const LAG_ENTRIES: u64 = 20_000;
 /// The maximum number of entries kept after a snapshot, so that a restarted node catches up without
@@ -62,15 +58,16 @@ const LAG_ENTRIES: u64 = 20_000;
 const KEPT_ENTRIES: u64 = 5_000;
 const PURGE_ENTRIES: u64 = 1024;
 
-/// openraft's configuration. A failed leader is replaced after `ELECTION_MAX_MS` (its lease) plus
-/// an election timeout: 1.6 to 2 seconds.
+/// openraft's configuration.
 pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft::ConfigError>> {
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let config = openraft::Config {
         cluster_name: fleet.to_owned(),
-        heartbeat_interval: HEARTBEAT_MS,
-        election_timeout_min: ELECTION_MIN_MS,
-        election_timeout_max: ELECTION_MAX_MS,
-        install_snapshot_timeout: SNAPSHOT_MS,
+        // openraft sends heartbeats at its ticks, which are half as long again as this value.
+        heartbeat_interval: ms(timers::heartbeat() * 2 / 3),
+        election_timeout_min: ms(timers::vote()),
+        // This is also how long openraft refuses other candidates after a call of the leader.
+        election_timeout_max: ms(timers::lease()),
         max_payload_entries: APPEND_ENTRIES_MAX,
         replication_lag_threshold: LAG_ENTRIES,
         // `housekeeping::snapshots` decides by bytes and time, because entries differ a lot in
@@ -82,9 +79,6 @@ pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft:
     };
     config.validate().map(Arc::new).map_err(Box::new)
 }
-
-/// How long openraft refuses other candidates after a call of the leader.
-const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
 
 /// A member of the Raft cluster. The hosts table may have a newer address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

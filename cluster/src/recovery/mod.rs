@@ -36,10 +36,9 @@ use crate::raft::{LogId, Membership, Peer, SnapshotMeta, Vote};
 use crate::random::random_id;
 use crate::state::{HostId, NewHost, State};
 use crate::tasks::spawn_blocking;
+use crate::timers;
 
 const FORMAT: u32 = 1;
-/// How long a backup waits for a current state. An election takes two seconds.
-const CATCH_UP: Duration = Duration::from_secs(5);
 /// The maximum size of the first line of a backup.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 
@@ -101,7 +100,7 @@ impl Cluster {
     /// rounded up to seconds; zero if it is current.
     pub async fn backup(&self, path: &Path, allow_stale: bool) -> Result<Duration, ManageError> {
         let node = self.node()?;
-        let is_current = self.catch_up(CATCH_UP).await;
+        let is_current = self.catch_up(timers::quorum()).await;
         let (state, path) = (self.view(), path.to_owned());
         let age = match is_current {
             true => Duration::ZERO,

@@ -13,8 +13,10 @@ use tokio::time::{sleep, timeout};
 
 use super::BoxFuture;
 use crate::state::NodeAddress;
+use crate::timers;
 
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A handshake takes up to two round trips, and a second to repair a lost packet.
+const CONNECT_TIMEOUT: Duration = timers::round_trips(7);
 /// The head start of each address over the next one (RFC 8305 section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Long enough to ask a second name server.

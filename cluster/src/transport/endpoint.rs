@@ -10,13 +10,14 @@ use rustix::net::sockopt::set_socket_recv_buffer_size;
 
 use super::dial::{Dialer, Resolver};
 use super::greeting::{Expulsion, Greeter};
-use super::link::{IDLE, Links, transport_config};
+use super::link::{Links, transport_config};
 use super::refusals::Refusals;
 use super::serve::Server;
 use super::tls::{Credentials, TlsError};
 use super::wire::Answer;
 use super::{BoxFuture, CallError, Handler, Port, Roster, Tail, Transport};
 use crate::state::{HostId, NodeAddress};
+use crate::timers;
 
 /// Memory for packets that have arrived, as far as `net.core.rmem_max` permits. Copies of mail
 /// arrive in bursts, and the default of most systems is enough for 90 packets. Each lost packet
@@ -138,7 +139,7 @@ impl Port for QuicEndpoint {
         Box::pin(async {
             self.endpoint.close(VarInt::from_u32(0), b"closed");
             // Peers that do not know yet will time out.
-            let _ = tokio::time::timeout(IDLE, self.endpoint.wait_idle()).await;
+            let _ = tokio::time::timeout(timers::ANSWER, self.endpoint.wait_idle()).await;
         })
     }
 }

@@ -19,9 +19,10 @@ use super::wire::{CLONE, Hello, REMOVED};
 use crate::codec::{self, CodecError, Kind};
 use crate::random::random_id;
 use crate::state::{HostId, NodeAddress};
+use crate::timers;
 
 /// The other node may first ask for the host list, and wait for a process that has ended.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = timers::round_trips(15);
 /// Enough for two long names of each host.
 const BYTES_MAX: usize = 256 << 10;
 

@@ -14,9 +14,10 @@ use super::wire::{Answer, JOIN_MAGIC, JoinResponse};
 use crate::codec::{self, CodecError, Kind};
 use crate::identity::authority::FLEET_NAME;
 use crate::state::{Hash, NewHost};
+use crate::timers;
 
 /// The whole exchange, including the fleet's decision.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = timers::round_trips(50);
 
 /// Why a join failed.
 #[derive(Debug, thiserror::Error)]

@@ -15,13 +15,14 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::dial::{CONNECT_TIMEOUT, Dialer};
+use super::dial::Dialer;
 use super::greeting::{Greeter, GreetingError};
 use super::wire::Answer;
 use super::{CallError, Tail};
 use crate::codec::{BODY_BYTES_MAX, HEAD_BYTES};
 use crate::identity::authority::node_name;
 use crate::state::HostId;
+use crate::timers;
 
 /// The timeout for sending a piece of a file.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,11 +33,13 @@ const CANCELLED: VarInt = VarInt::from_u32(1);
 const FILE_PRIORITY: i32 = -1;
 pub(super) const ANSWER_BYTES_MAX: usize = BODY_BYTES_MAX + HEAD_BYTES;
 
-const KEEP_ALIVE: Duration = Duration::from_millis(500);
-pub(crate) const IDLE: Duration = Duration::from_secs(3);
+/// Longer than the pause between the routine calls of hosts, so it rarely costs a packet.
+const KEEP_ALIVE: Duration = timers::round_trips(7);
+/// A connection and its transfers survive an outage that is shorter.
+pub(crate) const IDLE: Duration = timers::round_trips(20);
 /// A peer that sends nothing for this long is probably down. It acknowledges each packet within
 /// milliseconds, and [`KEEP_ALIVE`] causes some.
-const SILENCE: Duration = Duration::from_millis(1500);
+const SILENCE: Duration = timers::ANSWER;
 /// The maximum number of concurrent calls of a peer.
 const STREAMS_MAX: u32 = 256;
 /// The maximum number of concurrent proofs that a process runs, see `processes`.
@@ -145,7 +148,7 @@ impl Links {
     ) -> Result<Answer, CallError> {
         let link = self.link(to);
         let connection = self.connection(&link, to, address).await?;
-        let opened = timeout(CONNECT_TIMEOUT, connection.open_bi()).await;
+        let opened = timeout(timers::ANSWER, connection.open_bi()).await;
         let (mut send, mut receive) = match opened {
             Ok(Ok((stream, receive))) => (Sending { stream, is_finished: false }, receive),
             Ok(Err(error)) => return Err(CallError::Unreachable(error.to_string())),

@@ -7,6 +7,7 @@
 //! nodes agree.
 
 use crate::state::HostId;
+use crate::timers;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 
 /// How long a process may take to prove that it runs. A host that was killed and starts at another
 /// address within the timeout of its connections waits this long.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
+const PROOF_TIMEOUT: Duration = timers::ANSWER;
 /// The close code of connections with a process that has ended.
 const ENDED: VarInt = VarInt::from_u32(0);
 

@@ -28,8 +28,9 @@ use crate::codec::{self, CodecError, HEAD_BYTES, Kind};
 use crate::identity::authority;
 use crate::raft::snapshot::FILE_BYTES_MAX;
 use crate::state::{Hash, HostId, Standing};
+use crate::timers;
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = timers::round_trips(10);
 /// The maximum number of concurrent handshakes with unknown addresses; more displace older ones.
 /// From half of that on, a peer must first prove its address.
 pub(super) const HANDSHAKES_MAX: usize = 64;
@@ -40,11 +41,11 @@ const READ_BYTES: usize = 64 << 10;
 const FILE_BUFFER_BYTES: usize = 1 << 20;
 /// The timeout for reading a call, or one piece of a file.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = timers::round_trips(50);
 /// The maximum number of joining peers that have not sent a token; more displace older ones.
 pub(super) const TOKENS_MAX: usize = 64;
 /// The timeout for a token, which a joining host sends at once.
-const TOKEN_TIMEOUT: Duration = Duration::from_secs(2);
+const TOKEN_TIMEOUT: Duration = timers::ANSWER;
 /// The maximum number of concurrent joins with a valid token.
 const JOINS_MAX: usize = 8;
 const REFUSED: VarInt = VarInt::from_u32(1);

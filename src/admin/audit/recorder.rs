@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::{ticks, wall_time};
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, random_id};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -24,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a command that failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How long a reader of the log, or a node that stops, waits for the events of this host.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
+const SETTLE_TIMEOUT: Duration = timers::ANSWER;
 const SETTLE_POLL: Duration = Duration::from_millis(20);
 /// The actor of the commands. Each event has its own.
 const ACTOR: &str = "node";

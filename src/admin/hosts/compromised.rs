@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{
     ClusterCommand, Command, HostCommand, HostState, Member, MemberRole, MemberState, ProposeError,
 };
@@ -13,7 +14,7 @@ use super::super::{Admin, Answer, changed, request};
 use super::moves_from;
 
 /// Time for a leader to step down, for an election, and for a change of the voters.
-const TIMEOUT: Duration = Duration::from_secs(25);
+const TIMEOUT: Duration = timers::round_trips(100);
 
 /// Move the MX names of a host away, remove it, and revoke all tokens, links and sessions.
 pub(crate) async fn remove_compromised(

@@ -227,8 +227,8 @@ limits! {
     /// Time for running transactions to finish when the node stops. Keep it well below the time
     /// after which the supervisor kills the node.
     shutdown_timeout: Duration = 30 * SECOND, Duration::ZERO..;
-    /// A starting node waits this long for the latest replicated state before it accepts mail. An
-    /// election takes two seconds. Without a quorum it then uses the last state it has.
+    /// A starting node waits this long for the latest replicated state before it accepts mail. During
+    /// an election, or without a quorum, it then uses the last state it has.
     catch_up_timeout: Duration = 5 * SECOND, Duration::ZERO..;
 
     // Spool: disk and memory of queued messages.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::random::random_u64;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, block_in_place};
 use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Spool};
@@ -28,9 +29,9 @@ use super::owner::{Owner, Wake};
 use super::previous::{Previous, Running};
 
 /// Time for an answer to a call without texts.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
 /// A host that takes longer for its status counts as down.
-pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER;
 
 pub(crate) struct Context {
     owner: Mutex<Owner>,

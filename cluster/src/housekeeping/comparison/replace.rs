@@ -9,19 +9,21 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
-use crate::raft::{Batch, SNAPSHOT_MS};
+use crate::raft::Batch;
 use crate::state::{HostId, Request};
 use crate::transport::Tail;
 use crate::transport::wire::{Answer, Ask};
 
 /// The maximum number of empty entries that are written at once, so that commands wait little.
 const ENTRIES_MAX: u64 = 256;
+/// The time to write a snapshot of the largest state.
+const PREPARE_TIMEOUT: Duration = Duration::from_mins(10);
 /// The pause between two looks at the snapshot that is being written.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Give `host` the state of this node, which leads. The error is a text for the log.
 pub(super) async fn replace(node: &Node, host: HostId) -> Result<(), String> {
-    let steps = async {
+    let prepare = async {
         let committed_index = match node.forwarder.ask(host, Ask::Differs).await.map_err(text)? {
             Answer::Differs { committed_index } => committed_index,
             other => return Err(unexpected(&other)),
@@ -34,9 +36,10 @@ pub(super) async fn replace(node: &Node, host: HostId) -> Result<(), String> {
             node.raft.trigger().snapshot().await.map_err(text)?; // ignored during another one
             sleep(PAUSE).await;
         }
-        send_snapshot(node, host).await
+        Ok(())
     };
-    timeout(Duration::from_millis(SNAPSHOT_MS), steps).await.map_err(text)?
+    timeout(PREPARE_TIMEOUT, prepare).await.map_err(text)??;
+    send_snapshot(node, host).await
 }
 
 /// Apply empty entries, at least one, until the log is beyond an index. Returns the last index.

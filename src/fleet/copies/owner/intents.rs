@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::HostId;
+use mxfleet_cluster::timers;
 use mxfleet_delivery::worker::DeliveryPermit;
 use mxfleet_spool::EntryId;
 
@@ -19,14 +20,16 @@ use crate::copies::protocol::{self, Contact, Duty};
 
 /// How long a delivery waits for a holder; if that does not answer, later ones do not wait. A host
 /// that is cut off from the fleet notices it within this time.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(4);
+pub(crate) fn patience() -> Duration {
+    timers::current_for() + timers::round_trips(1)
+}
 
 /// A delivery whose server has accepted the connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Intent<'a> {
     pub(crate) id: EntryId,
     pub(crate) to: &'a Destination,
-    /// It has waited for [`PATIENCE`].
+    /// It has waited for [`patience`].
     pub(crate) is_late: bool,
     /// It has not done [`Step::Copy`] yet.
     pub(crate) may_copy: bool,

@@ -8,7 +8,7 @@ use mxfleet_cluster::settings::CopyRule;
 use mxfleet_spool::EntryId;
 
 use super::Owner;
-use super::intents::PATIENCE;
+use super::intents::patience;
 use super::peer::Release;
 use super::placement::Candidate;
 use crate::copies::messages::IDS_MAX;
@@ -99,7 +99,7 @@ impl Owner {
         round_trip: Duration,
     ) {
         let peer = self.peer(holder);
-        peer.is_silent = round_trip >= PATIENCE;
+        peer.is_silent = round_trip >= patience();
         for id in ids {
             peer.unannounced.remove(id);
         }

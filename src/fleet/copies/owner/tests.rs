@@ -7,7 +7,7 @@ use mxfleet_cluster::settings::CopyRule;
 use mxfleet_delivery::worker::DeliveryPermit;
 
 use super::destinations::SENT_JUST_NOW;
-use super::intents::{Intent, PATIENCE, Standing, Step};
+use super::intents::{Intent, Standing, Step, patience};
 use super::placement::{Candidate, SAMPLES};
 use super::*;
 use crate::copies::evidence::Activity;
@@ -182,7 +182,7 @@ fn deliveries_wait_for_a_silent_holder_only_once() {
     let mut owner = owner();
     assert_eq!([false, true].map(|late| declare(&mut owner, 1, late)), [Step::Await, Step::Copy]);
     assert_eq!(declare(&mut owner, 2, false), Step::Copy);
-    owner.intents_received(2, &[id(1), id(2)], &[], PATIENCE);
+    owner.intents_received(2, &[id(1), id(2)], &[], patience());
     assert_eq!(declare(&mut owner, 2, false), SEND);
     assert_eq!(owner.intents_for(2), Some(vec![]), "it is called until it answers in time");
     owner.intents_received(2, &[], &[], Duration::ZERO);

@@ -12,7 +12,7 @@ use super::checkpoint;
 use crate::copies::Copies;
 use crate::copies::context::{Context, STATUS_TIMEOUT};
 use crate::copies::messages::Call;
-use crate::copies::owner::intents::{Intent, PATIENCE, Standing, Step};
+use crate::copies::owner::intents::{Intent, Standing, Step, patience};
 
 impl Holders for Copies {
     fn declare_intent<'a>(
@@ -56,7 +56,7 @@ async fn declare(cx: &Context, mut intent: Intent<'_>) -> DeliveryPermit {
         let (answered, now) = (cx.wake.deliveries.notified(), Instant::now());
         match cx.owner(|owner| owner.declare_intent(intent, standing, now)) {
             Step::Await => {
-                let deadline = *deadline.get_or_insert(now + PATIENCE);
+                let deadline = *deadline.get_or_insert(now + patience());
                 intent.is_late = timeout_at(deadline.into(), answered).await.is_err();
             }
             Step::Copy => {

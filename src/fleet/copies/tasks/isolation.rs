@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::{bulk, find, verify};
 use crate::copies::context::{Context, has_left};
 use crate::copies::messages::Call;
-use crate::copies::owner::intents::PATIENCE;
+use crate::copies::owner::intents::patience;
 use crate::copies::protocol;
 use crate::copies::protocol::{Contact, Duty, Loss};
 
@@ -65,7 +65,7 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
             let start = Instant::now();
             sleep(CHECK_EVERY).await;
             cx.owner(|owner| owner.ran_for(CHECK_EVERY));
-            if start.elapsed() >= PATIENCE {
+            if start.elapsed() >= patience() {
                 cx.forget_activity(); // this process was frozen
             }
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_cluster::HostId;
+use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Hold};
 use tokio::time::timeout;
 
@@ -13,7 +14,7 @@ use crate::copies::Copies;
 use crate::copies::messages::{Call, CallAnswer, IDS_MAX};
 
 /// Time for the answer of a holder. Somebody waits for it.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = timers::ANSWER;
 
 impl Copies {
     /// Store the present state of messages here and on their holders. Returns the number of those

@@ -17,13 +17,14 @@ use futures_util::stream::FuturesUnordered;
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
+use mxfleet_cluster::timers;
 use mxfleet_delivery::worker::QueueManager;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::bulk;
 use crate::copies::context::Context;
 use crate::copies::messages::{Call, CallAnswer, IDS_MAX, Waiting, first_part};
-use crate::copies::owner::intents::PATIENCE;
+use crate::copies::owner::intents::patience;
 use crate::copies::owner::reports::{Releases, SETTLED_AFTER};
 
 /// How often the owner learns which messages are being delivered.
@@ -36,7 +37,7 @@ const GATHER: Duration = Duration::from_millis(10);
 /// The pause before a host that did not answer is called again.
 const PAUSE: Duration = Duration::from_secs(3);
 /// How long the last report may delay the end of the process.
-const LAST_MAX: Duration = Duration::from_secs(2);
+const LAST_MAX: Duration = timers::round_trips(8);
 
 /// Sends the reports of a host.
 #[derive(Clone, Copy)]
@@ -152,7 +153,7 @@ impl Reporter<'_> {
     async fn note_failure(self, holder: HostId) {
         if !self.cx.owner(|owner| owner.is_silent(holder)) {
             // A host that was frozen may take its state for current, although it is lost.
-            self.cx.cluster.catch_up(PATIENCE).await;
+            self.cx.cluster.confirm_quorum(patience()).await;
             self.cx.owner(|owner| owner.report_failed(holder, &self.cx.candidates()));
         }
     }

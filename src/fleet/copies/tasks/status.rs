@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::duration::days;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{HostId, Member, MemberState};
 use mxfleet_spool::Hold;
 use tokio::time::timeout;
@@ -17,7 +18,7 @@ use crate::copies::messages::{Call, CallAnswer, Status, Takeover};
 /// How long a takeover is shown.
 const SHOWN_FOR: Duration = days(1);
 /// Time for the answer of a host. Somebody waits for it.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = timers::round_trips(3);
 
 /// The copies of the hosts that answer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub struct CopyStatus {
 }
 
 impl Copies {
-    /// Ask all `members` that are not down. This takes a second at most.
+    /// Ask all `members` that are not down. This takes about a second at most.
     pub async fn status(&self, members: &[Member]) -> CopyStatus {
         let cx = &self.cx;
         let ask = |host| async move {

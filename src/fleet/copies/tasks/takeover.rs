@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{HostId, spawn_blocking};
 use mxfleet_spool::{EntryId, Hold, Message, SpoolError};
 use tokio::time::{sleep, timeout};
@@ -26,7 +27,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Pause before a failed write is repeated.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time for this host to apply the loss that another one has seen already.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const CATCH_UP: Duration = timers::ANSWER;
 
 impl Responder {
     /// Deliver the messages of lost hosts.

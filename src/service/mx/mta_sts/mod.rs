@@ -11,6 +11,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{
     Cluster, MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsWait, Route, State, is_host_name,
 };
@@ -25,7 +26,7 @@ use mxfleet_base::system::clock::{moment, wall_time};
 /// What the host name of a domain's policy begins with (RFC 8461 section 3.2).
 pub const HOST_PREFIX: &str = "mta-sts.";
 /// How long a request waits for the newest state. Without a quorum it does not come.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = timers::ANSWER;
 /// Time limit for a lookup. Senders wait only a few seconds for a policy.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 

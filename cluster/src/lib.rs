@@ -108,4 +108,4 @@ pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern}
 pub use state::{Tenure, TraceLogCommand, TraceLogView};
 pub use tasks::{block_in_place, results_of, spawn_blocking};
 pub use transport::wire::Topic;
-pub use transport::{Resolver, no_resolver};
+pub use transport::{PathQuality, Resolver, no_resolver};

@@ -59,14 +59,17 @@ impl SentMessage {
     }
 }
 
-/// Send the text of a message as it is in the spool.
+/// Send the text of a message as it is in the spool, without its first `skip` bytes.
 pub(crate) async fn send_text(
     message: &Message,
+    mut skip: u64,
     pieces: &mpsc::Sender<Bytes>,
 ) -> Result<(), String> {
     let mut text = message.text();
     while let Some(piece) = text.next_chunk().await.map_err(|error| error.to_string())? {
-        if pieces.send(piece).await.is_err() {
+        let skipped = usize::try_from(skip).unwrap_or(usize::MAX).min(piece.len());
+        skip -= skipped as u64;
+        if skipped < piece.len() && pieces.send(piece.slice(skipped..)).await.is_err() {
             break; // the call has ended with an error
         }
     }

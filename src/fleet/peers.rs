@@ -128,7 +128,8 @@ impl<H: QueryHandler> QueryAll<H> {
         &self.inner.handler
     }
 
-    /// Query every node that is not retired, or every node of the fleet.
+    /// Query every node that is not retired, or every node of the fleet. `within` is the time for
+    /// the work of a node; the time on the network is added to it.
     pub fn ask(&self, query: &H::Query, within: Duration) -> NodeAnswers<H::Answer> {
         self.ask_nodes(self.nodes(), query, within)
     }
@@ -171,17 +172,16 @@ impl<H: QueryHandler> QueryAll<H> {
         for (id, node) in nodes.iter().cloned() {
             let (inner, query, sender) = (Arc::clone(&self.inner), query.clone(), sender.clone());
             let ask = async move {
-                let answer = async {
-                    match id {
-                        Some(id) => tokio::select! {
-                            answer = inner.ask_peer(id, &query) => answer,
-                            () = inner.cluster.silence(id) => Err(QueryError::Silent),
-                        },
-                        None => inner.handler.answer(query).await.map_err(QueryError::Refused),
-                    }
+                let answer = match id {
+                    Some(id) => tokio::select! {
+                        answer = inner.ask_peer(id, &query, within) => answer,
+                        () = inner.cluster.silence(id) => Err(QueryError::Silent),
+                    },
+                    None => match timeout(within, inner.handler.answer(query)).await {
+                        Ok(answer) => answer.map_err(QueryError::Refused),
+                        Err(_) => Err(QueryError::Late(within.as_secs())),
+                    },
                 };
-                let late = QueryError::Late(within.as_secs());
-                let answer = timeout(within, answer).await.unwrap_or(Err(late));
                 // There is room for every reply; an error means that the query was cancelled.
                 let _ = sender.send(NodeAnswer { node, answer }).await;
             };
@@ -200,16 +200,22 @@ impl<H: QueryHandler> QueryAll<H> {
 }
 
 impl<H: QueryHandler> Inner<H> {
-    async fn ask_peer(&self, id: HostId, query: &H::Query) -> Result<H::Answer, QueryError> {
+    async fn ask_peer(
+        &self,
+        id: HostId,
+        query: &H::Query,
+        within: Duration,
+    ) -> Result<H::Answer, QueryError> {
         let refused = |error: serde_json::Error| QueryError::Refused(error.to_string());
         let body = serde_json::to_vec(query).map_err(refused)?;
-        let body = match self.cluster.ask_peer(id, H::TOPIC, body, None).await {
+        let body = match self.cluster.ask_peer(id, H::TOPIC, body, None, within).await {
             Ok(body) if body.len() <= ANSWER_BYTES_MAX => body,
             Ok(body) => {
                 tracing::warn!(id, bytes = body.len(), "a node's answer is too long");
                 return Err(QueryError::Silent);
             }
             Err(PeerError::Refused(why)) => return Err(QueryError::Refused(why)),
+            Err(PeerError::Stalled) => return Err(QueryError::Late(within.as_secs())),
             // These errors contain addresses of the fleet, which visitors must not see.
             Err(error @ (PeerError::Unreachable(_) | PeerError::Unknown(_))) => {
                 tracing::debug!(id, %error, "a node does not answer");

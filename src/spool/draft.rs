@@ -43,7 +43,7 @@ pub struct Draft {
     replica: Option<Arc<dyn Replica>>,
     /// Sends the text of a large message while it arrives.
     stream: Option<TextStream>,
-    /// Whether that is possible.
+    /// Whether the next chunk may be sent that way.
     streams: bool,
     in_flight: Option<oneshot::Receiver<Result<(), SpoolError>>>,
     /// A call failed or was cancelled, so text is missing.
@@ -278,10 +278,8 @@ impl Draft {
         if self.chunks == 0 && self.streams {
             self.stream = self.replica.as_ref().and_then(|replica| replica.stream(self.id));
         }
-        if let Some(stream) = &self.stream
-            && !stream.send(&text).await
-        {
-            self.stream = None;
+        if let Some(stream) = self.stream.as_mut().filter(|_| self.streams) {
+            self.streams = stream.send(&text).await;
         }
         let room = self.shared.queue.room(text.len()).await?;
         let (answer, answered) = oneshot::channel();

@@ -8,13 +8,14 @@ use futures_util::future::BoxFuture;
 use mxfleet_cluster::HostId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::error::SpoolError;
 use super::state::Queued;
 use super::{EntryId, Spool};
 
-/// How long a client waits for a slow host while it sends a message. Then the message is copied
-/// when it is complete.
+/// How long a client waits for a slow host while it sends a message. Then the rest of the text
+/// follows when it is complete.
 const PIECE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Stores copies of new messages on other hosts.
@@ -39,13 +40,19 @@ pub struct TextStream {
     pub to: HostId,
     /// Receives the text in pieces.
     pub pieces: mpsc::Sender<Bytes>,
+    /// The length of the beginning of the text that `pieces` has received.
+    pub sent_bytes: u64,
+    /// The call that carries the pieces. It ends when the host has them all, or with its error.
+    pub call: AbortOnDropHandle<Result<(), String>>,
 }
 
 impl TextStream {
-    /// Send a piece. `false` if the host is too slow or has failed.
-    pub(super) async fn send(&self, text: &[u8]) -> bool {
+    /// Send a piece. `false` if the host is slower than the client, or has failed.
+    pub(super) async fn send(&mut self, text: &[u8]) -> bool {
         let sent = self.pieces.send(Bytes::copy_from_slice(text));
-        matches!(timeout(PIECE_TIMEOUT, sent).await, Ok(Ok(())))
+        let is_sent = matches!(timeout(PIECE_TIMEOUT, sent).await, Ok(Ok(())));
+        self.sent_bytes += if is_sent { text.len() as u64 } else { 0 };
+        is_sent
     }
 }
 

@@ -74,7 +74,7 @@ impl Cluster {
                 .iter()
                 .find(|known| known.node == *id)
                 .map(|known| known.lag_entries),
-            round_trip: node.endpoint.round_trip(*id),
+            round_trip: node.endpoint.path(*id).map(|path| path.round_trip),
         };
         Ok(Gauges {
             has_leader: node.forwarder.proposer.leader().is_some(),

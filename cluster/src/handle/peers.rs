@@ -7,16 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 
 use crate::handle::Cluster;
 use crate::node::peers::PeerHandler;
 use crate::state::HostId;
 use crate::transport::wire::{Answer, Ask, Topic};
-use crate::transport::{CallError, Tail};
-
-/// The timeout of a call with its data and answer.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::transport::{CallError, PathQuality, Tail};
 
 /// Why a call to another node has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +23,9 @@ pub enum PeerError {
     /// The other node may have acted on it.
     #[error("{0}")]
     Unknown(String),
+    /// It made no progress. The other node may have acted on it.
+    #[error("it does not answer")]
+    Stalled,
     /// The other node refused it.
     #[error("{0}")]
     Refused(String),
@@ -44,24 +43,33 @@ impl Cluster {
     }
 
     /// Call node `to` about `topic`; `tail` follows the body.
+    ///
+    /// The call may take any time while the other node reads it or sends its answer. It fails if
+    /// neither happens for `patience` and a few round trips.
     pub async fn ask_peer(
         &self,
         to: HostId,
         topic: Topic,
         body: Vec<u8>,
         tail: Option<mpsc::Receiver<Bytes>>,
+        patience: Duration,
     ) -> Result<Vec<u8>, PeerError> {
         let node = self.node().map_err(|error| PeerError::Unreachable(error.to_string()))?;
         let tail = tail.map_or(Tail::Nothing, Tail::Pieces);
-        let call = node.forwarder.ask_with(to, Ask::Peer { topic, body }, tail);
-        match timeout(CALL_TIMEOUT, call).await {
-            Ok(Ok(Answer::Peer { body })) => Ok(body),
-            Ok(Ok(Answer::Refused(why))) => Err(PeerError::Refused(why)),
-            Ok(Ok(_)) => Err(PeerError::Unknown("the answer has the wrong type".to_owned())),
-            Ok(Err(CallError::Unreachable(why))) => Err(PeerError::Unreachable(why)),
-            Ok(Err(CallError::Broken(why))) => Err(PeerError::Unknown(why)),
-            Err(_) => Err(PeerError::Unknown("it took too long".to_owned())),
+        let ask = Ask::Peer { topic, body };
+        match node.forwarder.network.ask_unless_stalled((to, ""), ask, tail, patience).await {
+            Ok(Answer::Peer { body }) => Ok(body),
+            Ok(Answer::Refused(why)) => Err(PeerError::Refused(why)),
+            Ok(_) => Err(PeerError::Unknown("the answer has the wrong type".to_owned())),
+            Err(CallError::Unreachable(why)) => Err(PeerError::Unreachable(why)),
+            Err(CallError::Broken(why)) => Err(PeerError::Unknown(why)),
+            Err(CallError::Stalled) => Err(PeerError::Stalled),
         }
+    }
+
+    /// The path to another node; `None` if this one has no connection to it. Cheap.
+    pub fn path(&self, to: HostId) -> Option<PathQuality> {
+        self.node().ok()?.endpoint.path(to)
     }
 
     /// Waits until node `node` is probably down, for callers that can do without its answer. A call

@@ -109,7 +109,7 @@ mod tests {
     use crate::raft::{Entry, Peer};
     use crate::state::State;
     use crate::transport::wire::Call;
-    use crate::transport::{BoxFuture, Transport};
+    use crate::transport::{BoxFuture, Progress, Transport};
 
     type Response = AppendEntriesResponse<HostId>;
 
@@ -129,6 +129,7 @@ mod tests {
             _address: &'a str,
             call: Vec<u8>,
             _tail: Tail,
+            _: &'a Progress,
         ) -> BoxFuture<'a, Result<Answer, CallError>> {
             let Ask::Append(rpc) = Call::decode(&call).unwrap().ask else { panic!() };
             self.calls.lock().push(rpc.entries.len());

@@ -13,8 +13,16 @@ use crate::node::differences::Findings;
 use crate::raft::Raft;
 use crate::raft::view::View;
 use crate::state::HostId;
+use crate::timers;
 use crate::transport::wire::{Answer, Ask, Call, Progress};
-use crate::transport::{CallError, Tail, Transport};
+use crate::transport::{self, CallError, Tail, Transport};
+
+/// The time that another node has for its work on a call, such as the digest of a large state.
+const WORK_MAX: Duration = Duration::from_mins(1);
+/// The same for a snapshot that has arrived.
+const INSTALL_MAX: Duration = Duration::from_mins(10);
+/// A call may pause for this many round trips in addition, while QUIC repairs lost packets.
+const REPAIR_TRIPS: u32 = 8;
 
 /// Calls nodes of this fleet by id.
 #[derive(Clone)]
@@ -49,12 +57,28 @@ impl Network {
         ask: Ask,
         tail: Tail,
     ) -> Result<Answer, CallError> {
+        let patience = if matches!(ask, Ask::Snapshot { .. }) { INSTALL_MAX } else { WORK_MAX };
+        self.ask_unless_stalled((to, fallback), ask, tail, patience).await
+    }
+
+    /// The same for a call that fails after `patience` without progress.
+    pub(crate) async fn ask_unless_stalled(
+        &self,
+        (to, fallback): (HostId, &str),
+        ask: Ask,
+        tail: Tail,
+        patience: Duration,
+    ) -> Result<Answer, CallError> {
         let state = self.view.state();
         let address = state.hosts().get(to).map_or(fallback, |host| host.address.as_str());
         let call = Call { fleet: self.fleet, from: self.node, to, ask };
         let bytes = call.encode().map_err(|e| CallError::Unreachable(e.to_string()))?;
         let sent = Instant::now();
-        let answer = self.transport.call(to, address, bytes, tail).await?;
+        let progress = transport::Progress::default();
+        let repair = || (REPAIR_TRIPS * self.transport.round_trip(to)).min(timers::STALL);
+        let limit = || patience.saturating_add(repair());
+        let calling = self.transport.call(to, address, bytes, tail, &progress);
+        let answer = progress.unless_stalled(limit, calling).await.ok_or(CallError::Stalled)??;
         match (&call.ask, &answer) {
             (_, Answer::Halted) => drop(self.halted.lock().insert(to)),
             (Ask::Append(rpc), Answer::Append(response)) if !matches!(response, HigherVote(_)) => {

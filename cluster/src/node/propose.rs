@@ -292,7 +292,7 @@ impl Forwarder {
         match asked {
             Ok(answer) => Some(answer),
             Err(CallError::Unreachable(_)) => None,
-            Err(CallError::Broken(_)) => Some(Answer::Unknown),
+            Err(CallError::Broken(_) | CallError::Stalled) => Some(Answer::Unknown),
         }
     }
 

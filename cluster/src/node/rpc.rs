@@ -50,7 +50,7 @@ fn unexpected(answer: &Answer) -> CallError {
 fn rpc_error(error: &CallError) -> RpcError {
     match error {
         CallError::Unreachable(_) => Unreachable::new(error).into(),
-        CallError::Broken(_) => NetworkError::new(error).into(),
+        CallError::Broken(_) | CallError::Stalled => NetworkError::new(error).into(),
     }
 }
 

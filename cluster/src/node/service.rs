@@ -132,7 +132,9 @@ impl Service {
         }
         match self.forwarder.ask(leader, Ask::Join(joining)).await {
             Ok(answer) => answer,
-            Err(CallError::Unreachable(_) | CallError::Broken(_)) => Answer::Unknown,
+            Err(CallError::Unreachable(_) | CallError::Broken(_) | CallError::Stalled) => {
+                Answer::Unknown
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use crate::clocks::UnixTime;
 use crate::raft::{Batch, Vote};
 use crate::state::{Command, HostId, Request};
 use crate::transport::wire::{Answer, Ask, Call};
-use crate::transport::{BoxFuture, CallError, Handler, IDLE, Rest, Tail, Transport};
+use crate::transport::{BoxFuture, CallError, Handler, IDLE, Progress, Rest, Tail, Transport};
 
 /// The state that all nodes share.
 #[derive(Default)]
@@ -105,6 +105,7 @@ impl Transport for SimTransport {
         _address: &'a str,
         call: Vec<u8>,
         tail: Tail,
+        _: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
             if !self.is_alive() {

@@ -23,7 +23,8 @@ use super::{Stream, machine};
 use crate::state::{HostId, NodeAddress};
 use crate::transport::wire::{Answer, Call};
 use crate::transport::{
-    BoxFuture, CallError, Expulsion, Handler, IDLE, Port, Refusals, Rest, Tail, Transport,
+    BoxFuture, CallError, Expulsion, Handler, IDLE, PathQuality, Port, Progress, Refusals, Rest,
+    Tail, Transport,
 };
 
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -34,6 +35,8 @@ pub(super) struct SimPort {
     advertised: NodeAddress,
     incoming: tokio::sync::Mutex<UnboundedReceiver<Box<dyn Stream>>>,
     answered: Mutex<BTreeMap<HostId, Instant>>,
+    /// The time of the fastest call to each host.
+    round_trips: Mutex<BTreeMap<HostId, Duration>>,
     refusals: Refusals,
 }
 
@@ -43,8 +46,9 @@ impl SimPort {
         bound: SocketAddr,
         incoming: UnboundedReceiver<Box<dyn Stream>>,
     ) -> Self {
-        let (advertised, (answered, refusals)) = (NodeAddress::Ip(bound), Default::default());
-        Self { node, bound, advertised, incoming: incoming.into(), answered, refusals }
+        let (advertised, (answered, round_trips, refusals)) =
+            (NodeAddress::Ip(bound), Default::default());
+        Self { node, bound, advertised, incoming: incoming.into(), answered, round_trips, refusals }
     }
 }
 
@@ -55,10 +59,12 @@ impl Transport for SimPort {
         address: &'a str,
         call: Vec<u8>,
         tail: Tail,
+        _: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
             let stream = connect(address).await;
             let stream = stream.map_err(|error| CallError::Unreachable(error.to_string()))?;
+            let sent = Instant::now();
             let (from_callee, to_callee) = split(stream);
             let answer = tokio::select! {
                 Err(error) = send_call(to_callee, &call, tail) => Err(error),
@@ -66,8 +72,14 @@ impl Transport for SimPort {
             };
             let answer = answer.map_err(|error| CallError::Broken(error.to_string()))?;
             self.answered.lock().insert(to, Instant::now());
+            let took = sent.elapsed();
+            self.round_trips.lock().entry(to).and_modify(|it| *it = took.min(*it)).or_insert(took);
             Ok(answer)
         })
+    }
+
+    fn round_trip(&self, node: HostId) -> Duration {
+        self.round_trips.lock().get(&node).copied().unwrap_or_default()
     }
 
     fn silence(&self, node: HostId) -> Option<Duration> {
@@ -113,8 +125,13 @@ impl Port for SimPort {
         Box::pin(pending())
     }
 
-    fn round_trip(&self, _: HostId) -> Option<Duration> {
-        None
+    fn path(&self, node: HostId) -> Option<PathQuality> {
+        let round_trip = *self.round_trips.lock().get(&node)?;
+        Some(PathQuality { round_trip, sent_packets: 0, lost_packets: 0 })
+    }
+
+    fn received_bytes(&self) -> u64 {
+        0
     }
 
     fn wait_for_silence(&self, _: HostId) -> BoxFuture<'_, ()> {

@@ -10,12 +10,13 @@ use rustix::net::sockopt::set_socket_recv_buffer_size;
 
 use super::dial::{Dialer, Resolver};
 use super::greeting::{Expulsion, Greeter};
-use super::link::{Links, transport_config};
+use super::link::Links;
+use super::parameters::transport_config;
 use super::refusals::Refusals;
 use super::serve::Server;
 use super::tls::{Credentials, TlsError};
 use super::wire::Answer;
-use super::{BoxFuture, CallError, Handler, Port, Roster, Tail, Transport};
+use super::{BoxFuture, CallError, Handler, PathQuality, Port, Progress, Roster, Tail, Transport};
 use crate::state::{HostId, NodeAddress};
 use crate::timers;
 
@@ -127,8 +128,12 @@ impl Port for QuicEndpoint {
         Box::pin(self.greeter.expulsion.wait())
     }
 
-    fn round_trip(&self, node: HostId) -> Option<Duration> {
-        self.links.round_trip(node)
+    fn path(&self, node: HostId) -> Option<PathQuality> {
+        self.links.path(node)
+    }
+
+    fn received_bytes(&self) -> u64 {
+        self.greeter.processes.received_bytes()
     }
 
     fn wait_for_silence(&self, node: HostId) -> BoxFuture<'_, ()> {
@@ -161,8 +166,13 @@ impl Transport for QuicEndpoint {
         address: &'a str,
         call: Vec<u8>,
         tail: Tail,
+        progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
-        Box::pin(self.links.call(to, address, call, tail))
+        Box::pin(self.links.call(to, address, call, tail, progress))
+    }
+
+    fn round_trip(&self, node: HostId) -> Duration {
+        self.links.round_trip(node)
     }
 
     fn silence(&self, node: HostId) -> Option<Duration> {

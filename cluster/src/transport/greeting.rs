@@ -13,6 +13,7 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 
 use super::addresses::Addresses;
+use super::parameters::HOST_WINDOW;
 use super::processes::{Admitted, Process, Processes};
 use super::refusals::{Reason, Refusals, Violation};
 use super::wire::{CLONE, Hello, REMOVED};
@@ -119,6 +120,7 @@ impl Greeter {
             return Err(closed(error));
         }
         greeted.map_err(|_| closed("it does not answer the greeting"))??;
+        connection.set_receive_window(HOST_WINDOW.into());
         let (greeter, connection) = (Arc::clone(self), connection.clone());
         tokio::spawn(async move {
             loop {

@@ -8,7 +8,8 @@ use quinn::{ClientConfig, Endpoint, EndpointConfig, TokioRuntime};
 use tokio::time::timeout;
 
 use super::dial::connect;
-use super::link::{ANSWER_BYTES_MAX, transport_config};
+use super::parameters::transport_config;
+use super::progress::ANSWER_BYTES_MAX;
 use super::tls::{self, TlsError};
 use super::wire::{Answer, JOIN_MAGIC, JoinResponse};
 use crate::codec::{self, CodecError, Kind};

@@ -1,54 +1,36 @@
 //! Calls other nodes: one cached connection for each peer, one stream for each call.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use quinn::congestion::CubicConfig;
-use quinn::{ClosedStream, Connection, IdleTimeout, SendStream, TransportConfig, VarInt};
-use tokio::io::AsyncReadExt as _;
+use quinn::{Connection, SendStream, VarInt};
+use tokio::io::BufReader;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::dial::Dialer;
 use super::greeting::{Greeter, GreetingError};
+use super::path::{Meter, PathQuality};
+use super::progress::{Progress, REPORT_EVERY};
 use super::wire::Answer;
 use super::{CallError, Tail};
-use crate::codec::{BODY_BYTES_MAX, HEAD_BYTES};
 use crate::identity::authority::node_name;
 use crate::state::HostId;
 use crate::timers;
 
-/// The timeout for sending a piece of a file.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 const PIECE_BYTES: usize = 256 << 10;
 /// The error code of the stream of a call that was cancelled.
 const CANCELLED: VarInt = VarInt::from_u32(1);
-/// Files have a lower priority than calls.
-const FILE_PRIORITY: i32 = -1;
-pub(super) const ANSWER_BYTES_MAX: usize = BODY_BYTES_MAX + HEAD_BYTES;
-
-/// Longer than the pause between the routine calls of hosts, so it rarely costs a packet.
-const KEEP_ALIVE: Duration = timers::round_trips(7);
-/// A connection and its transfers survive an outage that is shorter.
-pub(crate) const IDLE: Duration = timers::round_trips(20);
-/// A peer that sends nothing for this long is probably down. It acknowledges each packet within
-/// milliseconds, and [`KEEP_ALIVE`] causes some.
-const SILENCE: Duration = timers::ANSWER;
-/// The maximum number of concurrent calls of a peer.
-const STREAMS_MAX: u32 = 256;
-/// The maximum number of concurrent proofs that a process runs, see `processes`.
-const PROOFS_MAX: u32 = 8;
-const STREAM_WINDOW: u32 = 2 << 20;
-const CONNECTION_WINDOW: u32 = 8 << 20;
-/// Bytes that a new connection sends before the first acknowledgment. Copies of mail leave in
-/// bursts, and with the default of 12 kB a burst waits for several round trips.
-const INITIAL_CONGESTION_WINDOW: u64 = 1 << 20;
+/// Calls up to this size without a tail, such as heartbeats, are sent first. All others take turns
+/// packet by packet, so that each of them advances.
+const URGENT_BYTES_MAX: usize = 16 << 10;
+/// How often the path of a connection is measured.
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 type Connected = Option<Result<Connection, String>>;
 
@@ -63,6 +45,7 @@ struct Link {
     slot: Mutex<(String, Slot)>,
     /// When it last answered: milliseconds after the start of [`Links`], plus 1; 0 means never.
     answered: AtomicU64,
+    meter: Mutex<Meter>,
 }
 
 /// Connections to all peers.
@@ -94,7 +77,7 @@ impl Links {
         let mut links = self.links.lock();
         Arc::clone(links.entry(to).or_insert_with(|| {
             let slot = Mutex::new((String::new(), Slot::Down));
-            Arc::new(Link { slot, answered: AtomicU64::new(0) })
+            Arc::new(Link { slot, answered: AtomicU64::new(0), meter: Mutex::default() })
         }))
     }
 
@@ -113,17 +96,22 @@ impl Links {
         Some(Duration::from_millis(self.now_ms().saturating_sub(answered)))
     }
 
-    pub(super) fn round_trip(&self, node: HostId) -> Option<Duration> {
-        Some(self.established(node)?.rtt())
+    pub(super) fn round_trip(&self, node: HostId) -> Duration {
+        self.established(node).map_or(Duration::ZERO, |connection| connection.rtt())
     }
 
-    /// Waits until nothing has arrived from a connected peer for [`SILENCE`].
+    pub(super) fn path(&self, node: HostId) -> Option<PathQuality> {
+        let round_trip = self.established(node)?.rtt();
+        Some(self.link(node).meter.lock().quality(round_trip))
+    }
+
+    /// Waits until nothing arrives from a peer any more. One that works on a call reports that.
     pub(super) async fn wait_for_silence(&self, node: HostId) {
         let (mut last, mut received) = (Instant::now(), None);
-        while last.elapsed() < SILENCE {
-            sleep(SILENCE / 15).await;
+        while last.elapsed() < timers::round_trips(4) + 2 * self.round_trip(node) {
+            sleep(REPORT_EVERY / 4).await;
             let now = self.established(node).map(|peer| peer.stats().udp_rx.datagrams);
-            if now.is_none() || now != received {
+            if now != received {
                 (last, received) = (Instant::now(), now);
             }
         }
@@ -145,28 +133,21 @@ impl Links {
         address: &str,
         call: Vec<u8>,
         tail: Tail,
+        progress: &Progress,
     ) -> Result<Answer, CallError> {
         let link = self.link(to);
         let connection = self.connection(&link, to, address).await?;
         let opened = timeout(timers::ANSWER, connection.open_bi()).await;
-        let (mut send, mut receive) = match opened {
+        let (send, receive) = match opened {
             Ok(Ok((stream, receive))) => (Sending { stream, is_finished: false }, receive),
             Ok(Err(error)) => return Err(CallError::Unreachable(error.to_string())),
             Err(_) => return Err(CallError::Unreachable("too many calls are open".to_owned())),
         };
         let broken = |error: &dyn std::fmt::Display| CallError::Broken(error.to_string());
-        send.stream.write_all(&call).await.map_err(|e| broken(&e))?;
-        match tail {
-            Tail::Nothing => {}
-            Tail::File(file) => {
-                send_file(&mut send.stream, file).await.map_err(|e| broken(&e))?;
-            }
-            Tail::Pieces(pieces) => {
-                send_pieces(&mut send.stream, pieces).await.map_err(|e| broken(&e))?;
-            }
-        }
-        send.finish().map_err(|e| broken(&e))?;
-        let bytes = receive.read_to_end(ANSWER_BYTES_MAX).await.map_err(|e| broken(&e))?;
+        let bytes = tokio::select! {
+            Err(error) = send.call(&call, tail, progress) => return Err(broken(&error)),
+            answer = progress.read_answer(receive) => answer.map_err(|e| broken(&e))?,
+        };
         let answer = Answer::decode(&bytes).map_err(|e| broken(&e))?;
         link.answered.store(self.now_ms() + 1, Ordering::Relaxed);
         Ok(answer)
@@ -220,13 +201,29 @@ impl Links {
         let (dialer, greeter) = (self.dialer.clone(), Arc::clone(&self.greeter));
         async move {
             let result = open(&dialer, &greeter, to, &address).await;
-            let mut guard = link.slot.lock();
-            if guard.0 == address {
-                guard.1 = result.clone().map_or(Slot::Down, Slot::Up);
+            let is_wanted = {
+                let (wanted, slot) = &mut *link.slot.lock();
+                if *wanted == address {
+                    *slot = result.clone().map_or(Slot::Down, Slot::Up);
+                }
+                *wanted == address
+            };
+            done.send_replace(Some(result.clone()));
+            if let (Ok(connection), true) = (result, is_wanted) {
+                *link.meter.lock() = Meter::default();
+                tokio::spawn(measure(Arc::downgrade(&link), connection));
             }
-            drop(guard);
-            done.send_replace(Some(result));
         }
+    }
+}
+
+/// Measure the path of a connection until it is closed.
+async fn measure(link: Weak<Link>, connection: Connection) {
+    while timeout(SAMPLE_EVERY, connection.closed()).await.is_err()
+        && let Some(link) = link.upgrade()
+    {
+        let path = connection.stats().path;
+        link.meter.lock().sample(path.rtt, path.sent_packets, path.lost_packets);
     }
 }
 
@@ -255,9 +252,29 @@ struct Sending {
 }
 
 impl Sending {
-    fn finish(&mut self) -> Result<(), ClosedStream> {
+    async fn call(mut self, call: &[u8], tail: Tail, progress: &Progress) -> io::Result<()> {
+        let stream = &mut self.stream;
+        if matches!(tail, Tail::Nothing) && call.len() <= URGENT_BYTES_MAX {
+            stream.set_priority(1)?;
+        }
+        stream.write_all(call).await?;
+        match tail {
+            Tail::Nothing => {}
+            Tail::File(path) => {
+                let file = tokio::fs::File::open(path).await?;
+                tokio::io::copy_buf(&mut BufReader::with_capacity(PIECE_BYTES, file), stream)
+                    .await?;
+            }
+            Tail::Pieces(mut pieces) => loop {
+                match timeout(REPORT_EVERY, pieces.recv()).await {
+                    Ok(Some(piece)) => stream.write_chunk(piece).await?,
+                    Ok(None) => break,
+                    Err(_) => progress.advance(), // the call waits for this host, or its client
+                }
+            },
+        }
         self.is_finished = true;
-        self.stream.finish()
+        Ok(stream.finish()?)
     }
 }
 
@@ -267,52 +284,4 @@ impl Drop for Sending {
             let _ = self.stream.reset(CANCELLED); // the connection may be closed
         }
     }
-}
-
-/// QUIC parameters of all connections.
-pub(super) fn transport_config(segmentation_offload: bool) -> Arc<TransportConfig> {
-    let mut congestion = CubicConfig::default();
-    congestion.initial_window(INITIAL_CONGESTION_WINDOW);
-    let mut config = TransportConfig::default();
-    config
-        .congestion_controller_factory(Arc::new(congestion))
-        .max_concurrent_uni_streams(VarInt::from_u32(PROOFS_MAX))
-        .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
-        .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
-        .datagram_receive_buffer_size(None)
-        .keep_alive_interval(Some(KEEP_ALIVE))
-        .max_idle_timeout(IdleTimeout::try_from(IDLE).ok())
-        .enable_segmentation_offload(segmentation_offload);
-    Arc::new(config)
-}
-
-async fn send_file(send: &mut SendStream, path: PathBuf) -> std::io::Result<()> {
-    let _ = send.set_priority(FILE_PRIORITY); // if the stream is closed, the next write fails
-    let mut file = tokio::fs::File::open(path).await?;
-    let mut piece = vec![0; PIECE_BYTES];
-    loop {
-        let length = file.read(&mut piece).await?;
-        if length == 0 {
-            return Ok(());
-        }
-        match timeout(PIECE_TIMEOUT, send.write_all(&piece[..length])).await {
-            Ok(written) => written?,
-            Err(late) => return Err(late.into()),
-        }
-    }
-}
-
-async fn send_pieces(
-    send: &mut SendStream,
-    mut pieces: mpsc::Receiver<Bytes>,
-) -> std::io::Result<()> {
-    let _ = send.set_priority(FILE_PRIORITY); // as above
-    while let Some(piece) = pieces.recv().await {
-        match timeout(PIECE_TIMEOUT, send.write_chunk(piece)).await {
-            Ok(written) => written?,
-            Err(late) => return Err(late.into()),
-        }
-    }
-    Ok(())
 }

@@ -5,12 +5,16 @@
 //! only uses [`Port`] and [`Handler`], so that simulations can replace the network.
 
 mod addresses;
+mod congestion;
 mod dial;
 mod endpoint;
 mod greeting;
 mod join;
 mod link;
+mod parameters;
+mod path;
 mod processes;
+mod progress;
 mod refusals;
 mod serve;
 mod slots;
@@ -33,7 +37,9 @@ pub(crate) use self::endpoint::{EndpointConfig, EndpointError, QuicEndpoint};
 pub(crate) use self::greeting::Expulsion;
 pub(crate) use self::join::{JoinError, join};
 #[cfg(any(test, feature = "testing"))]
-pub(crate) use self::link::IDLE;
+pub(crate) use self::parameters::IDLE;
+pub use self::path::PathQuality;
+pub(crate) use self::progress::Progress;
 pub(crate) use self::refusals::Refusals;
 pub(crate) use self::serve::Rest;
 pub(crate) use self::tls::Credentials;
@@ -55,6 +61,9 @@ pub(crate) enum CallError {
     /// It was sent, and the other node may have acted on it.
     #[error("broken off: {0}")]
     Broken(String),
+    /// It made no progress. The other node may have acted on it.
+    #[error("it makes no progress")]
+    Stalled,
 }
 
 /// The data after a call in its stream.
@@ -77,9 +86,15 @@ pub(crate) trait Transport: Send + Sync + 'static {
         address: &'a str,
         call: Vec<u8>,
         tail: Tail,
+        progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>>;
 
-    /// Milliseconds since the node last answered; `None` if it never did.
+    /// The present round trip to a peer, with the time in queues; zero if it is unknown.
+    fn round_trip(&self, _node: HostId) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The time since the node last answered; `None` if it never did.
     fn silence(&self, node: HostId) -> Option<Duration>;
 }
 
@@ -101,10 +116,12 @@ pub(crate) trait Port: Transport {
     fn expulsion(&self) -> Option<&Expulsion>;
     /// Waits until a host refuses this process for good.
     fn expelled(&self) -> BoxFuture<'_, &Expulsion>;
-    /// The round-trip time to a peer, if there is a connection.
-    fn round_trip(&self, node: HostId) -> Option<Duration>;
-    /// Waits until a peer with a connection is probably down, which takes half as long as the
-    /// timeout of the connection.
+    /// The path to a peer, if there is a connection to it.
+    fn path(&self, node: HostId) -> Option<PathQuality>;
+    /// The bytes that have arrived on all open connections.
+    fn received_bytes(&self) -> u64;
+    /// Waits until a peer that is being called is probably down. That takes much less time than
+    /// the timeout of the connection.
     fn wait_for_silence(&self, node: HostId) -> BoxFuture<'_, ()>;
     /// Close all connections, and wait until the peers know.
     fn close(&self) -> BoxFuture<'_, ()>;

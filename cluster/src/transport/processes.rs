@@ -88,6 +88,13 @@ impl Processes {
         self.0.lock().iter().filter(|(_, known)| is_connected(known)).map(|(id, _)| *id).collect()
     }
 
+    /// The bytes that have arrived from these hosts.
+    pub(super) fn received_bytes(&self) -> u64 {
+        let all = self.0.lock();
+        let open = all.values().flat_map(|known| &known.connections).filter(|one| is_open(one));
+        open.map(|connection| connection.stats().udp_rx.bytes).sum()
+    }
+
     /// Record `new`, or return the other process that its host has.
     fn add(&self, node: HostId, new: &Process) -> Option<Process> {
         let mut all = self.0.lock();

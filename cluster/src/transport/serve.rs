@@ -23,7 +23,7 @@ use super::refusals::{LOG_EVERY, Reason, Violation};
 use super::slots::{Slot, Slots};
 use super::tls::{JOIN_PROTOCOL, NODE_PROTOCOL, peer_in};
 use super::wire::{Answer, Ask, Call, JOIN_BYTES_MAX, JOIN_MAGIC, JoinRequest, REMOVED};
-use super::{Handler, Roster};
+use super::{Handler, Progress, Roster};
 use crate::codec::{self, CodecError, HEAD_BYTES, Kind};
 use crate::identity::authority;
 use crate::raft::snapshot::FILE_BYTES_MAX;
@@ -36,11 +36,8 @@ const HANDSHAKE_TIMEOUT: Duration = timers::round_trips(10);
 pub(super) const HANDSHAKES_MAX: usize = 64;
 /// The same for addresses of hosts, so that strangers cannot keep hosts out.
 const HOST_HANDSHAKES_MAX: usize = 64;
-/// Memory for a call grows as it arrives, regardless of the length that it claims.
 const READ_BYTES: usize = 64 << 10;
 const FILE_BUFFER_BYTES: usize = 1 << 20;
-/// The timeout for reading a call, or one piece of a file.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_TIMEOUT: Duration = timers::round_trips(50);
 /// The maximum number of joining peers that have not sent a token; more displace older ones.
 pub(super) const TOKENS_MAX: usize = 64;
@@ -53,7 +50,7 @@ const REFUSED: VarInt = VarInt::from_u32(1);
 /// The data after a call in its stream.
 pub(crate) enum Rest {
     /// The rest of a QUIC stream.
-    Stream(RecvStream),
+    Stream(RecvStream, Progress),
     /// Data in memory.
     Memory(Option<Bytes>),
     /// Pieces from a simulated network.
@@ -63,23 +60,23 @@ pub(crate) enum Rest {
 
 impl Rest {
     /// Save it to `path` and sync it. Slow peers and files that are too large are cut off.
-    pub(super) async fn save(self, path: &Path) -> io::Result<()> {
-        let mut stream = match self {
-            Self::Stream(stream) => stream,
+    pub(super) async fn save(mut self, path: &Path) -> io::Result<()> {
+        match self {
+            Self::Stream(..) => {}
             Self::Memory(data) => return std::fs::write(path, data.unwrap_or_default()),
             #[cfg(any(test, feature = "testing"))]
             Self::Simulated(pieces) => return crate::simulation::save(pieces, path).await,
-        };
+        }
         // Without a buffer, each packet would need a task on another thread.
         let file = tokio::fs::File::create(path).await?;
         let mut file = tokio::io::BufWriter::with_capacity(FILE_BUFFER_BYTES, file);
         let mut bytes = 0_u64;
-        while let Some(piece) = timeout(READ_TIMEOUT, stream.read_chunk(64 << 10, true)).await?? {
-            bytes += piece.bytes.len() as u64;
+        while let Some(piece) = timeout(timers::STALL, self.next()).await?? {
+            bytes += piece.len() as u64;
             if bytes > FILE_BYTES_MAX {
                 return Err(io::Error::other("the snapshot is too large"));
             }
-            file.write_all(&piece.bytes).await?;
+            file.write_all(&piece).await?;
         }
         file.flush().await?;
         file.get_ref().sync_all().await?;
@@ -93,8 +90,10 @@ impl Rest {
     /// because the caller may be waiting for a client.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         match self {
-            Self::Stream(stream) => {
-                Ok(stream.read_chunk(64 << 10, true).await?.map(|piece| piece.bytes))
+            Self::Stream(stream, progress) => {
+                let piece = stream.read_chunk(READ_BYTES, true).await?;
+                progress.advance();
+                Ok(piece.map(|piece| piece.bytes))
             }
             Self::Memory(data) => Ok(data.take()),
             #[cfg(any(test, feature = "testing"))]
@@ -105,7 +104,7 @@ impl Rest {
     /// Whether there is no more data; `None` if the caller gave up.
     async fn ends(&mut self) -> Option<bool> {
         match self {
-            Self::Stream(stream) => match timeout(READ_TIMEOUT, stream.read(&mut [0])).await {
+            Self::Stream(stream, _) => match timeout(timers::STALL, stream.read(&mut [0])).await {
                 Ok(Ok(more)) => Some(more.is_none()),
                 Ok(Err(_)) | Err(_) => None,
             },
@@ -271,10 +270,8 @@ impl Server {
         mut send: SendStream,
         mut receive: RecvStream,
     ) -> Result<(), Violation> {
-        // Callers may give up.
-        let Ok(read) = timeout(READ_TIMEOUT, read_envelope(&mut receive)).await else {
-            return Ok(());
-        };
+        let progress = Progress::default();
+        let read = progress.report(&mut send, read_envelope(&mut receive, &progress)).await;
         let Some(bytes) = read? else { return Ok(()) };
         let call = Call::decode(&bytes)?;
         if call.fleet != self.fleet {
@@ -284,7 +281,7 @@ impl Server {
             let why = "the nodes in the call are not those of the certificates";
             return Err(Violation::new(Reason::Identity, why));
         }
-        let mut rest = Rest::Stream(receive);
+        let mut rest = Rest::Stream(receive, progress.clone());
         if !matches!(call.ask, Ask::Snapshot { .. } | Ask::Peer { .. }) {
             match rest.ends().await {
                 Some(true) => {}
@@ -294,7 +291,7 @@ impl Server {
                 None => return Ok(()),
             }
         }
-        let answer = self.handler.answer(from, call, rest).await;
+        let answer = progress.report(&mut send, self.handler.answer(from, call, rest)).await;
         reply(&mut send, &answer).await;
         Ok(())
     }
@@ -317,7 +314,7 @@ impl Server {
             let why = "the token is unknown, used or expired";
             let refused = asked.answer(connection, Answer::Refused(why.to_owned()));
             tokio::select! {
-                _ = timeout(READ_TIMEOUT, refused) => {}
+                _ = timeout(timers::STALL, refused) => {}
                 () = slot.displaced() => {}
             }
             return self.refuse(peer, Reason::Token, why);
@@ -397,22 +394,25 @@ async fn reply(send: &mut SendStream, answer: &Answer) {
 }
 
 /// Read the envelope of a call; `None` if the caller gave up.
-async fn read_envelope(stream: &mut RecvStream) -> Result<Option<Vec<u8>>, Violation> {
+async fn read_envelope(
+    stream: &mut RecvStream,
+    progress: &Progress,
+) -> Result<Option<Vec<u8>>, Violation> {
     let mut head = [0; HEAD_BYTES];
-    if !read_exact(stream, &mut head).await? {
+    if !timeout(timers::STALL, read_exact(stream, &mut head)).await.unwrap_or(Ok(false))? {
         return Ok(None);
     }
     let (kind, length) = codec::read_head(&head)?;
     if kind != Kind::Call {
         return Err(CodecError::Kind(kind as u8).into());
     }
+    // Memory for a call grows as it arrives, regardless of the length that it claims.
     let mut bytes = head.to_vec();
     while bytes.len() < HEAD_BYTES + length {
-        let at = bytes.len();
-        bytes.resize((at + READ_BYTES).min(HEAD_BYTES + length), 0);
-        if !read_exact(stream, &mut bytes[at..]).await? {
-            return Ok(None);
-        }
+        let piece = stream.read_chunk(HEAD_BYTES + length - bytes.len(), true);
+        let Ok(Ok(piece)) = timeout(timers::STALL, piece).await else { return Ok(None) };
+        bytes.extend_from_slice(&piece.ok_or(CodecError::Short)?.bytes);
+        progress.advance();
     }
     Ok(Some(bytes))
 }

@@ -35,8 +35,8 @@ fn now() -> UnixTime {
     UnixTime::EPOCH + now.duration_since(std::time::UNIX_EPOCH).unwrap()
 }
 
-/// Answers `Done`. Node 9 was removed, node 8 has another key, node 7 is unknown; 127.0.0.2 is a
-/// host; one token is good.
+/// Answers `Done`, but hangs at `Differs`. Node 9 was removed, node 8 has another key, node 7 is
+/// unknown; 127.0.0.2 is a host; one token is good.
 #[derive(Debug)]
 struct Stub;
 
@@ -62,8 +62,11 @@ impl Handler for Stub {
         address == IpAddr::from([127, 0, 0, 2])
     }
 
-    fn answer(&self, _from: HostId, _call: Call, _rest: Rest) -> BoxFuture<'_, Answer> {
-        Box::pin(async { Answer::Done })
+    fn answer(&self, _from: HostId, call: Call, _rest: Rest) -> BoxFuture<'_, Answer> {
+        match call.ask {
+            Ask::Differs => Box::pin(std::future::pending()),
+            _ => Box::pin(async { Answer::Done }),
+        }
     }
 
     fn token_is_good(&self, hash: &Hash) -> bool {
@@ -128,6 +131,18 @@ fn endpoint(authority: &Authority, node: HostId) -> QuicEndpoint {
     QuicEndpoint::bind(config, &credentials(authority, node), Arc::new(Stub), &[1; 64]).unwrap()
 }
 
+impl QuicEndpoint {
+    async fn ask(
+        &self,
+        to: HostId,
+        at: &str,
+        call: Vec<u8>,
+        tail: Tail,
+    ) -> Result<Answer, CallError> {
+        self.call(to, at, call, tail, &Progress::default()).await
+    }
+}
+
 /// Node 1 of a fleet, serving.
 struct Served {
     authority: Authority,
@@ -190,10 +205,10 @@ async fn send(served: &Served, bytes: &[u8]) -> Option<Answer> {
     send.write_all(&codec::encode(Kind::Hello, &hello).unwrap()).await.unwrap();
     send.finish().unwrap();
     receive.read_to_end(1000).await.unwrap();
-    let (mut send, mut receive) = connection.open_bi().await.unwrap();
+    let (mut send, receive) = connection.open_bi().await.unwrap();
     send.write_all(bytes).await.unwrap();
     send.finish().unwrap();
-    let answer = receive.read_to_end(1000).await.ok()?;
+    let answer = Progress::default().read_answer(receive).await.ok()?;
     Some(Answer::decode(&answer).unwrap())
 }
 
@@ -278,7 +293,7 @@ async fn a_server_must_be_the_host_that_was_called() {
         let address = server.local_address().to_string();
         let serving = tokio::spawn(async move { server.serve(FLEET, Arc::new(Stub)).await });
         let ask = Call { fleet: FLEET, from: 1, to: called, ask: Ask::Members }.encode().unwrap();
-        let answer = served.endpoint.call(called, &address, ask, Tail::Nothing).await;
+        let answer = served.endpoint.ask(called, &address, ask, Tail::Nothing).await;
         match answer {
             Ok(Answer::Done) => assert!(is_host, "node {called} was accepted"),
             Err(CallError::Unreachable(_)) => assert!(!is_host, "node {called} was refused"),
@@ -303,7 +318,7 @@ async fn data_of_a_cancelled_call_does_not_look_complete() {
         let (pieces, tail) = mpsc::channel(1);
         pieces.send(Bytes::from_static(b"the first part")).await.unwrap();
         let pieces = (!is_complete).then_some(pieces);
-        let call = served.endpoint.call(2, &address, call(), Tail::Pieces(tail));
+        let call = served.endpoint.ask(2, &address, call(), Tail::Pieces(tail));
         let answer = timeout(Duration::from_secs(1), call).await;
         assert_eq!(answer.is_ok(), is_complete);
         drop(pieces);
@@ -315,7 +330,7 @@ async fn data_of_a_cancelled_call_does_not_look_complete() {
         sleep(Duration::from_secs(6)).await;
         drop(pieces);
     };
-    let call = served.endpoint.call(2, &address, call(), Tail::Pieces(tail));
+    let call = served.endpoint.ask(2, &address, call(), Tail::Pieces(tail));
     assert!(tokio::join!(call, pause).0.is_ok());
     assert_eq!(timeout(TIMEOUT, ended.recv()).await.unwrap(), Some(true));
 }
@@ -383,18 +398,18 @@ async fn a_second_process_of_a_host_is_refused_while_the_first_one_answers() {
 
     let clone = endpoint(&served.authority, 2);
     let ask = || call(Ask::Members).encode().unwrap();
-    clone.call(1, &direct, ask(), Tail::Nothing).await.unwrap_err();
+    clone.ask(1, &direct, ask(), Tail::Nothing).await.unwrap_err();
     assert!(matches!(clone.expulsion(), Some(Expulsion::CloneOf(_))));
-    original.call(1, &relayed, ask(), Tail::Nothing).await.unwrap();
+    original.ask(1, &relayed, ask(), Tail::Nothing).await.unwrap();
     served.refused(&[("clone", 1)]).await;
 
     // While the original is cut off, another process looks like a restart.
     is_down.store(true, Ordering::Relaxed);
     let clone = endpoint(&served.authority, 2);
-    clone.call(1, &direct, ask(), Tail::Nothing).await.unwrap();
+    clone.ask(1, &direct, ask(), Tail::Nothing).await.unwrap();
     served.refused(&[("clone", 1)]).await;
 
-    let returns = async { while original.call(1, &direct, ask(), Tail::Nothing).await.is_err() {} };
+    let returns = async { while original.ask(1, &direct, ask(), Tail::Nothing).await.is_err() {} };
     timeout(TIMEOUT, returns).await.unwrap();
     assert!(matches!(timeout(TIMEOUT, clone.expelled()).await, Ok(Expulsion::CloneOf(_))));
     assert_eq!(original.expulsion(), None);
@@ -415,7 +430,7 @@ async fn of_two_processes_that_take_turns_the_younger_one_is_refused() {
     for next in [1, 0, 1] {
         turn.store(next, Ordering::Relaxed);
         let (process, line) = &processes[next];
-        let ask = || process.call(1, line, call(Ask::Members).encode().unwrap(), Tail::Nothing);
+        let ask = || process.ask(1, line, call(Ask::Members).encode().unwrap(), Tail::Nothing);
         let ends = async { while ask().await.is_err() && process.expulsion().is_none() {} };
         timeout(TIMEOUT, ends).await.unwrap();
     }
@@ -430,15 +445,17 @@ async fn a_silent_peer_is_noticed_before_its_connection_times_out() {
     let is_down = Arc::new(AtomicBool::new(false));
     let passes = Arc::clone(&is_down);
     let address = proxy(served.address, move |_| !passes.load(Ordering::Relaxed)).await;
-    let call = call(Ask::Members).encode().unwrap();
-    client.call(1, &address.to_string(), call, Tail::Nothing).await.unwrap();
-    assert!(
-        timeout(Duration::from_secs(4), client.wait_for_silence(1)).await.is_err(),
-        "it is idle"
-    );
+    let (address, progress) = (address.to_string(), Progress::default());
+    client.greet(1, &address).await.unwrap();
+    let hangs =
+        client.call(1, &address, call(Ask::Differs).encode().unwrap(), Tail::Nothing, &progress);
+    tokio::select! {
+        answer = progress.unless_stalled(|| Duration::from_secs(4), hangs) => assert!(answer.is_none()),
+        () = client.wait_for_silence(1) => panic!("a peer that works on a call is not silent"),
+    }
     is_down.store(true, Ordering::Relaxed);
     timeout(TIMEOUT, client.wait_for_silence(1)).await.unwrap();
-    assert!(client.round_trip(1).is_some(), "the connection is still open");
+    assert!(client.path(1).is_some(), "the connection is still open");
 }
 
 #[tokio::test]

@@ -1,30 +1,38 @@
-//! Sends copies to their holder in batches. Messages that arrive shortly after the start of a call
-//! share the next one, and a sync at the holder.
+//! Sends copies to their holder.
+//!
+//! Small messages that arrive shortly after the start of a call share the next one, and a sync at
+//! the holder. Each larger message has a call of its own, and waits only for those of similar size.
+//! No call has a deadline: it fails when it makes no progress.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mxfleet_cluster::{Cluster, HostId};
-use mxfleet_spool::{EntryId, Message};
+use mxfleet_cluster::{Cluster, HostId, timers};
+use mxfleet_spool::{EntryId, Message, TextStream};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::messages::{Call, CallAnswer, Copied, first_part};
 use crate::messages::{PIECES, SentMessage, send_text};
 
-/// The timeout for small messages. Clients wait meanwhile.
-const TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes per second that large messages may take in addition.
-const BYTES_PER_SECOND: u64 = 1 << 20;
+/// The text in a call that messages share. It takes 0.4 seconds on the slowest supported path.
+pub(crate) const BATCH_BYTES_MAX: u64 = 256 << 10;
+/// Messages up to this size do not wait for larger ones.
+const MEDIUM_BYTES_MAX: u64 = 2 << 20;
+/// Concurrent calls to one holder with small, medium and large messages. They leave most streams of
+/// the connection, and most of its window, to Raft.
+const SMALL_CALLS_MAX: usize = 96;
+const MEDIUM_CALLS_MAX: usize = 8;
+const LARGE_CALLS_MAX: usize = 3;
 /// How long new messages wait for the end of the last call. After that, the host is far away, and
 /// several calls run at the same time.
 const GATHER: Duration = Duration::from_millis(2);
-/// With more calls than this, the host is slow. Then they wait longer, because Raft shares the
-/// connection, and the number of its streams is limited.
+/// With more calls than this, the host is slow. Then they wait longer, to need fewer calls.
 const CALLS_MANY: usize = 32;
 const GATHER_MANY: Duration = Duration::from_millis(50);
 /// Messages in one call.
@@ -34,8 +42,8 @@ const MESSAGES_MAX: usize = 64;
 pub(crate) enum Source {
     Memory(Bytes),
     Spool(Arc<Message>),
-    /// The holder has it.
-    Sent,
+    /// It was sent while it arrived, or its beginning was.
+    Stream(TextStream, Arc<Message>),
 }
 
 /// Why a copy was not stored.
@@ -58,27 +66,48 @@ pub(crate) struct Batcher {
 }
 
 /// The messages for one holder.
-#[derive(Default)]
 struct Outgoing {
     pending: Vec<Pending>,
     /// A task sends them.
     is_sending: bool,
-    /// Each running call has a clone of it.
-    calls: Arc<()>,
+    small: Arc<Semaphore>,
+    medium: Arc<Semaphore>,
+    large: Arc<Semaphore>,
+}
+
+impl Default for Outgoing {
+    fn default() -> Self {
+        let calls = [SMALL_CALLS_MAX, MEDIUM_CALLS_MAX, LARGE_CALLS_MAX];
+        let [small, medium, large] = calls.map(Semaphore::new).map(Arc::new);
+        Self { pending: Vec::new(), is_sending: false, small, medium, large }
+    }
+}
+
+impl Outgoing {
+    /// The messages for the next call.
+    fn next_batch(&mut self) -> Vec<Pending> {
+        self.pending.retain(|one| !one.result.is_closed());
+        let mut bytes = 0;
+        let fits = |one: &&Pending| {
+            bytes += one.copied.message.bytes;
+            bytes <= BATCH_BYTES_MAX
+        };
+        let most = self.pending.iter().take(MESSAGES_MAX).take_while(fits).count();
+        let batch = first_part(&mut self.pending, most, |one| one.copied.message.states.len());
+        self.is_sending = !batch.is_empty();
+        batch
+    }
 }
 
 /// A message that waits for the next call.
 struct Pending {
-    message: SentMessage,
-    is_at_rest: bool,
+    copied: Copied,
     source: Source,
     result: oneshot::Sender<Result<(), NotStored>>,
 }
 
-/// The time that a holder has to store this many bytes.
-pub(crate) fn timeout_of(bytes: u64) -> Duration {
-    TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND)
-}
+/// The messages of a call that the host could not store, with the reason; or why the call failed.
+type Refused = Result<Vec<(EntryId, String)>, String>;
 
 impl Batcher {
     pub(crate) fn new(cluster: Cluster) -> Arc<Self> {
@@ -93,94 +122,129 @@ impl Batcher {
         is_at_rest: bool,
         source: Source,
     ) -> Result<(), NotStored> {
+        let stops = || Err(NotStored::Message("the node stops".to_owned()));
+        let copied = Copied { message, has_text: matches!(source, Source::Stream(..)), is_at_rest };
+        if copied.has_text || copied.message.bytes > BATCH_BYTES_MAX {
+            let call = self.runtime.spawn(Arc::clone(self).send_alone(holder, copied, source));
+            return AbortOnDropHandle::new(call).await.unwrap_or_else(|_| stops());
+        }
         let (result, stored) = oneshot::channel();
-        let is_sending = {
-            let mut outgoing = self.outgoing.lock();
-            let outgoing = outgoing.entry(holder).or_default();
-            outgoing.pending.push(Pending { message, is_at_rest, source, result });
+        let is_sending = self.to(holder, |outgoing| {
+            outgoing.pending.push(Pending { copied, source, result });
             std::mem::replace(&mut outgoing.is_sending, true)
-        };
+        });
         if !is_sending {
             self.runtime.spawn(Arc::clone(self).send_pending(holder));
         }
-        let stops = |_| Err(NotStored::Message("the node stops".to_owned()));
-        stored.await.unwrap_or_else(stops)
+        stored.await.unwrap_or_else(|_| stops())
+    }
+
+    fn to<T>(&self, holder: HostId, work: impl FnOnce(&mut Outgoing) -> T) -> T {
+        work(self.outgoing.lock().entry(holder).or_default())
+    }
+
+    async fn send_alone(
+        self: Arc<Self>,
+        holder: HostId,
+        copied: Copied,
+        source: Source,
+    ) -> Result<(), NotStored> {
+        let (id, is_large) = (copied.message.id, copied.message.bytes > MEDIUM_BYTES_MAX);
+        let refused = match source {
+            Source::Stream(stream, message) => self.finish(stream, &message, copied).await,
+            Source::Memory(_) | Source::Spool(_) => {
+                let calls =
+                    self.to(holder, |to| Arc::clone(if is_large { &to.large } else { &to.medium }));
+                let _turn = calls.acquire().await;
+                self.call(holder, vec![(copied, source)], timers::STALL).await
+            }
+        };
+        result_of(id, &refused)
+    }
+
+    /// Send the rest of a text. Its message is sent meanwhile, which saves a round trip, and waits at
+    /// the holder for as long as the text advances.
+    async fn finish(&self, stream: TextStream, message: &Message, copied: Copied) -> Refused {
+        let TextStream { to, pieces, sent_bytes, call } = stream;
+        let text = async move {
+            if sent_bytes < message.bytes {
+                send_text(message, sent_bytes, &pieces).await?;
+            }
+            drop(pieces);
+            call.await.map_err(|error| error.to_string())??;
+            sleep(timers::STALL).await;
+            Err("it does not answer".to_owned())
+        };
+        let store = Call::Store { messages: vec![copied] };
+        tokio::select! {
+            biased;
+            failure = text => failure,
+            reply = store.send(&self.cluster, to, None, Duration::MAX) => refused(reply?),
+        }
     }
 
     async fn send_pending(self: Arc<Self>, holder: HostId) {
         // Let the others add their messages.
         tokio::task::yield_now().await;
+        let calls = self.to(holder, |outgoing| Arc::clone(&outgoing.small));
         loop {
-            let (batch, is_last, call) = {
-                let mut outgoing = self.outgoing.lock();
-                let outgoing = outgoing.entry(holder).or_default();
-                let batch =
-                    first_part(&mut outgoing.pending, MESSAGES_MAX, |one| one.message.states.len());
-                outgoing.is_sending = !batch.is_empty();
-                (batch, outgoing.pending.is_empty(), Arc::clone(&outgoing.calls))
-            };
+            let turn = Arc::clone(&calls).acquire_owned().await;
+            let (batch, is_last) = self.to(holder, |to| (to.next_batch(), to.pending.is_empty()));
             if batch.is_empty() {
                 return;
             }
-            let are_many = Arc::strong_count(&call) > CALLS_MANY;
             let this = Arc::clone(&self);
             let sent = tokio::spawn(async move {
                 this.send_batch(holder, batch).await;
-                drop(call);
+                drop(turn);
             });
             if is_last {
+                let are_many = SMALL_CALLS_MAX - calls.available_permits() > CALLS_MANY;
                 let _ = timeout(if are_many { GATHER_MANY } else { GATHER }, sent).await;
             }
         }
     }
 
-    async fn send_batch(self: Arc<Self>, holder: HostId, batch: Vec<Pending>) {
-        let bytes = batch.iter().map(|pending| pending.message.bytes).sum();
-        let (mut messages, mut sources, mut results) = (Vec::new(), Vec::new(), Vec::new());
-        for Pending { message, is_at_rest, source, result } in batch {
-            results.push((message.id, result));
-            messages.push(Copied { message, has_text: matches!(source, Source::Sent), is_at_rest });
-            sources.push(source);
-        }
-        let call = Call::Store { messages };
-        let sent = self.send_all(holder, &call, sources);
-        let failed = timeout(timeout_of(bytes), sent).await.unwrap_or(Err("timeout".to_owned()));
+    async fn send_batch(&self, holder: HostId, batch: Vec<Pending>) {
+        let split = |one: Pending| ((one.copied.message.id, one.result), (one.copied, one.source));
+        let (results, copies): (Vec<_>, _) = batch.into_iter().map(split).unzip();
+        let refused = self.call(holder, copies, timers::ANSWER).await;
         for (id, result) in results {
-            let stored = match &failed {
-                Ok(failed) => match failed.iter().find(|(of, _)| *of == id) {
-                    None => Ok(()),
-                    Some((_, why)) => Err(NotStored::Message(why.clone())),
-                },
-                Err(why) => Err(NotStored::Host(why.clone())),
-            };
-            let _ = result.send(stored); // the client may be gone
+            let _ = result.send(result_of(id, &refused)); // the client may be gone
         }
     }
 
-    /// Returns the messages that the host could not store, with the reason.
-    async fn send_all(
+    async fn call(
         &self,
         holder: HostId,
-        call: &Call,
-        sources: Vec<Source>,
-    ) -> Result<Vec<(EntryId, String)>, String> {
+        copies: Vec<(Copied, Source)>,
+        patience: Duration,
+    ) -> Refused {
+        let (messages, sources): (_, Vec<_>) = copies.into_iter().unzip();
         let (pieces, tail) = mpsc::channel(PIECES);
         let send = async move {
             for source in sources {
                 match source {
                     // If the call has ended with an error, it is returned below.
                     Source::Memory(text) => drop(pieces.send(text).await),
-                    Source::Spool(message) => send_text(&message, &pieces).await?,
-                    Source::Sent => {}
+                    Source::Spool(message) => send_text(&message, 0, &pieces).await?,
+                    Source::Stream(..) => {}
                 }
             }
-            Ok::<(), String>(())
+            Ok(())
         };
-        let call = call.send(&self.cluster, holder, Some(tail));
-        let (sent, reply) = tokio::join!(send, call);
-        sent?;
-        let reply = reply?;
-        let CallAnswer::Stored { failed } = reply else { return Err(reply.unexpected()) };
-        Ok(failed)
+        let store = Call::Store { messages };
+        refused(tokio::try_join!(send, store.send(&self.cluster, holder, Some(tail), patience))?.1)
     }
+}
+
+fn refused(reply: CallAnswer) -> Refused {
+    let CallAnswer::Stored { failed } = reply else { return Err(reply.unexpected()) };
+    Ok(failed)
+}
+
+fn result_of(id: EntryId, refused: &Refused) -> Result<(), NotStored> {
+    let refused = refused.as_ref().map_err(|why| NotStored::Host(why.clone()))?;
+    let own = refused.iter().find(|(of, _)| *of == id);
+    own.map_or(Ok(()), |(_, why)| Err(NotStored::Message(why.clone())))
 }

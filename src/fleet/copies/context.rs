@@ -15,20 +15,20 @@ use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Spool};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::timeout;
 
 use super::Parts;
 use super::batch::Batcher;
 use super::disk::folder::Folder;
 use super::disk::intents::IntentLog;
 use super::disk::tombstones::Tombstones;
+use super::exclusive::Exclusive;
 use super::holder::Holder;
 use super::messages::{Call, CallAnswer};
 use super::owner::placement::{Candidate, candidates};
 use super::owner::{Owner, Wake};
 use super::previous::{Previous, Running};
 
-/// Time for an answer to a call without texts.
+/// How long a call without texts may make no progress.
 pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
 /// A host that takes longer for its status counts as down.
 pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER;
@@ -41,6 +41,8 @@ pub(crate) struct Context {
     pub(crate) node: HostId,
     pub(crate) cluster: Cluster,
     pub(crate) batcher: Arc<Batcher>,
+    /// The messages that are being copied.
+    pub(crate) copying: Exclusive,
     pub(crate) spool: Spool,
     pub(crate) trace: Option<Trace>,
     pub(crate) previous: Arc<Previous>,
@@ -80,6 +82,7 @@ impl Context {
             holder: Mutex::new(Holder::new(node, dir.load().unwrap_or_default())),
             wake: Wakers::default(),
             batcher: Batcher::new(cluster.clone()),
+            copying: Exclusive::default(),
             intents: intents.into(),
             records: dir.into(),
             node,
@@ -147,7 +150,12 @@ impl Context {
 
     /// The hosts that may store copies for this one.
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
-        candidates(&self.cluster.view(), self.node)
+        candidates(&self.cluster.view(), self.node, |host| self.round_trip(host))
+    }
+
+    /// The round trip to a host; `None` without a connection.
+    pub(crate) fn round_trip(&self, host: HostId) -> Option<Duration> {
+        self.cluster.path(host).map(|path| path.round_trip)
     }
 
     /// The other hosts, except those that are lost or may be switched off.
@@ -164,7 +172,7 @@ impl Context {
     }
 
     pub(crate) async fn ask(&self, host: HostId, call: &Call) -> Result<CallAnswer, String> {
-        timeout(CALL_TIMEOUT, call.send(&self.cluster, host, None)).await.map_err(|_| "timeout")?
+        call.send(&self.cluster, host, None, CALL_TIMEOUT).await
     }
 }
 

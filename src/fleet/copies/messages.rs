@@ -1,6 +1,7 @@
 //! Calls between owner and holder, in JSON.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_cluster::{Cluster, HostId, Topic, UnixTime};
@@ -172,15 +173,17 @@ pub(crate) enum CallAnswer {
 }
 
 impl Call {
-    /// Call a host, without a time limit. `texts` follow the call. A refusal is an error.
+    /// Call a host. `texts` follow the call. It is an error if the host refuses, or if the call makes
+    /// no progress for `patience`.
     pub(crate) async fn send(
         &self,
         cluster: &Cluster,
         host: HostId,
         texts: Option<mpsc::Receiver<Bytes>>,
+        patience: Duration,
     ) -> Result<CallAnswer, String> {
         let call = serde_json::to_vec(self).map_err(|error| error.to_string())?;
-        let answer = cluster.ask_peer(host, Topic::COPIES, call, texts).await;
+        let answer = cluster.ask_peer(host, Topic::COPIES, call, texts, patience).await;
         match serde_json::from_slice(&answer.map_err(|error| error.to_string())?) {
             Ok(CallAnswer::Refused { why }) => Err(why),
             answer => answer.map_err(|error| error.to_string()),

@@ -19,6 +19,7 @@ mod batch;
 mod context;
 mod disk;
 mod evidence;
+mod exclusive;
 mod findings;
 mod holder;
 mod messages;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use futures_util::future::BoxFuture;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{HostId, PeerError, PeerHandler, PeerTail, Topic};
 use mxfleet_reports::trace::{Coverage, Holding, LINES_BYTES_MAX, Piece, Stream};
 use serde::{Deserialize, Serialize};
@@ -14,8 +15,6 @@ use tokio::time::{sleep, timeout};
 
 use super::Inner;
 
-/// Time for an answer.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long `Call::HandOver` waits for its end: some rounds.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
 const HANDOVER_POLL: Duration = Duration::from_millis(100);
@@ -101,7 +100,7 @@ impl Inner {
     ) -> Result<CallAnswer, String> {
         let silent = || "it does not answer".to_owned();
         if host == self.node {
-            return timeout(TIMEOUT, self.reply(call, data)).await.map_err(|_| silent())?;
+            return timeout(timers::STALL, self.reply(call, data)).await.map_err(|_| silent())?;
         }
         let body = serde_json::to_vec(&call).map_err(|error| error.to_string())?;
         let tail = (!data.is_empty()).then(|| {
@@ -109,14 +108,14 @@ impl Inner {
             let _ = pieces.try_send(Bytes::from(data)); // the channel is empty
             tail
         });
-        let asked = timeout(TIMEOUT, self.cluster.ask_peer(host, Topic::TRACE_LOG, body, tail));
+        let asked = self.cluster.ask_peer(host, Topic::TRACE_LOG, body, tail, timers::STALL);
         let answer = tokio::select! {
-            answer = asked => answer.map_err(|_| silent())?,
+            answer = asked => answer,
             () = self.cluster.silence(host) => return Err(silent()),
         };
         let answer = answer.map_err(|error| match error {
             PeerError::Refused(why) => why,
-            PeerError::Unreachable(_) | PeerError::Unknown(_) => silent(),
+            PeerError::Unreachable(_) | PeerError::Unknown(_) | PeerError::Stalled => silent(),
         })?;
         match serde_json::from_slice(&answer) {
             Ok(CallAnswer::Refused { why }) => Err(why),

@@ -1,10 +1,9 @@
 //! Chooses the holder of a new copy.
 //!
 //! Only large differences count. Among similar hosts, each one has the copies of one other, so that
-//! their messages share calls and syncs. A host that failed or was slow is avoided until it passes
-//! a test in the background, so that it delays clients only once.
+//! their messages share calls and syncs. One message is no evidence about a host, but
+//! only a reason to test it in the background. A host that fails the test is avoided until it passes.
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::settings::CopyRule;
@@ -15,9 +14,7 @@ use super::Owner;
 /// A host is short of space if another one has this many times as much.
 const ROOM_FACTOR: u64 = 4;
 /// A host is far if another one answers faster by this time.
-const FAR: Duration = Duration::from_millis(5);
-/// The latency is the shortest of this number of calls, because load delays single ones.
-pub(super) const SAMPLES: usize = 30;
+const FAR: Duration = Duration::from_millis(15);
 /// How long a host is avoided before its first test, while others store the copies. It may pass
 /// tests and fail with real messages.
 const PAUSE: Duration = Duration::from_secs(30);
@@ -27,14 +24,16 @@ const PAUSE: Duration = Duration::from_secs(30);
 pub(crate) struct Candidate {
     pub(super) id: HostId,
     pub(super) is_in_same_zone: bool,
+    /// `None` if there is no connection to it.
+    pub(super) round_trip: Option<Duration>,
 }
 
 /// Why a host is avoided, the milder reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
-    /// It gets copies if no other host can store them.
+    /// A copy has stalled, or a test was slow. It gets copies if no other host can store them.
     Slow,
-    /// It gets only copies that are required.
+    /// It has failed a test, and gets only copies that are required.
     Failed,
 }
 
@@ -42,7 +41,10 @@ pub(crate) enum Fault {
 #[derive(Debug, Default)]
 pub(super) struct Fitness {
     room_bytes: Option<u64>,
-    round_trips: VecDeque<Duration>,
+    answered: Option<Instant>,
+    /// A copy took long, so it needs a test.
+    is_doubted: bool,
+    is_being_tested: bool,
     avoided: Option<Avoided>,
 }
 
@@ -52,11 +54,14 @@ struct Avoided {
     since: Instant,
     /// Its process at that time.
     process: Option<u64>,
-    is_being_tested: bool,
 }
 
 /// The possible holders for the host `node`, beginning with the next one after it.
-pub(crate) fn candidates(state: &State, node: HostId) -> Vec<Candidate> {
+pub(crate) fn candidates(
+    state: &State,
+    node: HostId,
+    round_trip: impl Fn(HostId) -> Option<Duration>,
+) -> Vec<Candidate> {
     let is_lost = |id| state.losses().epoch(id).is_some();
     if is_lost(node) {
         return Vec::new(); // a copy would be taken over at once
@@ -66,6 +71,7 @@ pub(crate) fn candidates(state: &State, node: HostId) -> Vec<Candidate> {
     let candidate = |host: &Host| Candidate {
         id: host.id,
         is_in_same_zone: zone.is_some() && host.zone.as_ref() == zone,
+        round_trip: round_trip(host.id),
     };
     let mut all: Vec<Candidate> = state.hosts().iter().filter(can_hold).map(candidate).collect();
     all.sort_unstable_by_key(|host| (host.id < node, host.id));
@@ -88,10 +94,7 @@ impl Owner {
     ) -> Option<HostId> {
         let class = |host: &Candidate| (self.fault(host.id), host.is_in_same_zone);
         let room = |host: &Candidate| self.peers.get(&host.id)?.fitness.room_bytes;
-        let latency = |host: &Candidate| {
-            let round_trips = &self.peers.get(&host.id)?.fitness.round_trips;
-            round_trips.iter().min().copied().filter(|_| round_trips.len() == SAMPLES)
-        };
+        let latency = |host: &Candidate| host.round_trip.unwrap_or(Duration::MAX);
         let mut hosts = hosts.to_vec();
         hosts.retain(|host| !except.contains(&host.id));
         hosts.retain(|host| rule == CopyRule::Require || class(host).0 != Some(Fault::Failed));
@@ -99,49 +102,58 @@ impl Owner {
         hosts.retain(|host| class(host) == best);
         let enough = hosts.iter().filter_map(room).max().unwrap_or(0) / ROOM_FACTOR;
         hosts.retain(|host| room(host).is_none_or(|room| room >= enough));
-        let near = hosts.iter().filter_map(latency).min().unwrap_or_default() + FAR;
-        Some(hosts.iter().find(|host| latency(host).is_none_or(|latency| latency < near))?.id)
+        let nearest = hosts.iter().map(latency).min()?;
+        Some(hosts.iter().find(|host| latency(host) - nearest < FAR)?.id)
     }
 
-    /// A host has answered after `round_trip`, and has this much room for mail.
-    pub(crate) fn measured(&mut self, host: HostId, room_bytes: u64, round_trip: Duration) {
+    /// A host has answered, and has this much room for mail.
+    pub(crate) fn measured(&mut self, host: HostId, room_bytes: u64, now: Instant) {
         let fitness = &mut self.peer(host).fitness;
-        fitness.room_bytes = Some(room_bytes);
-        fitness.round_trips.push_front(round_trip);
-        fitness.round_trips.truncate(SAMPLES);
+        (fitness.room_bytes, fitness.answered) = (Some(room_bytes), Some(now));
     }
 
-    /// A host has failed to store a copy in time. Returns whether it was not avoided before.
-    pub(crate) fn avoid(&mut self, host: HostId, fault: Fault, now: Instant) -> bool {
-        let peer = self.peer(host);
-        let avoided = Avoided { fault, since: now, process: peer.process, is_being_tested: false };
-        peer.fitness.avoided.replace(avoided).is_none()
+    /// When a host last answered with its status.
+    pub(crate) fn last_answer(&self, host: HostId) -> Option<Instant> {
+        self.peers.get(&host)?.fitness.answered
     }
 
-    /// The avoided hosts that must be tested now.
+    /// A host took long to store a copy.
+    pub(crate) fn doubt(&mut self, host: HostId) {
+        self.peer(host).fitness.is_doubted = true;
+    }
+
+    /// A host has not stored a copy, so others are tried first. Returns whether that is new.
+    pub(crate) fn avoid(&mut self, host: HostId, now: Instant) -> bool {
+        let (fault, peer) = (self.fault(host).unwrap_or(Fault::Slow), self.peer(host));
+        peer.fitness.avoided.replace(Avoided { fault, since: now, process: peer.process }).is_none()
+    }
+
+    /// The hosts that must be tested now.
     pub(crate) fn begin_tests(&mut self, hosts: &[Candidate], now: Instant) -> Vec<HostId> {
         let has_other = hosts.iter().any(|host| self.fault(host.id).is_none());
-        let due = self.peers.iter_mut().filter_map(|(host, peer)| {
-            let avoided = peer.fitness.avoided.as_mut().filter(|it| !it.is_being_tested)?;
-            let has_restarted = peer.process != avoided.process;
-            avoided.is_being_tested = is_test_due(now - avoided.since, has_restarted, has_other);
-            avoided.is_being_tested.then_some(*host)
+        let idle = self.peers.iter_mut().filter(|(_, peer)| !peer.fitness.is_being_tested);
+        let due = idle.filter_map(|(host, peer)| {
+            let is_doubted = std::mem::take(&mut peer.fitness.is_doubted);
+            peer.fitness.is_being_tested = peer.fitness.avoided.map_or(is_doubted, |avoided| {
+                is_test_due(now - avoided.since, peer.process != avoided.process, has_other)
+            });
+            peer.fitness.is_being_tested.then_some(*host)
         });
         due.collect()
     }
 
-    /// The test of a host has shown this fault, or none.
-    pub(crate) fn tested(&mut self, host: HostId, fault: Option<Fault>) {
-        let avoided = &mut self.peer(host).fitness.avoided;
-        *avoided = avoided.zip(fault).map(|(before, fault)| Avoided {
-            fault,
-            is_being_tested: false,
-            ..before
-        });
-        if fault.is_none() {
+    /// The test of a host has shown this fault, or none. Returns whether it was avoided before.
+    pub(crate) fn tested(&mut self, host: HostId, fault: Option<Fault>, now: Instant) -> bool {
+        let peer = self.peer(host);
+        let before = peer.fitness.avoided;
+        let (since, process) = before.map_or((now, peer.process), |it| (it.since, it.process));
+        peer.fitness.avoided = fault.map(|fault| Avoided { fault, since, process });
+        peer.fitness.is_being_tested = false;
+        if before.is_some() && fault.is_none() {
             self.list_again(host); // a copy that timed out may have arrived after its release
             self.wake.anti_entropy = true;
         }
+        before.is_some()
     }
 
     fn fault(&self, host: HostId) -> Option<Fault> {

@@ -8,7 +8,7 @@ use mxfleet_delivery::worker::DeliveryPermit;
 
 use super::destinations::SENT_JUST_NOW;
 use super::intents::{Intent, Standing, Step, patience};
-use super::placement::{Candidate, SAMPLES};
+use super::placement::{Candidate, Fault};
 use super::*;
 use crate::copies::evidence::Activity;
 use crate::copies::findings::Findings;
@@ -16,7 +16,7 @@ use crate::copies::messages::Listed;
 use crate::copies::previous::Running;
 
 const SEND: Step = Step::Done(DeliveryPermit::Send);
-const HOSTS: &[Candidate] = &[Candidate { id: 3, is_in_same_zone: false }];
+const HOSTS: &[Candidate] = &[Candidate { id: 3, is_in_same_zone: false, round_trip: None }];
 
 fn id(micros: u64) -> EntryId {
     EntryId::new(micros, 1).unwrap()
@@ -259,18 +259,33 @@ fn a_destination_works_from_a_message_until_no_server_accepts_a_connection() {
 #[test]
 fn the_first_host_is_chosen_unless_it_is_short_of_space_or_far() {
     // The best of the hosts 0, 1, ..., given their room and their latency in milliseconds.
-    let best = |hosts: &[(u64, u64)], samples| {
+    let best = |hosts: &[(u64, u64)]| {
         let (mut owner, mut candidates) = (Owner::default(), Vec::new());
         for (id, (room, ms)) in (0..).zip(hosts) {
-            (0..samples).for_each(|_| owner.measured(id, *room, Duration::from_millis(*ms)));
-            candidates.push(Candidate { id, is_in_same_zone: false });
+            owner.measured(id, *room, Instant::now());
+            candidates.push(Candidate {
+                id,
+                is_in_same_zone: false,
+                round_trip: Some(Duration::from_millis(*ms)),
+            });
         }
         owner.choose_holder(&candidates, &[], CopyRule::Prefer)
     };
-    assert_eq!(best(&[], SAMPLES), None);
-    assert_eq!(best(&[(1, 90), (900, 1)], 0), Some(0), "nothing is known yet");
-    assert_eq!(best(&[(300, 4), (900, 1)], SAMPLES), Some(0), "they are similar");
-    assert_eq!(best(&[(100, 1), (900, 30)], SAMPLES), Some(1), "space comes first");
-    assert_eq!(best(&[(900, 30), (100, 1), (500, 9)], SAMPLES), Some(2));
-    assert_eq!(best(&[(900, 30), (900, 1)], 1), Some(0), "one slow call shows nothing");
+    assert_eq!(best(&[]), None);
+    assert_eq!(best(&[(300, 4), (900, 1)]), Some(0), "they are similar");
+    assert_eq!(best(&[(100, 1), (900, 30)]), Some(1), "space comes first");
+    assert_eq!(best(&[(900, 30), (100, 1), (500, 9)]), Some(2));
+}
+
+#[test]
+fn a_message_is_a_reason_for_a_test_and_only_a_test_excludes_a_host() {
+    let (mut owner, now) = (Owner::default(), Instant::now());
+    let chosen = |owner: &Owner| owner.choose_holder(HOSTS, &[], CopyRule::Prefer);
+    owner.doubt(3);
+    assert_eq!(owner.begin_tests(HOSTS, now), [3]);
+    assert!(!owner.tested(3, None, now), "a slow copy does not make it an avoided host");
+    owner.avoid(3, now);
+    assert_eq!((chosen(&owner), owner.begin_tests(HOSTS, now)), (Some(3), vec![3]));
+    owner.tested(3, Some(Fault::Failed), now);
+    assert_eq!(chosen(&owner), None);
 }

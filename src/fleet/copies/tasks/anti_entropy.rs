@@ -26,9 +26,10 @@ const PAUSE: Duration = Duration::from_millis(250);
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// How often the holders are asked which copies they have.
 const LIST_EVERY: Duration = Duration::from_secs(600);
-/// Missing copies that are stored in one round, and at the same time: new mail comes first.
-const REPLACED_MAX: usize = 2000;
-const REPLACED_AT_ONCE: usize = 8;
+/// How long one round waits for missing copies. Their transfers continue during the next survey.
+const REPLACE_FOR: Duration = Duration::from_secs(4);
+/// Missing copies that are stored at the same time: new mail comes first.
+const REPLACED_AT_ONCE: usize = 16;
 /// Messages that are looked up under one lock.
 const AT_ONCE: usize = 1000;
 
@@ -57,6 +58,7 @@ impl Rules {
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     let (mut rules, mut hosts) = (Rules::of(&cx.cluster.view()), Vec::new());
     let (mut compared, mut listed, mut is_due) = (Instant::now(), Instant::now(), true);
+    let mut copying = JoinSet::new();
     loop {
         if listed.elapsed() >= LIST_EVERY {
             listed = Instant::now();
@@ -71,7 +73,7 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
             if std::mem::replace(&mut rules, Rules::of(&cx.cluster.view())) != rules {
                 cx.owner(|owner| owner.keep_exempt(|_| false));
             }
-            is_due = compare(cx, &rules, &hosts).await;
+            is_due = compare(cx, &rules, &hosts, &mut copying).await;
         }
         sleep(PAUSE).await;
         is_due = is_due || timeout(SURVEY_EVERY, cx.wake.anti_entropy.notified()).await.is_ok();
@@ -111,7 +113,12 @@ async fn survey(cx: &Arc<Context>, queue: &QueueManager, hosts: &mut Vec<HostId>
 
 /// Compare all messages with their copies, and store those that are missing on `hosts`. Returns
 /// whether there is more to store.
-async fn compare(cx: &Arc<Context>, rules: &Rules, hosts: &[HostId]) -> bool {
+async fn compare(
+    cx: &Arc<Context>,
+    rules: &Rules,
+    hosts: &[HostId],
+    copying: &mut JoinSet<bool>,
+) -> bool {
     let state = cx.cluster.view();
     let is_gone =
         |id| matches!(state.hosts().presence(id), Presence::RemovedEmpty | Presence::RemovedLost);
@@ -126,7 +133,7 @@ async fn compare(cx: &Arc<Context>, rules: &Rules, hosts: &[HostId]) -> bool {
     // A fleet of one host has nowhere to copy them.
     let is_alarming = rules.want_copies() && cx.has_others();
     let missing = cx.owner(|owner| owner.recount(lacking, |id| is_alarming && cx.spool.owns(id)));
-    let has_more = !hosts.is_empty() && replace(cx, &missing).await;
+    let has_more = !hosts.is_empty() && replace(cx, &missing, copying).await;
     let can_hold = |id| state.hosts().get(id).is_some_and(Host::is_in_service);
     let is_alone = !cx.others().into_iter().any(can_hold);
     cx.owner(|owner| owner.release_others(hosts, |id| is_alone && !can_hold(id)));
@@ -151,18 +158,22 @@ async fn resolve_departed(cx: &Arc<Context>) -> Vec<EntryId> {
 }
 
 /// Store missing copies. Returns whether more are missing, and hosts can store them.
-async fn replace(cx: &Arc<Context>, missing: &[EntryId]) -> bool {
-    let (mut copying, mut works) = (JoinSet::new(), true);
-    for id in missing.iter().copied().take(REPLACED_MAX) {
-        if copying.len() >= REPLACED_AT_ONCE && matches!(copying.join_next().await, Some(Ok(false)))
-        {
-            works = false;
-            break;
+async fn replace(cx: &Arc<Context>, missing: &[EntryId], copying: &mut JoinSet<bool>) -> bool {
+    // A transfer of an earlier round may end during this one, and must not be repeated then.
+    let missing: Vec<EntryId> =
+        missing.iter().copied().filter(|id| !cx.copying.is_locked(*id)).collect();
+    let round = async {
+        for id in missing {
+            if copying.len() >= REPLACED_AT_ONCE
+                && matches!(copying.join_next().await, Some(Ok(false)))
+            {
+                break;
+            }
+            let cx = Arc::clone(cx);
+            // It may be delivered in the meantime.
+            copying.spawn(async move { cx.copy_stored(id).await || !cx.spool.owns(id) });
         }
-        let cx = Arc::clone(cx);
-        // It may be delivered in the meantime.
-        copying.spawn(async move { cx.copy_stored(id).await || !cx.spool.owns(id) });
-    }
-    while copying.join_next().await.is_some() {}
-    works && missing.len() > REPLACED_MAX
+        while copying.join_next().await.is_some() {}
+    };
+    timeout(REPLACE_FOR, round).await.is_err()
 }

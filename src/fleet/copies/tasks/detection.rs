@@ -15,7 +15,9 @@ use tokio::time::{interval, timeout};
 use crate::copies::context::{Context, STATUS_TIMEOUT, has_left};
 use crate::copies::messages::{Call, CallAnswer};
 
-/// How often the leader calls the other hosts.
+/// A host that has answered this recently is not called. Anti-entropy calls each one more often.
+const UP_FOR: Duration = Duration::from_secs(3);
+/// How often the leader checks the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// On a slow disk, the leader's lease lapses now and then. A longer gap ends what it has observed.
 const LAPSE_MAX: Duration = Duration::from_secs(10);
@@ -48,11 +50,14 @@ impl Context {
                 host.id != self.node && !is_retired(host) && state.losses().epoch(host.id).is_none()
             };
             for host in state.hosts().iter().filter(is_watched) {
-                if self.status_of(host.id).await.is_some() {
+                let (asked, answered) =
+                    (Instant::now(), self.owner(|owner| owner.last_answer(host.id)));
+                let is_up = answered.is_some_and(|at| at.elapsed() < UP_FOR);
+                if is_up || self.status_of(host.id).await.is_some() {
                     silent_since.remove(&host.id);
                     continue;
                 }
-                let since = *silent_since.entry(host.id).or_insert_with(Instant::now);
+                let since = *silent_since.entry(host.id).or_insert(asked);
                 if since.elapsed() >= lost_after
                     && !self.is_reached_by_any(host).await
                     && self.cluster.is_leader()

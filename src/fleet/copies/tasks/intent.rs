@@ -9,6 +9,7 @@ use mxfleet_spool::EntryId;
 use tokio::time::{timeout, timeout_at};
 
 use super::checkpoint;
+use super::replicate::WAIT_MAX;
 use crate::copies::Copies;
 use crate::copies::context::{Context, STATUS_TIMEOUT};
 use crate::copies::messages::Call;
@@ -60,7 +61,7 @@ async fn declare(cx: &Context, mut intent: Intent<'_>) -> DeliveryPermit {
                 intent.is_late = timeout_at(deadline.into(), answered).await.is_err();
             }
             Step::Copy => {
-                cx.copy_stored(intent.id).await;
+                let _ = timeout(WAIT_MAX, cx.copy_stored(intent.id)).await; // the owner has the result
                 (intent.may_copy, intent.is_late, deadline) = (false, false, None);
             }
             Step::Checkpoint => checkpoint::write(cx).await,

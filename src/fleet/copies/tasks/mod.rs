@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::context::Context;
+use super::exclusive::Exclusive;
 
 /// Answers the calls of other hosts, and takes over their messages.
 pub(crate) struct Responder {
@@ -39,6 +40,8 @@ pub(crate) struct Responder {
     /// Held while copies become messages of this host, so that each is scheduled once.
     turn: tokio::sync::Mutex<()>,
     texts: Mutex<HashMap<(HostId, EntryId), EarlyText>>,
+    /// The messages whose texts are being written.
+    arriving: Exclusive,
     text_arrived: Notify,
 }
 
@@ -51,7 +54,15 @@ struct EarlyText {
 
 impl Responder {
     pub(crate) fn new(cx: Arc<Context>, queue: QueueManager) -> Arc<Self> {
-        let (turn, texts, text_arrived) = Default::default();
-        Arc::new_cyclic(|this| Self { this: this.clone(), cx, queue, turn, texts, text_arrived })
+        let (turn, texts, arriving, text_arrived) = Default::default();
+        Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            cx,
+            queue,
+            turn,
+            texts,
+            arriving,
+            text_arrived,
+        })
     }
 }

@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use mxfleet_cluster::HostId;
 use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Hold};
-use tokio::time::timeout;
 
 use super::{Responder, find};
 use crate::copies::Copies;
@@ -46,8 +45,8 @@ impl Copies {
         let mut hosts = cx.others();
         hosts.retain(|host| !silent.contains(host) && ids.iter().any(|id| may_have(*host, *id)));
         let inform = async |host| {
-            let reply = timeout(TIMEOUT, cx.ask(host, &call)).await;
-            (!matches!(reply, Ok(Ok(_)))).then_some(host)
+            let reply = call.send(&cx.cluster, host, None, TIMEOUT).await;
+            reply.is_err().then_some(host)
         };
         silent.extend(join_all(hosts.into_iter().map(inform)).await.into_iter().flatten());
         // This reaches silent holders later, and corrects a report that was on its way.

@@ -1,21 +1,23 @@
-//! Tests the hosts that are avoided as holders.
+//! Tests the hosts that are doubted or avoided as holders.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mxfleet_cluster::HostId;
+use mxfleet_cluster::timers;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::copies::batch::timeout_of;
 use crate::copies::context::Context;
 use crate::copies::messages::Call;
 use crate::copies::owner::placement::Fault;
 
 /// A host that takes longer for a small message is avoided, so that it does not delay all mail.
-pub(crate) const SLOW: Duration = Duration::from_millis(500);
+const SLOW: Duration = Duration::from_millis(500);
+/// The round trips that are added to that: one for the call, and two for lost packets.
+const SLOW_TRIPS: u32 = 3;
 /// The pause between tests.
 const TEST_EVERY: Duration = Duration::from_millis(250);
 /// The text of a test. It fills several packets, since some networks lose only large ones.
@@ -33,21 +35,28 @@ pub(crate) async fn run(cx: &Arc<Context>) {
     }
 }
 
+/// Whether a small copy should have been stored within this time.
+pub(crate) fn is_slow(cx: &Context, holder: HostId, took: Duration) -> bool {
+    took > SLOW && took > SLOW + SLOW_TRIPS * cx.round_trip(holder).unwrap_or_default()
+}
+
 async fn test(cx: Arc<Context>, holder: HostId) {
     let (text, tail) = mpsc::channel(1);
     let _ = text.try_send(Bytes::from_static(&TEST_TEXT)); // the channel is empty
     drop(text);
     let start = Instant::now();
-    let call = Call::Test.send(&cx.cluster, holder, Some(tail));
-    let fault = match timeout(timeout_of(0), call).await.unwrap_or(Err("timeout".to_owned())) {
-        Ok(_) => (start.elapsed() > SLOW).then_some(Fault::Slow),
-        Err(why) => {
-            tracing::debug!(holder, "the host still cannot store copies: {why}");
-            Some(Fault::Failed)
+    let (fault, why) = match Call::Test.send(&cx.cluster, holder, Some(tail), timers::ANSWER).await
+    {
+        Ok(_) => {
+            (is_slow(&cx, holder, start.elapsed()).then_some(Fault::Slow), "it is slow".to_owned())
         }
+        Err(why) => (Some(Fault::Failed), why),
     };
-    cx.owner(|owner| owner.tested(holder, fault));
-    if fault.is_none() {
-        tracing::info!("host {} can store copies again", cx.name_of(holder));
+    let host = cx.name_of(holder);
+    match (cx.owner(|owner| owner.tested(holder, fault, Instant::now())), fault) {
+        (false, None) => {}
+        (false, Some(_)) => tracing::warn!("host {host} is avoided until it passes a test: {why}"),
+        (true, Some(_)) => tracing::debug!("host {host} is still avoided: {why}"),
+        (true, None) => tracing::info!("host {host} can store copies again"),
     }
 }

@@ -107,10 +107,9 @@ impl Context {
     /// The status of a host; `None` if it does not answer. This also measures its fitness as a
     /// holder.
     pub(crate) async fn status_of(&self, host: HostId) -> Option<Status> {
-        let start = Instant::now();
-        let reply = timeout(STATUS_TIMEOUT, self.ask(host, &Call::Status)).await;
-        let Ok(Ok(CallAnswer::Status(status))) = reply else { return None };
-        self.owner(|owner| owner.measured(host, status.room_bytes, start.elapsed()));
+        let reply = Call::Status.send(&self.cluster, host, None, STATUS_TIMEOUT).await;
+        let Ok(CallAnswer::Status(status)) = reply else { return None };
+        self.owner(|owner| owner.measured(host, status.room_bytes, Instant::now()));
         Some(status)
     }
 }

@@ -4,16 +4,17 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{Host, HostId};
 use mxfleet_spool::{Draft, EntryId, Hold};
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use super::{EarlyText, Responder};
 use crate::copies::messages::{CallAnswer, Copied};
 use crate::messages::Texts;
 
-/// How long a message waits for the end of its text, which another call brings.
-const TEXT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a message waits for the beginning of its text, which another call brings.
+const TEXT_TIMEOUT: Duration = timers::round_trips(12);
 /// How long a text waits for its message. The client may have given up.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -52,6 +53,7 @@ impl Responder {
                 true => self.take_text(owner, id, bytes).await,
                 false => {
                     // Chunks have only the ID of their message, so an older text must go first.
+                    let _arriving = self.arriving.lock(id).await;
                     drop(self.texts.lock().remove(&(owner, id)));
                     texts.receive(&self.cx.spool, id, bytes).await
                 }
@@ -104,6 +106,7 @@ impl Responder {
         id: EntryId,
         mut texts: Texts,
     ) -> Result<(), String> {
+        let _arriving = self.arriving.lock(id).await;
         let draft = self.cx.spool.begin_copy(id, 0);
         let (mut draft, mut bytes) = (draft.map_err(|error| error.to_string())?, 0);
         while let Some(piece) = texts.next(u64::MAX).await? {
@@ -117,17 +120,17 @@ impl Responder {
     }
 
     async fn take_text(&self, owner: HostId, id: EntryId, bytes: u64) -> Result<Draft, String> {
-        let arrival = async {
-            loop {
-                let arrived = self.text_arrived.notified();
-                if let Some(text) = self.texts.lock().remove(&(owner, id)) {
-                    return text;
-                }
-                arrived.await;
+        let (deadline, mut is_late) = (Instant::now() + TEXT_TIMEOUT, false);
+        let text = loop {
+            let arrived = self.text_arrived.notified();
+            drop(self.arriving.lock(id).await);
+            match self.texts.lock().remove(&(owner, id)) {
+                Some(text) => break text,
+                None if is_late => return Err("the text did not arrive".to_owned()),
+                None => {}
             }
+            is_late = timeout_at(deadline.into(), arrived).await.is_err();
         };
-        let text = timeout(TEXT_TIMEOUT, arrival).await;
-        let text = text.map_err(|_| "the text did not arrive".to_owned())?;
         match text.bytes == bytes {
             true => Ok(text.draft),
             false => Err(format!("received {} bytes instead of {bytes}", text.bytes)),

@@ -18,7 +18,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Host, HostId};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Hold, ReadError};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::{Responder, bulk};
@@ -32,8 +32,6 @@ use crate::copies::messages::{Call, CallAnswer, Waiting, first_part};
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Messages that are handed over together.
 const BATCH: usize = 64;
-/// Texts that are sent at the same time. Raft shares the connection.
-const TEXTS_AT_ONCE: usize = 8;
 /// How long a host that did not take a message gets no other one.
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -117,9 +115,9 @@ impl<'a> Transfer<'a> {
     ) -> Vec<EntryId> {
         let chosen: Vec<_> =
             ids.iter().filter_map(|id| Some((*id, self.choose(*id, hosts)?))).collect();
-        let (cx, queue, texts) = (self.cx, self.queue, &Semaphore::new(TEXTS_AT_ONCE));
+        let (cx, queue) = (self.cx, self.queue);
         let prepare =
-            |(id, to)| async move { (id, to, prepare(cx, queue, id, (to, purpose), texts).await) };
+            |(id, to)| async move { (id, to, prepare(cx, queue, id, (to, purpose)).await) };
         let results: Vec<_> =
             stream::iter(chosen).map(prepare).buffer_unordered(BATCH).collect().await;
         let mut prepared = Vec::new();
@@ -228,15 +226,14 @@ async fn prepare(
     queue: &QueueManager,
     id: EntryId,
     (host, purpose): (HostId, Purpose),
-    texts: &Semaphore,
 ) -> Result<bool, String> {
-    if cx.owner(|owner| owner.unverified().contains(&id)) {
+    if cx.copying.is_locked(id) || cx.owner(|owner| owner.unverified().contains(&id)) {
         return Ok(false);
     }
     let Ok(Some(message)) = queue.take(id).await else { return Ok(false) };
     let (held, message) = (message.hold.is_held(), Arc::new(message));
     if !cx.owner(|owner| owner.is_held(id, &[host])) {
-        let (_turn, message) = (texts.acquire().await, Arc::clone(&message));
+        let (_copying, message) = (cx.copying.lock(id).await, Arc::clone(&message));
         let copied = cx.copy_to(host, (&*message).into(), Source::Spool(message)).await;
         if let Err(why) = copied {
             bulk::schedule(cx, queue, &[id]).await;

@@ -1,0 +1,43 @@
+//! The parameters of QUIC.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::{IdleTimeout, TransportConfig, VarInt};
+
+use super::congestion;
+use crate::timers::round_trips;
+
+/// Longer than the pause between the routine calls of hosts, so it rarely costs a packet.
+const KEEP_ALIVE: Duration = round_trips(7);
+/// A connection and its transfers survive an outage that is shorter.
+pub(crate) const IDLE: Duration = round_trips(20);
+/// The maximum number of concurrent calls of a peer.
+const STREAMS_MAX: u32 = 256;
+/// The maximum number of concurrent proofs that a process runs, see `processes`.
+const PROOFS_MAX: u32 = 8;
+/// The bytes of one call that may be on their way. quinn closes a connection if a stream has over
+/// 1,024 gaps, which heavy loss could cause in a larger window.
+const STREAM_WINDOW: u32 = 3 << 20;
+/// The same for all calls of a host. Its transfers together stay far below it, because Raft would
+/// have to wait for them otherwise.
+pub(super) const HOST_WINDOW: u32 = 256 << 20;
+/// The same for a peer that has not been admitted yet.
+const STRANGER_WINDOW: u32 = 1 << 20;
+
+/// The parameters of all connections.
+pub(super) fn transport_config(segmentation_offload: bool) -> Arc<TransportConfig> {
+    let mut config = TransportConfig::default();
+    config
+        .congestion_controller_factory(Arc::new(congestion::Factory))
+        .max_concurrent_uni_streams(VarInt::from_u32(PROOFS_MAX))
+        .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
+        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
+        .receive_window(VarInt::from_u32(STRANGER_WINDOW))
+        .send_window(HOST_WINDOW.into())
+        .datagram_receive_buffer_size(None)
+        .keep_alive_interval(Some(KEEP_ALIVE))
+        .max_idle_timeout(IdleTimeout::try_from(IDLE).ok())
+        .enable_segmentation_offload(segmentation_offload);
+    Arc::new(config)
+}

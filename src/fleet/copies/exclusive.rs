@@ -1,0 +1,40 @@
+//! A lock for each message. A transfer may take minutes, and a second one must not begin meanwhile.
+
+use std::collections::HashSet;
+
+use mxfleet_spool::EntryId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// The messages that are locked.
+#[derive(Default)]
+pub(crate) struct Exclusive {
+    ids: Mutex<HashSet<EntryId>>,
+    unlocked: Notify,
+}
+
+/// Unlocks a message when it is dropped.
+pub(crate) struct Guard<'a>(&'a Exclusive, EntryId);
+
+impl Exclusive {
+    pub(crate) async fn lock(&self, id: EntryId) -> Guard<'_> {
+        loop {
+            let unlocked = self.unlocked.notified();
+            if self.ids.lock().insert(id) {
+                return Guard(self, id);
+            }
+            unlocked.await;
+        }
+    }
+
+    pub(crate) fn is_locked(&self, id: EntryId) -> bool {
+        self.ids.lock().contains(&id)
+    }
+}
+
+impl Drop for Guard<'_> {
+    fn drop(&mut self) {
+        self.0.ids.lock().remove(&self.1);
+        self.0.unlocked.notify_waiters();
+    }
+}

@@ -228,6 +228,7 @@ impl Node {
         };
         let health = Monitor::new(name, health);
         let queues = QueueHandler {
+            host: name.to_owned(),
             queue: queue.clone(),
             copies: copies.clone(),
             is_paused: config.delivery.paused,

@@ -19,7 +19,7 @@ use super::super::answer::{answers, to_json};
 use super::super::protocol::{ApiError, ErrorKind, OnHost};
 use super::super::{Admin, Answer};
 use super::local::LIST_MAX;
-use super::{QueueCall, QueueChanged, Scope, Selection, audit, local, queue_id};
+use super::{QueueCall, QueueChanged, Scope, Selection, audit, isolated, local, queue_id};
 use crate::audit::Event;
 
 /// The time for a change of many messages. It goes on when nobody waits for it any more.
@@ -33,6 +33,8 @@ const PAUSED: &str = "it delivers nothing while delivery.paused is set";
 
 /// Answers other hosts about the queue of this one.
 pub struct QueueHandler {
+    /// The name of this host.
+    pub host: String,
     pub queue: QueueManager,
     /// Notifies the holders of copies of changes.
     pub copies: Copies,
@@ -61,22 +63,21 @@ impl QueueHandler {
 
     /// What the value of a call would conceal.
     fn caveat(&self, call: &QueueCall) -> Option<String> {
-        let suspended = self.copies.suspended();
-        match call {
-            QueueCall::Show { .. } => None,
-            QueueCall::Retry(_) => self.is_paused.then(|| PAUSED.to_owned()),
-            QueueCall::Summary(_)
-            | QueueCall::List { .. }
-            | QueueCall::Hold(_)
+        let consequence = match call {
+            QueueCall::Show { .. } | QueueCall::List { .. } => return None,
+            QueueCall::Retry(_) if self.is_paused => return Some(PAUSED.to_owned()),
+            QueueCall::Retry(_) => "`queue retry` ends that wait only on that host, or with --host",
+            QueueCall::Summary(_) => "they are missing from its destinations",
+            QueueCall::Hold(_)
             | QueueCall::Release(_)
             | QueueCall::Delete { .. }
-            | QueueCall::Bounce { .. } => (suspended > 0).then(|| {
-                format!(
-                    "{suspended} of its messages are left out, since they wait for contact with \
-                     the fleet, at most for spool.isolation_wait"
-                )
-            }),
-        }
+            | QueueCall::Bounce { .. } => "they cannot be changed meanwhile",
+        };
+        let count = Some(self.copies.suspended().len()).filter(|count| *count > 0)?;
+        Some(format!(
+            "{count} of its messages wait for contact with the fleet, at most for \
+             spool.isolation_wait; {consequence}"
+        ))
     }
 }
 
@@ -84,8 +85,8 @@ impl QueueHandler {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueQuery {
-    /// `actor` has made it.
-    Call { call: QueueCall, actor: String },
+    /// `actor` has made it on the host `at`, or has named that host.
+    Call { call: QueueCall, actor: String, at: String },
     /// A client has asked for the mail of a domain (RFC 1985).
     Etrn { domain: String, client: IpAddr },
 }
@@ -122,19 +123,25 @@ impl QueryHandler for QueueHandler {
 
     async fn answer(&self, query: QueueQuery) -> Result<QueueAnswer, String> {
         let (queue, copies) = (self.queue.clone(), self.copies.clone());
-        let (call, actor) = match query {
-            QueueQuery::Call { call, actor } => (call, actor),
+        let (call, actor, is_here) = match query {
+            QueueQuery::Call { call, actor, at } => (call, actor, at == self.host),
             QueueQuery::Etrn { domain, client } => {
                 queue.retry_for_client(&domain, &format!("ETRN from {client}"));
                 return Ok(QueueAnswer::Value { value: Value::Null, is_cut: false, caveat: None });
             }
         };
-        let caveat = self.caveat(&call);
+        // This may cause duplicates, so a retry for the whole fleet must not do it in passing.
+        let ends_wait = is_here && matches!(call, QueueCall::Retry(_));
+        let caveat = self.caveat(&call).filter(|_| !ends_wait || self.is_paused);
         if let QueueCall::Summary(scope) = &call {
             return Ok(self.summary(scope, caveat).await.unwrap_or_else(QueueAnswer::Error));
         }
-        let answer =
-            tokio::spawn(async move { local::answer(call, &queue, &copies, &actor).await });
+        let answer = tokio::spawn(async move {
+            if let (QueueCall::Retry(selection), true) = (&call, ends_wait) {
+                isolated::end_wait(&queue, &copies, selection).await?;
+            }
+            local::answer(call, &queue, &copies, &actor).await
+        });
         Ok(match answer.await.map_err(|error| error.to_string())? {
             Ok(mut value) => {
                 let is_cut = value.as_array_mut().is_some_and(cut);
@@ -258,7 +265,8 @@ impl Hosts<'_> {
         call: &QueueCall,
         timeout: Duration,
     ) -> Result<Vec<NodeAnswer<QueueAnswer>>, ApiError> {
-        let query = QueueQuery::Call { call: call.clone(), actor: self.actor.to_owned() };
+        let at = self.host.unwrap_or(&self.admin.node).to_owned();
+        let query = QueueQuery::Call { call: call.clone(), actor: self.actor.to_owned(), at };
         let mut replies = match self.host {
             None => self.admin.queues.ask(&query, timeout),
             Some(host) => self

@@ -10,7 +10,7 @@ use mxfleet_spool::EntryId;
 use super::super::Answer;
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, ErrorKind};
-use super::{Messages, QueueCall, QueueChanged, Scope, Selection, destination, queue_id};
+use super::{Messages, QueueCall, QueueChanged, Scope, Selection, destination, isolated, queue_id};
 
 /// The most messages in one answer.
 pub(super) const LIST_MAX: usize = 10_000;
@@ -34,9 +34,18 @@ answers! {
     List { conditions, after, limit } => Vec<EntryView> = {
         let matcher = conditions.parse()?;
         let after = after.as_deref().map(queue_id).transpose()?;
-        queue.list(&matcher, after, limit.min(LIST_MAX)).await?
+        let limit = limit.min(LIST_MAX);
+        let mut entries = queue.list(&matcher, after, limit).await?;
+        entries.extend(isolated::list(queue, copies, &matcher, after, limit).await?);
+        entries.sort_by_key(|entry| entry.id);
+        entries.dedup_by_key(|entry| entry.id);
+        entries.truncate(limit);
+        entries
     };
-    Show { id } => EntryView = queue.show(queue_id(&id)?).await?;
+    Show { id } => EntryView = {
+        let entry = queue.show(queue_id(&id)?).await?;
+        if copies.suspended().contains(&entry.id) { isolated::with_reason(entry) } else { entry }
+    };
     Retry(selection) => QueueChanged = retry(queue, &selection, actor).await?;
     Hold(selection) => QueueChanged =
         operate(queue, copies, &selection, Operation::Hold, actor).await?;

@@ -5,6 +5,7 @@
 
 mod audit;
 pub(super) mod fleet;
+mod isolated;
 pub(super) mod local;
 
 use std::net::IpAddr;

@@ -13,7 +13,7 @@
 //!
 //! **Invariant:** a holder delivers a copy only while its owner is lost or removed in the
 //! replicated state, or if the owner asks for it. An owner that is lost, or cut off from the
-//! holder, does not deliver the message, except after `spool.isolation_wait`.
+//! holder, does not deliver the message, except after `spool.isolation_wait` or `queue retry`.
 
 mod batch;
 mod context;
@@ -50,7 +50,7 @@ use self::context::Context;
 use self::tasks::replicate::Replicator;
 use self::tasks::report::Reporter;
 use self::tasks::transfer::Transfer;
-use self::tasks::{Responder, anti_entropy, checkpoint, isolation, probe};
+use self::tasks::{Responder, anti_entropy, bulk, checkpoint, isolation, probe};
 
 pub use self::messages::Takeover;
 pub use self::tasks::status::CopyStatus;
@@ -124,9 +124,22 @@ impl Copies {
         self.cx.owner(|owner| owner.suspended.extend(ids));
     }
 
-    /// Queued messages that are not scheduled, because others may have taken them over.
-    pub fn suspended(&self) -> usize {
-        self.cx.owner(|owner| owner.suspended.len())
+    /// The queued messages that are not scheduled because others may have taken them over, in order.
+    pub fn suspended(&self) -> Vec<EntryId> {
+        let mut ids = self.cx.owner(|owner| Vec::from_iter(owner.suspended.iter().copied()));
+        ids.sort_unstable();
+        ids
+    }
+
+    /// The number of these messages, unless they have only just begun to wait. Cheap.
+    pub fn isolated(&self) -> usize {
+        self.cx.owner(|owner| owner.isolated())
+    }
+
+    /// Schedule suspended messages on the order of an operator. Their deliveries are marked as
+    /// possible duplicates.
+    pub async fn end_wait(&self, queue: &QueueManager, ids: Vec<EntryId>) {
+        bulk::schedule(&self.cx, queue, &self.cx.owner(|owner| owner.end_wait(ids))).await;
     }
 
     /// Whether a queued message has no copy, although there are other hosts.

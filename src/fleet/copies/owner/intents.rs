@@ -64,9 +64,11 @@ pub(super) struct Isolation {
     /// No host answered in the last survey, and this one had no quorum.
     pub(super) is_cut_off: bool,
     /// How long it has been running without contact.
-    waited: Duration,
+    pub(super) waited: Duration,
     /// That is longer than `spool.isolation_wait`.
     is_over: bool,
+    /// The messages whose wait an operator has ended.
+    pub(super) released: HashSet<EntryId>,
     /// The deliveries that were marked meanwhile. A mark is for the recipients at one destination.
     marked: HashSet<(EntryId, Destination)>,
 }
@@ -86,13 +88,12 @@ impl Owner {
         let mut is_unanswered = self.peers.values().any(|peer| peer.unannounced.contains(&id));
         let is_unconfirmed =
             self.peers.values().any(|peer| peer.unconfirmed.contains(&id)) && self.lacks_holder(id);
+        let is_over = self.isolation.is_over || self.isolation.released.contains(&id);
         let mut may_be_lost = false;
         // The holders of an older message may be unknown.
         if is_unanswered || is_unconfirmed || self.previous.is_older(id) {
             let Standing { is_current, is_sole_owner, others } = standing();
-            if is_current
-                && (self.isolation.is_cut_off || !is_sole_owner && !self.isolation.is_over)
-            {
+            if is_current && (self.isolation.is_cut_off || !is_sole_owner && !is_over) {
                 self.wake.anti_entropy = true; // it is back, but has not asked the others yet
                 return Step::Done(DeliveryPermit::Wait);
             }
@@ -101,11 +102,11 @@ impl Owner {
                 self.lacks_holder(id) && others.iter().any(|host| self.is_unlisted(*host, id));
         }
         // A holder that is down does not stop mail, unless this host may be lost.
-        if is_unanswered && may_be_lost && !self.isolation.is_over {
+        if is_unanswered && may_be_lost && !is_over {
             return Step::Done(DeliveryPermit::Wait);
         }
         self.destinations.sending(to, now);
-        let needs_mark = may_be_lost && (self.isolation.is_over || is_unconfirmed);
+        let needs_mark = may_be_lost && (is_over || is_unconfirmed);
         if is_unanswered && !may_be_lost && may_copy && self.lacks_holder(id) {
             Step::Copy
         } else if self.destinations.is_recorded(to) {
@@ -126,7 +127,7 @@ impl Owner {
     fn inform_holders(&mut self, intent: Intent<'_>, now: Instant) -> Option<Step> {
         let Intent { id, is_late, .. } = intent;
         let is_unchecked = self.previous.is_older(id) && !self.is_checked();
-        if self.unverified.contains(&id) || is_unchecked && is_late {
+        if self.unverified.contains(&id) || self.is_disputed(id) || is_unchecked && is_late {
             return Some(Step::Done(DeliveryPermit::Wait));
         } else if is_unchecked {
             return Some(Step::Await);
@@ -159,16 +160,19 @@ impl Owner {
     /// This process has been running for some more time. That of a frozen one does not count.
     pub(crate) fn ran_for(&mut self, time: Duration) {
         self.isolation.waited += time;
+        if let Some(dispute) = &mut self.dispute {
+            dispute.waited += time;
+        }
     }
 
     /// What to do with the messages that have a copy, and whether `spool.isolation_wait` is over.
     /// `contact` gets the time that this host has waited.
     pub(crate) fn assess(&mut self, contact: impl FnOnce(Duration) -> Contact) -> (Duty, bool) {
-        let Isolation { waited, is_over, marked, .. } = &mut self.isolation;
+        let Isolation { waited, is_over, marked, released, .. } = &mut self.isolation;
         let contact = contact(*waited);
         *is_over = *waited >= contact.isolation_wait;
         if contact.is_current && contact.loss.is_none() {
-            (*waited, *marked) = Default::default();
+            (*waited, *marked, *released) = Default::default();
         }
         (protocol::duty(contact), *is_over)
     }

@@ -3,6 +3,7 @@
 
 pub(super) mod anti_entropy;
 mod destinations;
+mod dispute;
 pub(super) mod intents;
 mod peer;
 pub(super) mod placement;
@@ -19,6 +20,7 @@ use mxfleet_cluster::HostId;
 use mxfleet_spool::EntryId;
 
 use self::destinations::Destinations;
+use self::dispute::Dispute;
 use self::intents::Isolation;
 use self::peer::{Peer, Release};
 use self::verification::Startup;
@@ -43,6 +45,7 @@ pub(crate) struct Owner {
     pub(crate) destinations: Destinations,
     startup: Startup,
     isolation: Isolation,
+    dispute: Option<Dispute>,
     /// The last survey has listed the copies of all hosts that answered.
     is_surveyed: bool,
     wake: Wake,

@@ -14,6 +14,7 @@ use crate::copies::evidence::Activity;
 use crate::copies::findings::Findings;
 use crate::copies::messages::Listed;
 use crate::copies::previous::Running;
+use crate::copies::protocol::Loss;
 
 const SEND: Step = Step::Done(DeliveryPermit::Send);
 const HOSTS: &[Candidate] = &[Candidate { id: 3, is_in_same_zone: false, round_trip: None }];
@@ -288,4 +289,23 @@ fn a_message_is_a_reason_for_a_test_and_only_a_test_excludes_a_host() {
     assert_eq!((chosen(&owner), owner.begin_tests(HOSTS, now)), (Some(3), vec![3]));
     owner.tested(3, Some(Fault::Failed), now);
     assert_eq!(chosen(&owner), None);
+}
+
+#[test]
+fn a_disputed_message_waits_until_it_is_settled_or_retried_or_its_time_is_over() {
+    let (mut owner, limit) = (owner(), Duration::from_mins(10));
+    let exposed = owner.exposed_to(&[2], &[1, 2, 3, 9].map(id));
+    assert_eq!(exposed, [1, 2, 3].map(id), "no host can have taken over the last one");
+    owner.suspended.extend(&exposed);
+    assert!(owner.end_wait(vec![id(2)]).is_empty(), "it has only just begun to wait");
+    owner.dispute(Loss { host: 1, epoch: 7 }, exposed);
+    assert_eq!(
+        [1, 9].map(|one| declare(&mut owner, one, false)),
+        [Step::Done(DeliveryPermit::Wait), SEND]
+    );
+    owner.settle(&[id(1)]);
+    assert_eq!((owner.resume(), owner.end_wait(vec![id(2)])), (vec![id(1)], vec![id(2)]));
+    assert_eq!((owner.isolated(), owner.disputed(limit).unwrap().1), (1, vec![id(3)]));
+    owner.ran_for(limit);
+    assert_eq!((owner.disputed(limit), owner.resume()), (None, vec![id(3)]));
 }

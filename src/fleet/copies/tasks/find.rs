@@ -92,8 +92,10 @@ pub(crate) async fn answer(
             Some((id, holder.asked(id, hold, caller, owner)?))
         })
     };
+    // This host does not deliver a disputed message, so no other one must give it up.
+    let undisputed = ids.iter().copied().filter(|id| !cx.owner(|owner| owner.is_disputed(*id)));
     // In this order, because a message has a tombstone when it has left the spool.
-    let mut found: Vec<(EntryId, Found)> = ids.iter().copied().filter_map(in_spool).collect();
+    let mut found: Vec<(EntryId, Found)> = undisputed.filter_map(in_spool).collect();
     found.extend(in_tombstones(cx, ids).await);
     CallAnswer::Found { found, in_transfer }
 }

@@ -2,7 +2,7 @@
 
 mod answer;
 pub(super) mod anti_entropy;
-mod bulk;
+pub(super) mod bulk;
 pub(super) mod checkpoint;
 mod detection;
 mod find;
@@ -11,6 +11,7 @@ pub(super) mod isolation;
 mod listing;
 mod operated;
 pub(super) mod probe;
+mod rejoin;
 pub(super) mod replicate;
 pub(super) mod report;
 pub(super) mod status;

@@ -88,19 +88,29 @@ impl Responder {
         is_owner: bool,
     ) -> Result<(), String> {
         let cluster = &self.cx.cluster;
-        let is_lost = || {
-            let state = cluster.view();
-            fate(state.hosts().presence(host), state.loss(host)) == Fate::TakeOver(epoch)
-        };
+        let is_known = || self.is_lost(host, epoch) || self.has_returned(host, epoch);
         let mut changes = cluster.watch();
-        let caught_up = async { while !is_lost() && changes.changed().await.is_ok() {} };
-        if timeout(CATCH_UP, caught_up).await.is_err() || !is_lost() {
-            return Err("this host has not caught up with the replicated state".to_owned());
+        let caught_up = async { while !is_known() && changes.changed().await.is_ok() {} };
+        // Only the owner asks after its return. Any other caller has an outdated state.
+        if timeout(CATCH_UP, caught_up).await.is_err() || !is_owner && !self.is_lost(host, epoch) {
+            return Err("the two hosts do not have the same replicated state yet".to_owned());
         }
         match is_owner || self.cx.loss(&cluster.view()).is_none() {
             true => self.take_over_from(host, epoch).await,
             false => Ok(()),
         }
+    }
+
+    fn is_lost(&self, host: HostId, epoch: u64) -> bool {
+        let state = self.cx.cluster.view();
+        fate(state.hosts().presence(host), state.loss(host)) == Fate::TakeOver(epoch)
+    }
+
+    /// Whether a member has returned from its loss in this epoch.
+    fn has_returned(&self, host: HostId, epoch: u64) -> bool {
+        let state = self.cx.cluster.view();
+        let was_lost = (1..=state.applied_index()).contains(&epoch);
+        was_lost && state.hosts().get(host).is_some() && state.loss(host) != Some(epoch)
     }
 
     /// Take over the copies of a lost host, unless another host has done so or they have ended.
@@ -111,7 +121,7 @@ impl Responder {
     ) -> Result<(), String> {
         let (cx, _turn) = (&self.cx, self.turn.lock().await);
         let ids = self.copies_of(owner);
-        if ids.is_empty() {
+        if ids.is_empty() || self.has_returned(owner, epoch) {
             return Ok(());
         }
         let others = cx.others();

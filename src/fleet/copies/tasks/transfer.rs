@@ -227,7 +227,9 @@ async fn prepare(
     id: EntryId,
     (host, purpose): (HostId, Purpose),
 ) -> Result<bool, String> {
-    if cx.copying.is_locked(id) || cx.owner(|owner| owner.unverified().contains(&id)) {
+    if cx.copying.is_locked(id)
+        || cx.owner(|owner| owner.unverified().contains(&id) || owner.is_disputed(id))
+    {
         return Ok(false);
     }
     let Ok(Some(message)) = queue.take(id).await else { return Ok(false) };

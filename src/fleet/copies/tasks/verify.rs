@@ -76,7 +76,10 @@ async fn give_up(
     if !is_suspended && own().is_some() && queue.take(id).await.is_err() && own().is_some() {
         return GivenUp::Busy;
     }
-    cx.owner(|owner| owner.verified(&[id]));
+    cx.owner(|owner| {
+        owner.verified(&[id]);
+        owner.settle(&[id]);
+    });
     let Some(hold) = own() else { return GivenUp::Gone };
     match owner {
         Some(owner) => {
@@ -91,6 +94,8 @@ async fn give_up(
 /// Check messages whose copies are missing. If the fleet has not declared this host lost, only a
 /// crash or a disk that went back in time explains that others know better.
 pub(crate) async fn check(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
+    let ids =
+        &cx.owner(|owner| Vec::from_iter(ids.iter().copied().filter(|id| !owner.is_disputed(*id))));
     if ids.is_empty() || cx.loss(&cx.cluster.view()).is_some() {
         return; // a host that returns checks all its messages
     }

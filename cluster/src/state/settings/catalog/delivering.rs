@@ -104,10 +104,11 @@ super::settings! {
                       domains can have their own rule",
         }
         ISOLATION_WAIT: Duration {
-            name: "spool.isolation_wait", default: "1h",
+            name: "spool.isolation_wait", default: "10m",
             kind: SettingKind::Duration { min: SECOND, max: days(5) },
             about: "how long a host that is cut off from the fleet waits before it delivers \
-                    messages that have a copy on another host",
+                    messages that have a copy on another host; `mxfleet queue retry` on that host \
+                    ends the wait",
             caution: "too low: recipients receive messages twice if other hosts deliver them, too; \
                       too high: these messages wait when most hosts are down",
         }

@@ -1,0 +1,71 @@
+//! Messages that wait in isolation: another host may deliver them, so they are not in the schedule.
+
+use mxfleet_delivery::matcher::Matcher;
+use mxfleet_delivery::queue::{EntryView, RecipientStatus};
+use mxfleet_delivery::worker::{OperateError, QueueManager};
+use mxfleet_fleet::copies::Copies;
+use mxfleet_spool::EntryId;
+
+use super::super::Answer;
+use super::{Messages, Selection};
+
+const REASON: &str = "isolated: waits for other hosts, which may have delivered it";
+
+/// The first `limit` isolated messages after `after` that match, oldest first.
+pub(super) async fn list(
+    queue: &QueueManager,
+    copies: &Copies,
+    matcher: &Matcher,
+    after: Option<EntryId>,
+    limit: usize,
+) -> Answer<Vec<EntryView>> {
+    let mut entries = Vec::new();
+    for id in matching(queue, copies, matcher, after, limit).await? {
+        match queue.show(id).await {
+            Err(OperateError::NotFound(_)) => {} // it has just left the queue
+            entry => entries.push(with_reason(entry?)),
+        }
+    }
+    Ok(entries)
+}
+
+/// Show why an isolated message waits.
+pub(super) fn with_reason(mut entry: EntryView) -> EntryView {
+    let state = if entry.held { RecipientStatus::Held } else { RecipientStatus::Waiting };
+    for recipient in entry.recipients.iter_mut().filter(|recipient| recipient.is_waiting()) {
+        (recipient.state, recipient.last_reply) = (state, Some(REASON.to_owned()));
+    }
+    entry
+}
+
+/// Return the selected messages to the schedule.
+pub(super) async fn end_wait(
+    queue: &QueueManager,
+    copies: &Copies,
+    selection: &Selection,
+) -> Answer<()> {
+    let ids = match selection.messages()? {
+        Messages::Ids(ids) => ids,
+        Messages::Matching(matcher) => matching(queue, copies, &matcher, None, usize::MAX).await?,
+    };
+    copies.end_wait(queue, ids).await;
+    Ok(())
+}
+
+async fn matching(
+    queue: &QueueManager,
+    copies: &Copies,
+    matcher: &Matcher,
+    after: Option<EntryId>,
+    limit: usize,
+) -> Answer<Vec<EntryId>> {
+    let mut ids = Vec::new();
+    for id in copies.suspended().into_iter().filter(|id| Some(*id) > after) {
+        if ids.len() == limit {
+            break;
+        } else if *matcher == Matcher::default() || queue.read_if(id, matcher).await?.is_some() {
+            ids.push(id);
+        }
+    }
+    Ok(ids)
+}

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::{
     BTreeMap, LEADERSHIP_MIN, LOST_AFTER, Member, MemberView, MembershipChange, Role,
-    UP_SILENCE_MAX, voters_wanted, votes_missing,
+    voters_wanted, votes_missing,
 };
 use crate::duration::MILLISECOND;
 use crate::handle::status::{MemberRole, MemberState};
@@ -85,8 +85,10 @@ fn a_leader_that_gives_up_its_vote_transfers_leadership_first() {
         let soon = super::next_step(&nodes, 1, 5, LEADERSHIP_MIN - MILLISECOND);
         assert!(!matches!(soon, Some(MembershipChange::TransferLeadership)), "{soon:?}");
         assert_eq!(next_step(&nodes, 1, 5), Some(MembershipChange::TransferLeadership));
-        let silent =
-            MemberView { silence: Some(UP_SILENCE_MAX + MILLISECOND), ..member(Some(Role::Voter)) };
+        let silent = MemberView {
+            silence: Some(crate::timers::up_for() + MILLISECOND),
+            ..member(Some(Role::Voter))
+        };
         nodes.extend([(2, silent), (3, drained)]);
         assert_ne!(
             next_step(&nodes, 1, 5),
@@ -114,7 +116,7 @@ fn a_voter_of_a_drained_host_is_replaced_or_demoted() {
     assert_eq!(next_step(&nodes, 2, 5), None, "it is not promoted again");
 }
 
-const SILENT: Option<Duration> = Some(UP_SILENCE_MAX.saturating_add(MILLISECOND));
+const SILENT: Option<Duration> = Some(crate::timers::round_trips(8).saturating_add(MILLISECOND));
 
 #[test]
 fn a_voter_keeps_its_vote_until_a_majority_of_the_others_answers() {

@@ -246,7 +246,7 @@ mod tests {
         while endpoint.connected().contains(&2) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        let called = endpoint.call(2, &address, ask, Tail::Nothing).await;
+        let called = endpoint.call(2, &address, ask, Tail::Nothing, &Default::default()).await;
         let Err(CallError::Unreachable(why)) = called else { panic!("{called:?}") };
         assert!(why.contains("invalid peer certificate"), "{why}");
         leader.shutdown().await;

@@ -278,15 +278,12 @@ impl Forwarder {
     /// One attempt; `None` if the request was certainly not sent.
     async fn attempt(&self, request: Arc<Request>) -> Option<Answer> {
         let leader = self.proposer.leader()?;
-        let ask = async {
-            match leader == self.node {
-                true => Ok(self.proposer.submit(request, self.node).await),
-                false => self.ask(leader, Ask::Propose(request)).await,
-            }
-        };
+        if leader == self.node {
+            return Some(self.proposer.submit(request, self.node).await);
+        }
         let asked = tokio::select! {
             biased; // keeps simulations repeatable
-            asked = ask => asked,
+            asked = self.ask(leader, Ask::Propose(request)) => asked,
             () = self.another_leads(leader) => return Some(Answer::Unknown),
         };
         match asked {

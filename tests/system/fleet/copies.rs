@@ -44,7 +44,8 @@ fn a_host_that_is_cut_off_delivers_only_what_no_other_host_has() {
     deliver(&nodes[1], 0, &["late@acme.test"]);
     let has_arrived = || site.sink.received().iter().any(|found| found.number() == Some(0));
     eventually("new mail of the host that is cut off", SOON, has_arrived);
-    nodes[1].retry_all();
+    let isolated = nodes[1].admin(&["queue", "list", "--host", "mx2"]).matches("isolated").count();
+    assert_eq!(isolated as u64, MESSAGES);
     others.iter().for_each(|node| node.deliver_all(SOON));
     site.network.heal();
     eventually("the return", SOON, || !nodes[0].admin(&["host", "list"]).contains("lost"));

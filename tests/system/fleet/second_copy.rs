@@ -80,3 +80,41 @@ fn a_drain_goes_on_when_its_receiver_is_lost() {
     eventually("the transfer", 4 * SOON, || queued(&queue.nodes(&survivors[1..])) == MANY);
     queue.deliver_once(&survivors, MANY);
 }
+
+#[test]
+fn an_operator_ends_the_isolation_of_a_message_without_a_quorum() {
+    let mut queue = Queue::start(3);
+    queue.send(0, 1..=2);
+    queue.fleet.nodes[1..].iter_mut().for_each(Node::kill);
+    let one = &queue.fleet.nodes[0];
+    await_line(one, "waits in isolation");
+    queue.open();
+    one.admin(&["queue", "retry", one.json(&["queue", "list"])[1]["id"].as_str().unwrap()]);
+    assert_eq!(queue.server.await_count(1, SOON)[0].number(), Some(2));
+    assert!(one.admin(&["queue", "list"]).contains("isolated"), "the other one still waits");
+    queue.deliver_once(&[0], 2);
+    assert_eq!(count(one, "possible_duplicate"), 2.0);
+}
+
+#[test]
+fn a_lost_host_returns_while_the_one_that_has_taken_over_its_mail_is_down() {
+    let mut queue = Queue::start(3);
+    queue.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
+    queue.send(0, 1..=1);
+    queue.fleet.nodes[0].terminate();
+    let has_it = |host: &usize| count(&queue.fleet.nodes[*host], "taken_over") > 0.0;
+    eventually("the takeover", 2 * SOON, || [1, 2].iter().any(has_it));
+    let (holder, third) = if has_it(&1) { (1, 2) } else { (2, 1) };
+    queue.fleet.nodes[third].admin(&["settings", "set", "host.lost_after", "1h"]);
+    queue.fleet.nodes[holder].terminate();
+    queue.begin(0); // with `require`, it is ready only when it can make copies
+    await_line(&queue.fleet.nodes[0], "this host has returned");
+    eventually("a holder", SOON, || queue.fleet.nodes[third].is_ready());
+    queue.send(0, 2..=2);
+    queue.send(third, 3..=3);
+    let isolated = |node: &Node| node.admin(&["queue", "list"]).matches("isolated").count();
+    assert_eq!(isolated(&queue.fleet.nodes[0]), 1);
+    queue.begin(holder);
+    eventually("the end of the dispute", SOON, || isolated(&queue.fleet.nodes[0]) == 0);
+    queue.deliver_once(&[0, 1, 2], 3);
+}

@@ -28,7 +28,7 @@ const MEDIUM_BYTES_MAX: u64 = 2 << 20;
 /// the connection, and most of its window, to Raft.
 const SMALL_CALLS_MAX: usize = 96;
 const MEDIUM_CALLS_MAX: usize = 8;
-const LARGE_CALLS_MAX: usize = 3;
+const LARGE_CALLS_MAX: usize = 2;
 /// How long new messages wait for the end of the last call. After that, the host is far away, and
 /// several calls run at the same time.
 const GATHER: Duration = Duration::from_millis(2);
@@ -150,12 +150,14 @@ impl Batcher {
         source: Source,
     ) -> Result<(), NotStored> {
         let (id, is_large) = (copied.message.id, copied.message.bytes > MEDIUM_BYTES_MAX);
+        // Few at a time, so that the first ones of a burst are complete while their clients wait.
+        let calls = self.to(holder, |to| Arc::clone(if is_large { &to.large } else { &to.medium }));
+        let is_sent =
+            matches!(&source, Source::Stream(text, whole) if text.sent_bytes == whole.bytes);
+        let _turn = if is_sent { None } else { Some(calls.acquire().await) };
         let refused = match source {
             Source::Stream(stream, message) => self.finish(stream, &message, copied).await,
             Source::Memory(_) | Source::Spool(_) => {
-                let calls =
-                    self.to(holder, |to| Arc::clone(if is_large { &to.large } else { &to.medium }));
-                let _turn = calls.acquire().await;
                 self.call(holder, vec![(copied, source)], timers::STALL).await
             }
         };

@@ -23,8 +23,8 @@ use super::peers::QueryAll;
 /// A crash loses the counts of this time. Each write changes six pages for each domain with mail,
 /// and does so again on every other host.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
-/// The pause between two rounds of copying.
-const COPY_EVERY: Duration = Duration::from_secs(1);
+/// The pause between two rounds of copying. Rows change only when they are written.
+const COPY_EVERY: Duration = Duration::from_secs(5);
 /// The pause while a host has more changes, so that a new host leaves room for mail.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// Hosts in service from which a host copies. One of them may be cut off from the others.

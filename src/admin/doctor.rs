@@ -1,13 +1,13 @@
 //! `mxfleet doctor`: the examination of every host, and the checks of the fleet as a whole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mxfleet_base::system::clock::moment;
 use mxfleet_cluster::{Cause, State, UnixTime, Upgrade, settings};
 use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::doctor::examine;
 use mxfleet_service::health::Severity::{Degraded, Failing};
-use mxfleet_service::health::{Check, Problem};
+use mxfleet_service::health::{Check, NetworkPath, Problem};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +18,14 @@ use super::names::{self, NameRow};
 const INCIDENTS_MAX: usize = 5;
 
 /// The result of all checks.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
     /// The hosts that were asked.
     pub hosts: Vec<String>,
     /// The worst first; none if all is well.
     pub findings: Vec<DoctorFinding>,
+    /// The paths between the hosts, as those that have answered see them.
+    pub paths: Vec<NetworkPath>,
     /// What was not checked, and why.
     pub omissions: Vec<String>,
 }
@@ -40,12 +42,19 @@ pub struct DoctorFinding {
 pub(super) async fn answer(admin: &Admin) -> Diagnosis {
     let (answers, names) = tokio::join!(examine(&admin.doctor), names::list(admin, false));
     let (mut diagnosis, mut found) = (Diagnosis::default(), BTreeMap::<_, Vec<_>>::new());
+    let examined = answers.iter().filter_map(|host| host.answer.as_ref().ok());
+    diagnosis.paths = examined.flat_map(|host| host.paths.clone()).collect();
+    let broken = broken_pairs(&diagnosis.paths);
     for NodeAnswer { node, answer } in answers {
         let problems = match answer {
             Ok(host) => {
                 let omissions = host.omissions.iter().map(|what| format!("on {node}: {what}"));
                 diagnosis.omissions.extend(omissions);
                 host.problems
+            }
+            Err(_) if broken.contains(&pair(&admin.node, &node)) => {
+                diagnosis.omissions.push(format!("{node}, which {} cannot reach", admin.node));
+                Vec::new()
             }
             Err(error) => {
                 let remedy = "Run `systemctl status mxfleet` there, and check that the hosts reach \
@@ -58,12 +67,17 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
         }
         diagnosis.hosts.push(node);
     }
+    for [one, other] in broken {
+        let cause = format!("the path between {one} and {other} is broken, although both run");
+        let remedy = "Allow the UDP port of `cluster.listen` between them, in both directions.";
+        found.insert(Degraded.of(Check::Network, cause, remedy), vec![one, other]);
+    }
     let names = names.unwrap_or_else(|error| {
         diagnosis.omissions.push(format!("the MX names: {error}"));
         Vec::new()
     });
     let (state, now) = (admin.view(), admin.now().time());
-    let of_fleet = cluster(admin, &state).chain(names.iter().flat_map(name));
+    let of_fleet = cluster(&state).chain(names.iter().flat_map(name));
     let of_fleet = of_fleet
         .chain(orphans(&state, now))
         .chain(incidents(admin, &state))
@@ -73,11 +87,20 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
     Diagnosis { findings: findings.collect(), ..diagnosis }
 }
 
-fn cluster(admin: &Admin, state: &State) -> impl Iterator<Item = Problem> {
-    let quorum = (!admin.cluster.is_current()).then(|| {
-        let cause = format!("{} cannot reach a quorum, so no change is possible", admin.node);
-        Degraded.of(Check::Cluster, cause, "Start the hosts that `mxfleet cluster status` misses.")
-    });
+/// The pairs of running hosts without a connection. A host runs if it has reported its paths, or if
+/// any host has a connection to it.
+fn broken_pairs(paths: &[NetworkPath]) -> BTreeSet<[String; 2]> {
+    let works = |path: &NetworkPath| path.round_trip_seconds.is_some();
+    let runs = |host: &str| paths.iter().any(|it| it.from == host || it.to == host && works(it));
+    let broken = paths.iter().filter(|path| !works(path) && runs(&path.to));
+    broken.map(|path| pair(&path.from, &path.to)).collect()
+}
+
+fn pair(one: &str, other: &str) -> [String; 2] {
+    [one.min(other), one.max(other)].map(str::to_owned)
+}
+
+fn cluster(state: &State) -> impl Iterator<Item = Problem> {
     let upgrade = Upgrade::of(state.hosts()).map(|Upgrade { waits_for, .. }| {
         let remedy = match waits_for.is_empty() {
             true => "Run `mxfleet cluster finalize`.".to_owned(),
@@ -89,7 +112,7 @@ fn cluster(admin: &Admin, state: &State) -> impl Iterator<Item = Problem> {
         let remedy = "After the pilot, run `mxfleet settings set service.notifications on`.";
         Degraded.of(Check::Notification, "customers get no notifications", remedy)
     });
-    [quorum, upgrade, pilot].into_iter().flatten()
+    [upgrade, pilot].into_iter().flatten()
 }
 
 fn name(row: &NameRow) -> impl Iterator<Item = Problem> {

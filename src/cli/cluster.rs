@@ -107,8 +107,12 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
         }
         OfflineVerb::Join { peer, token_file, .. } => {
             let token: Token = read_token(token_file.as_deref())?.parse()?;
+            eprintln!("asking {peer} to admit {name}");
             Cluster::join(&place, name, *peer, &token).await?;
-            eprintln!("{name} has joined the fleet; {START}");
+            eprintln!(
+                "{name} has joined the fleet; {START}. It then receives the replicated state, and \
+                 logs its progress"
+            );
         }
         OfflineVerb::Restore { file, .. } => {
             let (place, name, file) = (place, name.clone(), file.clone());

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::doctor::{Diagnosis, DoctorFinding};
-use mxfleet_service::health::Severity;
+use mxfleet_service::health::{NetworkPath, Severity};
 
-use super::output::{clean, counted, labeled, write_json, write_out};
+use super::output::{clean, counted, labeled, table, write_json, write_out};
 use super::{EXIT_DIFFERS, Output};
 
 pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<ExitCode> {
@@ -19,7 +19,7 @@ pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<ExitCo
     Ok(if diagnosis.findings.is_empty() { ExitCode::SUCCESS } else { EXIT_DIFFERS.into() })
 }
 
-fn text(Diagnosis { hosts, findings, omissions }: &Diagnosis) -> String {
+fn text(Diagnosis { hosts, findings, paths, omissions }: &Diagnosis) -> String {
     let finding = |DoctorFinding { hosts, problem }: &DoctorFinding| {
         let level = match problem.severity {
             Severity::Failing => "FAILING",
@@ -36,6 +36,11 @@ fn text(Diagnosis { hosts, findings, omissions }: &Diagnosis) -> String {
         count => counted(count as u64, "problem"),
     };
     let end = format!("Checked {}: {result} found.", counted(hosts.len() as u64, "host"));
-    let parts: Vec<String> = findings.iter().map(finding).chain(omitted).chain([end]).collect();
+    let row = |it: &NetworkPath| vec![it.from.clone(), it.to.clone(), it.round_trip(), it.loss()];
+    let header = ["FROM", "TO", "ROUND TRIP", "PACKET LOSS"];
+    let paths =
+        (!paths.is_empty()).then(|| table(&header, paths.iter().map(row).collect(), None) + "\n");
+    let parts: Vec<String> =
+        paths.into_iter().chain(findings.iter().map(finding)).chain(omitted).chain([end]).collect();
     parts.join("\n")
 }

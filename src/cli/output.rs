@@ -176,7 +176,7 @@ const INDENT: usize = 4;
 
 /// A table in which only the last column is wrapped, so that IDs, names and times can be copied. On
 /// a narrow terminal this column is printed below the others, or each row becomes a paragraph.
-fn table(header: &[&str], rows: Vec<Vec<String>>, columns: Option<u16>) -> String {
+pub(super) fn table(header: &[&str], rows: Vec<Vec<String>>, columns: Option<u16>) -> String {
     let names = header.iter().map(|&name| name.to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(names).chain(rows).collect();
     let clean_row = |row: &Vec<String>| row.iter().map(|cell| clean(cell)).collect::<Vec<_>>();

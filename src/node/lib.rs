@@ -90,7 +90,7 @@ async fn serve(
         // First, so that a program which is too old for that state does not open the spool.
         biased;
         error = joined.cluster.failed() => anyhow::bail!(Permanent(error)),
-        () = catch_up(&joined.cluster, &config.limits) => {}
+        () = catch_up(&joined.cluster, &config.limits, &supervisor) => {}
         () = signals.stop() => return Ok(()),
     }
     let (node, recovered) = Node::build(&config, &file, joined)?;
@@ -140,8 +140,12 @@ async fn serve(
 
 /// Wait for the newest replicated state, so that mail for domains that were added while this node
 /// was down is accepted. Without a quorum the node continues with the last state it has.
-async fn catch_up(cluster: &Cluster, limits: &Limits) {
-    cluster.wait_until_joined().await;
+async fn catch_up(cluster: &Cluster, limits: &Limits, supervisor: &Supervisor) {
+    let report = |progress: &str| {
+        tracing::info!("joining the fleet: {progress}");
+        supervisor.starting(&format!("joining the fleet: {progress}"));
+    };
+    cluster.wait_until_joined_with(report).await;
     if !cluster.catch_up(limits.catch_up_timeout).await {
         tracing::warn!(
             "cannot reach the leader of the fleet: continuing with the last known state; \

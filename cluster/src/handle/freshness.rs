@@ -34,6 +34,12 @@ impl Cluster {
         }
     }
 
+    /// Whether this node's state has not been current for longer than an election explains. Cheap.
+    pub fn is_stale(&self) -> bool {
+        let view = &self.shared.view;
+        !self.is_current() && view.state_age().unwrap_or(view.started.elapsed()) > timers::quorum()
+    }
+
     /// Wait until this node's state includes everything committed before this call. Returns false
     /// if that is not certain after `within`, for example without a quorum.
     pub async fn catch_up(&self, within: Duration) -> bool {

@@ -7,16 +7,20 @@ use std::time::Duration;
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
+use tokio::time::timeout;
 
 use crate::handle::token::Token;
 use crate::handle::{Cluster, ManageError};
 use crate::identity::authority::{self, Authority, AuthorityError};
 use crate::identity::{DataDir, Identity};
-use crate::node::ClusterConfig;
+use crate::node::{ClusterConfig, Node};
 use crate::random::{random_id, random_secret};
 use crate::state::{ClusterCommand, Command, NewHost, NodeAddress, TOKEN_LIFE_MAX};
 use crate::transport;
 use crate::transport::wire::JoinResponse;
+
+/// How often a node reports that it is still joining.
+const REPORT_EVERY: Duration = Duration::from_secs(3);
 
 /// Why a node cannot create or join a fleet.
 #[derive(Debug, thiserror::Error)]
@@ -190,6 +194,22 @@ impl Cluster {
             .map_err(io)
     }
 
+    /// Waits until this node's own host is in its applied state. Every few seconds, `report` gets
+    /// the progress, or the reason why there is none.
+    pub async fn wait_until_joined_with(&self, report: impl Fn(&str)) {
+        let Ok(node) = self.node() else { return };
+        while timeout(REPORT_EVERY, self.wait_until_joined()).await.is_err() {
+            report(&progress(node));
+        }
+    }
+
+    /// The same without reports.
+    pub async fn wait_until_joined(&self) {
+        let Ok(node) = self.node() else { return };
+        let mut applied = self.watch();
+        while self.view().hosts().get(node.id()).is_none() && applied.changed().await.is_ok() {}
+    }
+
     /// Remove a retired host, or with `force` a lost one. The other hosts refuse it from then on;
     /// it can only join again as a new host.
     pub async fn remove(&self, name: &str, force: bool, actor: &str) -> Result<(), ManageError> {
@@ -216,5 +236,29 @@ impl Cluster {
         let now = (self.node()?.config.clock)();
         self.change(actor, now, command).await??;
         Ok(())
+    }
+}
+
+/// What a new node waits for.
+fn progress(node: &Node) -> String {
+    let (hosts, connected) = (node.forwarder.network.admission.newest(), node.endpoint.connected());
+    let missing = hosts.hosts.iter().filter(|it| it.id != node.id() && !connected.contains(&it.id));
+    let missing: Vec<&str> = missing.map(|host| host.address.as_str()).collect();
+    if node.forwarder.proposer.space.log_waits() {
+        "there is no disk space for the replicated state".to_owned()
+    } else if node.forwarder.proposer.leader().is_some_and(|leader| connected.contains(&leader)) {
+        let megabytes = node.endpoint.received_bytes() as f64 / 1e6;
+        format!("receiving the replicated state, {megabytes:.1} MB so far")
+    } else if missing.is_empty() {
+        format!(
+            "no leader has called this host; check that the fleet has a quorum, and that its hosts \
+             reach {} by UDP",
+            node.endpoint.advertised()
+        )
+    } else {
+        format!(
+            "no answer from {}; check that these hosts run, and that UDP is allowed",
+            missing.join(", ")
+        )
     }
 }

@@ -181,17 +181,6 @@ impl Cluster {
         self.shared.view.halt.reason().map(ToString::to_string)
     }
 
-    /// Waits until this node's own host is in its applied state.
-    pub async fn wait_until_joined(&self) {
-        let Ok(node) = self.node() else { return };
-        let mut applied = self.watch();
-        while self.view().hosts().get(node.id()).is_none() {
-            if applied.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
     /// The number of peers refused on the cluster port since the start, for each possible reason.
     pub fn peers_refused(&self) -> Vec<(&'static str, u64)> {
         self.node().map_or_else(|_| Vec::new(), |node| node.endpoint.refusals().counts().collect())

@@ -38,7 +38,7 @@ pub(crate) struct View {
     pub(crate) saved: Saved,
     /// When the state was last known to be current: microseconds after `started`, plus 1.
     current_us: AtomicU64,
-    started: Instant,
+    pub(crate) started: Instant,
     /// The time that the fleet agrees on.
     pub(crate) time: FleetTime,
     pub(crate) replica: Replica,

@@ -107,6 +107,6 @@ pub(super) async fn connect(
     match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(connection)) => Ok(connection),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("{address} does not answer")),
+        Err(_) => Err(format!("{address} does not answer on UDP")),
     }
 }

@@ -133,7 +133,7 @@ impl Port for QuicEndpoint {
     }
 
     fn received_bytes(&self) -> u64 {
-        self.greeter.processes.received_bytes()
+        self.greeter.processes.received_bytes(|_| true)
     }
 
     fn wait_for_silence(&self, node: HostId) -> BoxFuture<'_, ()> {

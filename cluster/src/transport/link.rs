@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quinn::{Connection, SendStream, VarInt};
+use quinn::{Connection, PathStats, SendStream, VarInt};
 use tokio::io::BufReader;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::dial::Dialer;
 use super::greeting::{Greeter, GreetingError};
-use super::path::{Meter, PathQuality};
+use super::path::{Meter, PathQuality, Totals};
 use super::progress::{Progress, REPORT_EVERY};
 use super::wire::Answer;
 use super::{CallError, Tail};
@@ -101,8 +101,9 @@ impl Links {
     }
 
     pub(super) fn path(&self, node: HostId) -> Option<PathQuality> {
-        let round_trip = self.established(node)?.rtt();
-        Some(self.link(node).meter.lock().quality(round_trip))
+        let connection = self.established(node)?;
+        let new = || PathQuality { round_trip: connection.rtt(), sent_packets: 0, lost_packets: 0 };
+        Some(self.link(node).meter.lock().quality().unwrap_or_else(new))
     }
 
     /// Waits until nothing arrives from a peer any more. One that works on a call reports that.
@@ -211,19 +212,21 @@ impl Links {
             done.send_replace(Some(result.clone()));
             if let (Ok(connection), true) = (result, is_wanted) {
                 *link.meter.lock() = Meter::default();
-                tokio::spawn(measure(Arc::downgrade(&link), connection));
+                let received = move || greeter.processes.received_bytes(|host| host == to);
+                tokio::spawn(measure(Arc::downgrade(&link), connection, received));
             }
         }
     }
 }
 
 /// Measure the path of a connection until it is closed.
-async fn measure(link: Weak<Link>, connection: Connection) {
+async fn measure(link: Weak<Link>, connection: Connection, received: impl Fn() -> u64) {
     while timeout(SAMPLE_EVERY, connection.closed()).await.is_err()
         && let Some(link) = link.upgrade()
     {
-        let path = connection.stats().path;
-        link.meter.lock().sample(path.rtt, path.sent_packets, path.lost_packets);
+        let PathStats { rtt, sent_packets, lost_packets, .. } = connection.stats().path;
+        let totals = Totals { sent_packets, lost_packets, received_bytes: received() };
+        link.meter.lock().sample(rtt, totals);
     }
 }
 

@@ -3,21 +3,26 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Samples with more packets are left out: a transfer fills the queues of the path, and so causes
-/// delay and loss itself. The slowest supported path carries 430 packets a second.
+/// A sample with more packets, or more lost ones, is from a transfer. That fills the queues of the
+/// path, and so causes delay and loss itself.
 const QUIET_PACKETS_MAX: u64 = 100;
+const QUIET_LOSSES_MAX: u64 = 4;
+/// The same for a transfer in the other direction, which delays the acknowledgments.
+const QUIET_RECEIVED_BYTES_MAX: u64 = 100_000;
+/// After a transfer, QUIC's estimate of the round trip needs this many samples to recover.
+const RECOVERY_SAMPLES: u32 = 15;
 /// The round trip is the shortest in this many samples, because a busy host delays single packets.
 const ROUND_TRIP_SAMPLES: usize = 5;
 /// The loss is that in this many samples.
-const LOSS_SAMPLES: usize = 120;
-/// Fewer packets say too little about loss.
-const LOSS_PACKETS_MIN: u64 = 50;
+const LOSS_SAMPLES: usize = 180;
+/// Fewer packets do not show the share of loss.
+const LOSS_PACKETS_MIN: u64 = 100;
 
 /// The quality of the path to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PathQuality {
     pub round_trip: Duration,
-    /// The packets that were sent in the last two minutes without large transfers.
+    /// The packets that were sent in the last three minutes, if possible between transfers.
     pub sent_packets: u64,
     /// The number of these that were lost.
     pub lost_packets: u64,
@@ -31,35 +36,65 @@ impl PathQuality {
     }
 }
 
+/// The counts of a connection since it was opened.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Totals {
+    pub(super) sent_packets: u64,
+    pub(super) lost_packets: u64,
+    /// On all connections with the peer.
+    pub(super) received_bytes: u64,
+}
+
 /// Measures the path of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    /// The sent and the lost packets of the connection at the last sample.
-    totals: (u64, u64),
-    /// The newest first.
-    samples: VecDeque<PathQuality>,
+    /// The counts at the last sample.
+    totals: Totals,
+    /// The next samples that the last transfer distorts.
+    distorted: u32,
+    /// The newest first, each with whether it is free of the effects of transfers.
+    samples: VecDeque<(PathQuality, bool)>,
+    /// Their result, which is read for each message.
+    quality: Option<PathQuality>,
 }
 
 impl Meter {
-    /// Record the statistics of the connection, once a second. The counts are totals.
-    pub(super) fn sample(&mut self, round_trip: Duration, sent: u64, lost: u64) {
-        let before = std::mem::replace(&mut self.totals, (sent, lost));
-        let (sent_packets, lost_packets) =
-            (sent.saturating_sub(before.0), lost.saturating_sub(before.1));
-        if sent_packets + lost_packets <= QUIET_PACKETS_MAX {
-            self.samples.push_front(PathQuality { round_trip, sent_packets, lost_packets });
-            self.samples.truncate(LOSS_SAMPLES);
-        }
+    /// Record the statistics of the connection, once a second.
+    pub(super) fn sample(&mut self, round_trip: Duration, now: Totals) {
+        let before = std::mem::replace(&mut self.totals, now);
+        let sent_packets = now.sent_packets.saturating_sub(before.sent_packets);
+        let lost_packets = now.lost_packets.saturating_sub(before.lost_packets);
+        let is_busy = sent_packets > QUIET_PACKETS_MAX
+            || now.received_bytes > before.received_bytes + QUIET_RECEIVED_BYTES_MAX;
+        self.distorted = if is_busy { RECOVERY_SAMPLES } else { self.distorted.saturating_sub(1) };
+        let is_quiet = self.distorted == 0 && lost_packets <= QUIET_LOSSES_MAX;
+        self.samples.push_front((PathQuality { round_trip, sent_packets, lost_packets }, is_quiet));
+        self.samples.truncate(LOSS_SAMPLES);
+        let quiet = self.samples.iter().filter_map(|(sample, is_quiet)| is_quiet.then_some(sample));
+        let quiet = sum(quiet, round_trip);
+        let is_always_busy = self.samples.len() == LOSS_SAMPLES && quiet.loss_percent().is_none();
+        self.quality = Some(if is_always_busy {
+            sum(self.samples.iter().map(|(sample, _)| sample), round_trip)
+        } else {
+            quiet
+        });
     }
 
-    /// `round_trip`: the present estimate of QUIC.
-    pub(super) fn quality(&self, round_trip: Duration) -> PathQuality {
-        let recent = self.samples.iter().take(ROUND_TRIP_SAMPLES);
-        PathQuality {
-            round_trip: recent.map(|sample| sample.round_trip).fold(round_trip, Duration::min),
-            sent_packets: self.samples.iter().map(|sample| sample.sent_packets).sum(),
-            lost_packets: self.samples.iter().map(|sample| sample.lost_packets).sum(),
-        }
+    /// `None` before the first sample.
+    pub(super) fn quality(&self) -> Option<PathQuality> {
+        self.quality
+    }
+}
+
+fn sum<'a>(
+    samples: impl Iterator<Item = &'a PathQuality> + Clone,
+    round_trip: Duration,
+) -> PathQuality {
+    let recent = samples.clone().take(ROUND_TRIP_SAMPLES);
+    PathQuality {
+        round_trip: recent.map(|sample| sample.round_trip).fold(round_trip, Duration::min),
+        sent_packets: samples.clone().map(|sample| sample.sent_packets).sum(),
+        lost_packets: samples.map(|sample| sample.lost_packets).sum(),
     }
 }
 
@@ -70,11 +105,14 @@ mod tests {
 
     #[test]
     fn what_a_transfer_does_to_a_path_is_not_held_against_the_path() {
+        let totals =
+            |sent_packets, lost_packets| Totals { sent_packets, lost_packets, received_bytes: 0 };
         let mut meter = Meter::default();
-        assert_eq!(meter.quality(90 * MS).loss_percent(), None);
-        (1..=10).for_each(|second| meter.sample(90 * MS, 10 * second, second / 5));
-        (1..=10).for_each(|second| meter.sample(600 * MS, 1000 * second, 100 * second));
-        let quality = meter.quality(600 * MS);
+        (1..=10).for_each(|second| meter.sample(90 * MS, totals(10 * second, second / 5)));
+        (1..=10).for_each(|second| meter.sample(600 * MS, totals(1000 * second, 100 * second)));
+        let quality = meter.quality().unwrap();
         assert_eq!((quality.round_trip, quality.loss_percent()), (90 * MS, Some(2.0)));
+        (11..200).for_each(|second| meter.sample(600 * MS, totals(1000 * second, 100 * second)));
+        assert_eq!(meter.quality().unwrap().loss_percent(), Some(10.0), "it is always busy");
     }
 }

@@ -88,10 +88,11 @@ impl Processes {
         self.0.lock().iter().filter(|(_, known)| is_connected(known)).map(|(id, _)| *id).collect()
     }
 
-    /// The bytes that have arrived from these hosts.
-    pub(super) fn received_bytes(&self) -> u64 {
+    /// The bytes that have arrived from the hosts that are meant.
+    pub(super) fn received_bytes(&self, is_meant: impl Fn(HostId) -> bool) -> u64 {
         let all = self.0.lock();
-        let open = all.values().flat_map(|known| &known.connections).filter(|one| is_open(one));
+        let meant = all.iter().filter(|(id, _)| is_meant(**id));
+        let open = meant.flat_map(|(_, known)| &known.connections).filter(|one| is_open(one));
         open.map(|connection| connection.stats().udp_rx.bytes).sum()
     }
 

@@ -59,6 +59,11 @@ impl Supervisor {
         self.watchdog.filter(|_| self.socket.is_some()).map(|watchdog| watchdog / 3)
     }
 
+    /// The node does not accept mail yet.
+    pub fn starting(&self, status: &str) {
+        self.notify(&format!("STATUS={status}"));
+    }
+
     /// The node accepts mail, or a reload is complete.
     pub fn ready(&self, status: &str) {
         self.notify(&format!("READY=1\nSTATUS={status}"));

@@ -112,7 +112,7 @@ declare! {
     ready: gauge(), "1 if this node accepts mail, as /readyz reports";
     host_problem: gauges(&["check", "health"]),
         "1 for each problem of this host, by check (port, disk, filter, resolver, copies, \
-         delivery, cluster, configuration) and by its effect on the health (failing, paused, \
+         delivery, cluster, configuration, network) and by its effect on the health (failing, paused, \
          degraded)";
 
     // The spool.

@@ -12,7 +12,7 @@ use super::port::Ports;
 use super::{CHECK_TIMEOUT, Examination, Parts, in_time, outbound};
 use crate::health::Severity::Degraded;
 use crate::health::local::RESOLVER;
-use crate::health::{Check, Problem};
+use crate::health::{Check, NetworkPath, Problem};
 
 /// These three are the thresholds of the alerts.
 const SKEW_MAX: Duration = Duration::from_secs(5);
@@ -54,6 +54,7 @@ pub(super) fn examine(parts: &Parts) -> BoxFuture<'_, Examination> {
         problems.extend(quick_checks(parts));
         found.problems.extend(problems);
         found.problems.sort();
+        found.paths = NetworkPath::all(&local.parts.cluster);
         found
     })
 }

@@ -6,15 +6,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Parts, host};
-use crate::health::Problem;
+use crate::health::{NetworkPath, Problem};
 
-/// The disk and the certificates of a host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The disk, the network and the certificates of a host.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Machine {
     /// The free disk space that mail may use.
     pub room_bytes: u64,
     /// The certificates of its configuration file. It also has those of all MX names.
     pub certificates: Vec<OwnCertificate>,
+    /// Its paths to the other hosts.
+    pub paths: Vec<NetworkPath>,
     /// The findings of those checks of `doctor` that take no time.
     pub findings: Vec<Problem>,
 }
@@ -38,6 +40,7 @@ impl Machine {
         Self {
             room_bytes: parts.health.local().parts.spool.room_bytes(),
             certificates: parts.tls.of_files().into_iter().map(certificate).collect(),
+            paths: NetworkPath::all(&parts.health.local().parts.cluster),
             findings: host::quick_checks(parts),
         }
     }

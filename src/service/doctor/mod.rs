@@ -26,7 +26,7 @@ use tokio::time::timeout;
 pub use self::machine::{Machine, OwnCertificate};
 use self::port::Ports;
 use crate::customers::mail::Mailer;
-use crate::health::{Check, Monitor, Problem, Severity};
+use crate::health::{Check, Monitor, NetworkPath, Problem, Severity};
 use crate::probe::Prober;
 
 /// Time for each check. They all run at once.
@@ -88,6 +88,8 @@ pub struct Examination {
     pub problems: Vec<Problem>,
     /// What was not checked, and why.
     pub omissions: Vec<String>,
+    /// Its paths to the other hosts.
+    pub paths: Vec<NetworkPath>,
     ports: Option<Ports>,
     machine: Option<Machine>,
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_base::smtp::Stage;
+use mxfleet_cluster::timers;
 use mxfleet_cluster::{SmtpOptions, TlsPolicy};
 use mxfleet_delivery::client::{Client, Hop};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use super::Parts;
 use crate::health::{Check, PORT, Problem, Severity};
 
 /// Time for the connection, the greeting and TLS.
-const TIMEOUT: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = timers::round_trips(24);
 const STARTTLS: &str = "Check that no firewall or proxy in front of the host inspects SMTP, and \
                         read the log of the node.";
 

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::Severity::{Degraded, Failing, Paused};
-use super::{Check, HostHealth, Listening, Problem};
+use super::{Check, HostHealth, Listening, Problem, network};
 
 /// How often the disk is looked at.
 const DISK_EVERY: Duration = Duration::from_secs(1);
@@ -93,6 +93,7 @@ impl Local {
             let remedy = "Run `mxfleet cluster status` there, and follow the runbook RaftStopped.";
             problems.push(Degraded.of(Check::Cluster, cause, remedy));
         }
+        problems.extend(network::problems(cluster, copies));
         problems.sort();
         let mut attacked_domains = self.parts.policy.attacked_domains();
         attacked_domains.truncate(ATTACKED_MAX);

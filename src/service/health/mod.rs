@@ -5,6 +5,7 @@
 //! them, and the time counts as downtime.
 
 pub(crate) mod local;
+mod network;
 mod port;
 mod problem;
 
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::local::Local;
 pub use self::local::Parts;
+pub use self::network::NetworkPath;
 pub use self::port::Listening;
 use self::port::Reachability;
 pub use self::problem::{Check, HostHealth, Problem, Severity};

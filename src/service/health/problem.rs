@@ -17,6 +17,7 @@ pub enum Check {
     Delivery,
     Cluster,
     Configuration,
+    Network,
     // Only `mxfleet doctor` checks the following.
     Tls,
     Clock,
@@ -39,6 +40,7 @@ impl Check {
             Self::Delivery => "delivery",
             Self::Cluster => "cluster",
             Self::Configuration => "configuration",
+            Self::Network => "network",
             Self::Tls => "tls",
             Self::Clock => "clock",
             Self::Address => "address",

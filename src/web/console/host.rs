@@ -10,7 +10,7 @@ use mxfleet_admin::doctor::Diagnosis;
 use mxfleet_admin::hosts::{HostCall, HostRow, TakeoverRow};
 use mxfleet_admin::stats::StatsCall;
 use mxfleet_service::doctor::OwnCertificate;
-use mxfleet_service::health::Problem;
+use mxfleet_service::health::{NetworkPath, Problem};
 use serde::Deserialize;
 
 use super::hosts::{self, condition, drain, level, lines, names_table};
@@ -70,6 +70,9 @@ async fn show(
             @if let Some(machine) = &host.machine {
                 (card("Certificates", &certificates(&machine.certificates)))
             }
+        }
+        @if let Some(machine) = host.machine.as_ref().filter(|it| !it.paths.is_empty()) {
+            (card("Paths to other hosts", &paths().all(&machine.paths)))
         }
         (card("MX names", &names_table().all(&names)))
         @if !host.takeovers.is_empty() { (card("Takeovers", &takeovers().all(&host.takeovers))) }
@@ -150,6 +153,16 @@ fn certificates(rows: &[OwnCertificate]) -> Markup {
         (table.all(rows))
         p .aside { "Every host also has the certificates of " a href="/hosts" { "all MX names" } "." }
     }
+}
+
+fn paths<'a>() -> Table<'a, NetworkPath> {
+    Table::<NetworkPath>::new("Paths to other hosts", "")
+        .column("Host", |row| html! { a href={ "/hosts/" (query_value(&row.to)) } { (row.to) } })
+        .column("Round trip", |row| match row.round_trip_seconds {
+            Some(_) => html! { (row.round_trip()) },
+            None => status(Level::Issue, &row.round_trip()),
+        })
+        .column("Packet loss", |row| html! { (row.loss()) })
 }
 
 fn takeovers<'a>() -> Table<'a, TakeoverRow> {

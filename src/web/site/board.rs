@@ -372,6 +372,7 @@ fn condition(problem: &Problem) -> &'static str {
         Check::Cluster => "On standby",
         Check::Delivery
         | Check::Configuration
+        | Check::Network
         | Check::Tls
         | Check::Clock
         | Check::Address

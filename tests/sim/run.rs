@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use mxfleet_cluster::timers;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
@@ -30,7 +31,7 @@ pub(crate) fn remove_files() {
 
 /// Run a seed. A broken promise or a panic ends the process.
 pub(crate) fn seed(seed: u64, is_printed: bool) -> bool {
-    mxfleet_cluster::timers::use_defaults();
+    timers::use_defaults();
     LazyLock::force(&FILES);
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     chance::seed(seed);
@@ -53,6 +54,15 @@ fn simulate(seed: u64, is_printed: bool) {
     for host in HOSTS.iter() {
         sim.host(host.ip, || node::run(host));
         sim.crash(host.ip);
+    }
+    // In half of the runs, hosts are far apart, up to the longest supported round trip.
+    let is_distant = chance::percent(50);
+    for (at, host) in HOSTS.iter().enumerate().filter(|_| is_distant) {
+        for other in &HOSTS[..at] {
+            let round_trip = timers::ROUND_TRIP_MAX / chance::one_of(&[1, 1, 2, 4, 20]);
+            sim.set_link_latency(host.ip, other.ip, round_trip / 2);
+            history::note(None, format!("{} is {round_trip:?} from {}", host.name, other.name));
+        }
     }
     // It has the last turn, so a host that it switches off does nothing more.
     sim.client(network::OUTSIDE, script());

@@ -84,6 +84,11 @@ impl Smtp {
         client
     }
 
+    /// Wait this long for each reply.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.socket.set_read_timeout(Some(timeout)).unwrap();
+    }
+
     /// Send bytes. The next `reply` reports errors.
     pub fn send(&mut self, bytes: &[u8]) {
         let _ = self.wire.write_all(bytes).and_then(|()| self.wire.flush());

@@ -54,6 +54,7 @@ mod fleet {
     mod commands;
     mod connection_limit;
     mod copies;
+    mod distance;
     mod failover;
     mod failpoints;
     mod health;

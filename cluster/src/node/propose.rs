@@ -295,11 +295,9 @@ impl Forwarder {
 
     /// Waits until a node other than `leader` leads, because the old leader may never answer.
     pub(crate) async fn another_leads(&self, leader: HostId) {
-        let mut metrics = self.raft.metrics();
-        let other = |now: Option<HostId>| now.is_some_and(|now| now != leader);
-        // Raft stopped; the timeout of the proposal ends this.
-        if metrics.wait_for(|metrics| other(metrics.current_leader)).await.is_err() {
-            std::future::pending::<()>().await;
+        // A watch would wake its waiters in random order, and simulations would not repeat.
+        while self.raft.metrics().borrow().current_leader.is_none_or(|now| now == leader) {
+            sleep(PAUSE).await;
         }
     }
 

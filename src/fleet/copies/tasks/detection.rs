@@ -49,24 +49,31 @@ impl Context {
             let is_watched = |host: &&Host| {
                 host.id != self.node && !is_retired(host) && state.losses().epoch(host.id).is_none()
             };
-            for host in state.hosts().iter().filter(is_watched) {
-                let (asked, answered) =
-                    (Instant::now(), self.owner(|owner| owner.last_answer(host.id)));
-                let is_up = answered.is_some_and(|at| at.elapsed() < UP_FOR);
-                if is_up || self.status_of(host.id).await.is_some() {
-                    silent_since.remove(&host.id);
-                    continue;
-                }
-                let since = *silent_since.entry(host.id).or_insert(asked);
-                if since.elapsed() >= lost_after
-                    && !self.is_reached_by_any(host).await
-                    && self.cluster.is_leader()
-                {
-                    silent_since.remove(&host.id);
-                    self.declare_lost(host).await;
-                }
-            }
+            // Hosts fail together, and each call to one of them takes its whole timeout.
+            let check = async |host: &Host| {
+                let since = silent_since.get(&host.id).copied().unwrap_or_else(Instant::now);
+                self.check(host, since + lost_after).await.then_some((host.id, since))
+            };
+            let silent = join_all(state.hosts().iter().filter(is_watched).map(check)).await;
+            silent_since = silent.into_iter().flatten().collect();
         }
+    }
+
+    /// Declare a host lost if it is still silent after `deadline`. Returns whether the wait for it
+    /// goes on.
+    async fn check(&self, host: &Host, deadline: Instant) -> bool {
+        let answered = self.owner(|owner| owner.last_answer(host.id));
+        let is_up = answered.is_some_and(|at| at.elapsed() < UP_FOR);
+        if is_up || self.status_of(host.id).await.is_some() {
+            return false;
+        }
+        let is_lost = Instant::now() >= deadline
+            && !self.is_reached_by_any(host).await
+            && self.cluster.is_leader();
+        if is_lost {
+            self.declare_lost(host).await;
+        }
+        !is_lost
     }
 
     /// Declare a retired host lost if this one has copies of it, and it does not answer. It left
@@ -107,13 +114,10 @@ impl Context {
     async fn is_reached_by_any(&self, host: &Host) -> bool {
         let state = self.cluster.view();
         let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
-        for other in others {
-            let call = Call::Reach { host: host.id };
-            if let Ok(CallAnswer::Answer { yes: true }) = self.ask(other.id, &call).await {
-                return true;
-            }
-        }
-        self.reaches(host.id).await
+        let call = Call::Reach { host: host.id };
+        let asked = join_all(others.map(|other| self.ask(other.id, &call)));
+        let (answers, is_reached) = tokio::join!(asked, self.reaches(host.id));
+        is_reached || answers.iter().any(|it| matches!(it, Ok(CallAnswer::Answer { yes: true })))
     }
 
     /// Whether the node of a host answers here, or greets on port 25. One that refuses calls does

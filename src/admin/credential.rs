@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::secret::Secret;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State};
+use mxfleet_cluster::{Operator, OperatorCommand, OperatorRole, State, timers};
 
 use super::audit::Event;
 use super::permission::{Permission, User, no_quorum};

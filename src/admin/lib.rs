@@ -49,8 +49,9 @@ pub mod turns;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{AgreedTime, Cluster, Command, Request, State, random_id, wildcard_parent};
+use mxfleet_cluster::{
+    AgreedTime, Cluster, Command, Request, State, random_id, timers, wildcard_parent,
+};
 use serde_json::Value;
 
 pub use self::answer::Answer;

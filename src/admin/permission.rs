@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{Cluster, Operator, OperatorRole};
+use mxfleet_cluster::{Cluster, Operator, OperatorRole, timers};
 
 use super::Answer;
 use super::protocol::ApiError;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::{ticks, wall_time};
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, random_id};
+use mxfleet_cluster::{
+    AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, random_id, timers,
+};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

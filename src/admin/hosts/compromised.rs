@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mxfleet_cluster::timers;
 use mxfleet_cluster::{
     ClusterCommand, Command, HostCommand, HostState, Member, MemberRole, MemberState, ProposeError,
+    timers,
 };
 use tokio::time::{Instant, sleep};
 

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::random::random_u64;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, block_in_place};
+use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, block_in_place, timers};
 use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Spool};
 use parking_lot::Mutex;

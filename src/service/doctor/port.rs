@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_base::smtp::Stage;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{SmtpOptions, TlsPolicy};
+use mxfleet_cluster::{SmtpOptions, TlsPolicy, timers};
 use mxfleet_delivery::client::{Client, Hop};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;

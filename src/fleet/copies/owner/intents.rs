@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
-use mxfleet_cluster::HostId;
-use mxfleet_cluster::timers;
+use mxfleet_cluster::{HostId, timers};
 use mxfleet_delivery::worker::DeliveryPermit;
 use mxfleet_spool::EntryId;
 

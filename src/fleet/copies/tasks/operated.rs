@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mxfleet_cluster::HostId;
-use mxfleet_cluster::timers;
+use mxfleet_cluster::{HostId, timers};
 use mxfleet_spool::{EntryId, Hold};
 
 use super::{Responder, find};

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mxfleet_cluster::HostId;
-use mxfleet_cluster::timers;
+use mxfleet_cluster::{HostId, timers};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -76,8 +76,11 @@ impl Replica for Replicator {
                 result => result.is_err(),
             };
             if is_late {
-                tracing::warn!(id = %queued.id, "a client cannot wait for the copy of its message: the path \
-                     between the hosts is too slow for this much mail");
+                tracing::warn!(
+                    id = %queued.id,
+                    "a client cannot wait for the copy of its message: the path between the hosts \
+                     is too slow for this much mail"
+                );
             }
             // Alerts and notifications of this relay must leave when no other host answers.
             if rule == CopyRule::Require && !queued.envelope.is_generated() {

@@ -16,8 +16,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::HostId;
-use mxfleet_cluster::timers;
+use mxfleet_cluster::{HostId, timers};
 use mxfleet_delivery::worker::QueueManager;
 use tokio::time::{sleep, sleep_until, timeout};
 

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::duration::days;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{HostId, Member, MemberState};
+use mxfleet_cluster::{HostId, Member, MemberState, timers};
 use mxfleet_spool::Hold;
 use tokio::time::timeout;
 

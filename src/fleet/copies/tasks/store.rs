@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{Host, HostId};
+use mxfleet_cluster::{Host, HostId, timers};
 use mxfleet_spool::{Draft, EntryId, Hold};
 use tokio::time::timeout_at;
 

@@ -12,8 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::timers;
-use mxfleet_cluster::{HostId, spawn_blocking};
+use mxfleet_cluster::{HostId, spawn_blocking, timers};
 use mxfleet_spool::{EntryId, Hold, Message, SpoolError};
 use tokio::time::{sleep, timeout};
 

@@ -11,9 +11,9 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::timers;
 use mxfleet_cluster::{
     Cluster, MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsWait, Route, State, is_host_name,
+    timers,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};

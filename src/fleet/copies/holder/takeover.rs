@@ -28,8 +28,10 @@ impl Holder {
         }
         self.failed_takeovers = 0;
         let copies = ids.iter().map(|id| (*id, evidence::of_lost_owner(findings.of(*id))));
+        // A host that is silent, but not lost, may have taken over copies of the same messages.
+        let lacks_answer = has_failed || !findings.missing.is_empty();
         // A host that left with an empty queue has probably delivered them.
-        Some(Plan::new(copies, has_failed || owner == Presence::RemovedEmpty))
+        Some(Plan::new(copies, lacks_answer || owner == Presence::RemovedEmpty))
     }
 
     /// The messages of a takeover are scheduled.
@@ -41,5 +43,19 @@ impl Holder {
     /// The latest takeovers, the newest first.
     pub(crate) fn takeovers(&self) -> Vec<Takeover> {
         self.takeovers.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_takeover_without_the_answer_of_a_silent_host_is_marked() {
+        let (ids, mut findings) = ([EntryId::new(1, 1).unwrap()], Findings::default());
+        let plan = |findings: &_| Holder::default().plan_takeover(&ids, findings, Presence::Member);
+        assert_eq!(plan(&findings).unwrap().deliver, ids);
+        findings.missing.insert(3);
+        assert_eq!(plan(&findings).unwrap().mark, ids);
     }
 }

@@ -31,13 +31,15 @@ pub(crate) struct Standing {
     pub(crate) accepted_at: UnixTime,
     /// It used to accept this sender, or seems to reject everybody.
     pub(crate) is_suspect: bool,
+    /// It refuses every envelope, or did so when the connection was opened.
+    pub(crate) was_blocking: bool,
 }
 
 /// What a server has accepted, and what it has rejected since.
 #[derive(Debug, Default)]
 pub(super) struct RelayHistory {
     accepted_at: UnixTime,
-    /// When it last accepted a message after it had seemed to reject everybody.
+    /// When it last accepted a message or a control envelope after it had seemed to reject everybody.
     repaired_at: UnixTime,
     /// Hashes of the senders whose mail it has accepted, the newest last.
     correspondents: VecDeque<u32>,
@@ -66,6 +68,9 @@ enum Evidence {
 
 impl RelayHistory {
     pub(super) fn record(&mut self, seen: &Observation<'_>, now: UnixTime) {
+        if seen.control == Some(Control::Accepted) && self.refuses_envelopes() {
+            self.repaired_at = now;
+        }
         self.rejections
             .take_if(|all| all.senders.is_ended_by(seen.verdict, seen.control, seen.earlier));
         let (scope, failure) = match seen.verdict {
@@ -104,6 +109,7 @@ impl RelayHistory {
             Scope::Authentication => seen.is_reputable.then_some(Evidence::Proof),
             Scope::Relay | Scope::Unclear => match seen.control {
                 Some(Control::Refused) => Some(Evidence::Proof),
+                Some(Control::Accepted) => None,
                 // Anybody can use the address of a correspondent.
                 _ if !seen.is_reputable => is_known.then_some(Evidence::Strong),
                 _ if is_known && is_named && why.stage >= Stage::Data => Some(Evidence::Proof),
@@ -133,7 +139,13 @@ impl RelayHistory {
             watched_since: None,
             accepted_at: if is_outdated { UnixTime::EPOCH } else { self.accepted_at },
             is_suspect: is_outdated || self.has_accepted(sender) || self.rejects_everybody(),
+            was_blocking: is_outdated || self.refuses_envelopes(),
         }
+    }
+
+    fn refuses_envelopes(&self) -> bool {
+        self.rejects_everybody()
+            && self.rejections.as_ref().is_some_and(|all| all.senders.last.stage < Stage::Data)
     }
 
     fn rejects_everybody(&self) -> bool {

@@ -50,6 +50,8 @@ pub struct FailureContext {
     pub accepts_relay: bool,
     /// The server used to accept this sender, or seems to reject everybody.
     pub is_suspect: bool,
+    /// The server still refused every envelope when this connection was opened, or later.
+    pub was_blocking: bool,
     /// The server has rejected this message before, and this host remembers its replies since then.
     /// After a restart or a takeover it does not.
     pub is_repeated: bool,
@@ -71,6 +73,7 @@ impl FailureContext {
         has_accepted_since: false,
         accepts_relay: true,
         is_suspect: false,
+        was_blocking: false,
         is_repeated: false,
         has_other_server: false,
         sees_client: false,
@@ -158,6 +161,8 @@ fn rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> R
 fn doubtful(is_named: bool, facts: &FailureContext) -> Ruling {
     let (fails, waits) = (Ruling::Fail(Reason::OtherPermanent), Ruling::Retry(Scope::Relay));
     match facts.control {
+        // The block may have ended between the message and the control envelope.
+        Some(Control::Accepted) if facts.was_blocking => waits,
         Some(Control::Accepted) => fails,
         // Whatever it has accepted meanwhile: it may limit our rate, or exempt some mailboxes.
         Some(Control::Refused) if is_named => waits,

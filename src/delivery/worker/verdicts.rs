@@ -25,7 +25,7 @@ impl Engine {
         has_other_server: impl Fn(u32) -> bool,
     ) -> AttemptResults {
         let (message, domain) = (&attempt.message, attempt.domain.as_deref());
-        let Standing { watched_since, accepted_at, is_suspect } = attempt.standing;
+        let Standing { watched_since, accepted_at, is_suspect, was_blocking } = attempt.standing;
         let is_accepted = |(to, response): &(u32, Response)| {
             let to = message.envelope.recipients.get(*to as usize);
             matches!(response, Response::Accepted { .. })
@@ -42,6 +42,7 @@ impl Engine {
                 has_accepted_since: before.is_some_and(|at| accepted_at > at),
                 accepts_relay,
                 is_suspect,
+                was_blocking,
                 is_repeated: watched_since.zip(before).is_some_and(|(since, at)| since <= at),
                 has_other_server: has_other_server(recipient),
                 sees_client,

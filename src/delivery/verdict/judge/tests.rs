@@ -115,6 +115,7 @@ fn a_doubtful_rejection_is_final_when_the_relay_is_not_the_reason() {
         (FailureContext { has_accepted_since: true, is_suspect: true, ..later }, fails, fails),
         (FailureContext { accepts_relay: true, is_suspect: true, ..FIRST }, waits, fails),
         (FailureContext { control: accepted, is_suspect: true, ..FIRST }, fails, fails),
+        (FailureContext { control: accepted, was_blocking: true, ..later }, waits, waits),
         (FailureContext { control: refused, ..later }, waits, waits),
         (FailureContext { control: refused, has_accepted_since: true, ..later }, waits, fails),
     ] {

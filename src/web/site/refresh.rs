@@ -1,6 +1,6 @@
-//! Popular documents, rendered in advance for all visitors.
+//! Popular documents, rendered once for all visitors of a snapshot.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use super::board::{Board, Snapshot};
 use super::{api, badge, delivery, feed, home};
 
-/// How often documents are rendered.
-const RENDER_EVERY: Duration = Duration::from_secs(2);
-/// All hosts are asked about their copies once for this number of renderings.
+/// How often a snapshot is taken.
+const SNAPSHOT_EVERY: Duration = Duration::from_secs(2);
+/// All hosts are asked about their copies once for this number of snapshots.
 const COPIES_EVERY: usize = 5;
 /// How long browsers and caches may keep a document.
 const MAX_AGE: &str = "public, max-age=5";
@@ -62,7 +62,14 @@ pub(super) struct Documents {
     pub(super) delivery_text: Document,
 }
 
+/// Documents that are rendered when the first visitor asks for one. Most snapshots have no visitor.
+pub(super) type OnDemand = LazyLock<Documents, Box<dyn FnOnce() -> Documents + Send>>;
+
 impl Documents {
+    fn on_demand(snapshot: Snapshot) -> Arc<OnDemand> {
+        Arc::new(LazyLock::new(Box::new(|| Self::render(snapshot))))
+    }
+
     fn render(snapshot: Snapshot) -> Self {
         let board = Board::new(snapshot);
         let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
@@ -82,13 +89,14 @@ impl Documents {
     }
 }
 
-/// The latest documents. Rendering needs no quorum, and waits for other nodes for a second at most.
+/// The latest documents. They need no quorum, and a visitor never waits for another host.
 #[derive(Clone)]
 pub(super) struct Renderer {
     cluster: Cluster,
     copies: Copies,
     health: Monitor,
-    last: Arc<ArcSwap<Documents>>,
+    from: String,
+    last: Arc<ArcSwap<OnDemand>>,
 }
 
 impl Renderer {
@@ -103,40 +111,35 @@ impl Renderer {
             agreed_ago: None,
             now: wall_time(),
         };
-        Self {
-            cluster,
-            copies,
-            health,
-            last: Arc::new(ArcSwap::from_pointee(Documents::render(snapshot))),
-        }
+        let last = Arc::new(ArcSwap::new(Documents::on_demand(snapshot)));
+        Self { cluster, copies, health, from: from.to_owned(), last }
     }
 
-    pub(super) fn last(&self) -> Arc<Documents> {
+    pub(super) fn last(&self) -> Arc<OnDemand> {
         self.last.load_full()
     }
 
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut pause = tokio::time::interval(RENDER_EVERY);
+        let mut pause = tokio::time::interval(SNAPSHOT_EVERY);
         let mut copies = CopyStatus::default();
         for round in (0..COPIES_EVERY).cycle() {
             if stop.run_until_cancelled(pause.tick()).await.is_none() {
                 break;
             }
-            self.render(copies.clone()).await;
+            // Only in tests is there a state without members.
+            let members = self.cluster.members().await.unwrap_or_default();
+            self.last.store(Documents::on_demand(Snapshot {
+                state: self.cluster.view(),
+                members: members.clone(),
+                health: self.health.fleet(),
+                copies: copies.clone(),
+                from: self.from.clone(),
+                agreed_ago: self.cluster.gauges().ok().and_then(|gauges| gauges.state_age),
+                now: wall_time(),
+            }));
             if round == 0 {
-                copies = self.copies.status(&self.last().board.snapshot.members).await;
+                copies = self.copies.status(&members).await;
             }
         }
-    }
-
-    async fn render(&self, copies: CopyStatus) {
-        let from = self.last().board.snapshot.from.clone();
-        // Only in tests is there a state without members.
-        let members = self.cluster.members().await.unwrap_or_default();
-        let agreed = self.cluster.gauges().ok().and_then(|gauges| gauges.state_age);
-        let (state, health) = (self.cluster.view(), self.health.fleet());
-        let snapshot =
-            Snapshot { state, members, health, copies, from, agreed_ago: agreed, now: wall_time() };
-        self.last.store(Arc::new(Documents::render(snapshot)));
     }
 }

@@ -22,8 +22,11 @@ const MILLISECONDS: Unit = (MILLISECOND, "ms", "millisecond");
 const UNITS: [Unit; 5] =
     [(DAY, "d", "day"), (HOUR, "h", "hour"), (MINUTE, "m", "minute"), SECONDS, MILLISECONDS];
 
-/// Reads `250ms`, `90s`, `4h` or `5d`.
+/// Reads `250ms`, `90s`, `4h` or `5d`. Only `0` needs no unit.
 pub fn parse_duration(text: &str) -> Option<Duration> {
+    if text == "0" {
+        return Some(Duration::ZERO);
+    }
     let (number, symbol) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
     let (unit, ..) = UNITS.into_iter().find(|unit| unit.1 == symbol)?;
     number.parse::<u64>().ok()?.checked_mul(millis(unit)).map(Duration::from_millis)

@@ -149,10 +149,11 @@ fn setting(name: &str) -> Permission {
 }
 
 fn queue(call: &QueueCall) -> Permission {
-    use Permission::{Admin, Inspect, Read, Support};
+    use Permission::{Admin, Inspect, Read, Socket, Support};
     match call {
         QueueCall::Summary(_) => Read,
-        QueueCall::List { .. } | QueueCall::Show { .. } => Inspect,
+        QueueCall::List { .. } | QueueCall::Show { .. } | QueueCall::Kept(_) => Inspect,
+        QueueCall::Text { .. } => Socket,
         QueueCall::Retry(_) => Support,
         // All mail to a domain could wait unnoticed.
         QueueCall::Hold(selection) if selection.ids.is_empty() => Admin,

@@ -46,7 +46,7 @@ answers! {
     ..Operator(call) => operators(call, admin, options);
     ..Queue(call) => queue::local(call, &admin.deliveries, &admin.copies, &options.actor);
     ..Queues(QueuesCall { host, call }) =>
-        queue::fleet(call, &Hosts { admin, host: host.as_deref(), actor: &options.actor });
+        queue::fleet(call, &Hosts::of(admin, host.as_deref(), &options.actor));
     ..Sender(call) => senders(call, admin, options);
     ..Settings(call) => settings(call, admin, options);
 }

@@ -33,7 +33,7 @@ pub fn parse(text: &str) -> Result<UnixTime, String> {
 
 /// Parse a time in the past: `today` and `yesterday` (their start in UTC), `2h` (ago), or a date or
 /// time as in [`parse`]. A time without an offset is in UTC, as in the output of all commands.
-pub(super) fn parse_past(text: &str) -> Result<UnixTime, String> {
+pub fn parse_past(text: &str) -> Result<UnixTime, String> {
     let now = wall_time();
     let today = now.truncate(DAY);
     match text {

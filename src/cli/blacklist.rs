@@ -44,8 +44,14 @@ pub(super) fn run(call: BlacklistCall, client: &AdminClient, output: Output) -> 
             format!("{domain} is not frozen"),
         ),
     };
-    let changed: Changed = client.call(&Call::Blacklist(call))?;
-    output.message(&changed, if changed.changed == 0 { &unchanged } else { &done })
+    let changed: Changed = client.call(&Call::Blacklist(call.clone()))?;
+    output.message(&changed, if changed.changed == 0 { &unchanged } else { &done })?;
+    if let BlacklistCall::Remove { address } | BlacklistCall::Allow { address, .. } = call
+        && output == Output::Table
+    {
+        super::queue::offer_kept(client, address)?;
+    }
+    Ok(())
 }
 
 fn allowed(rows: &Vec<AllowedRecipientRow>, output: Output) -> anyhow::Result<()> {

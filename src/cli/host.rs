@@ -249,7 +249,11 @@ fn queue(host: &HostRow) -> Option<String> {
         count => format!(", {count} without a copy on another host"),
     };
     let messages = counted(queue.messages, "message");
-    Some(format!("{} has {messages} in its queue{lost}", host.name))
+    let kept = match queue.kept {
+        0 => String::new(),
+        count => format!("; it alone keeps {}", counted(count, "failed message")),
+    };
+    Some(format!("{} has {messages} in its queue{lost}{kept}", host.name))
 }
 
 fn takeover(row: &TakeoverRow) -> String {

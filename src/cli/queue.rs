@@ -1,13 +1,17 @@
 //! `mxfleet queue`.
 
+use std::io::{IsTerminal as _, Write as _};
+
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::queue::{
     Conditions, FromHosts, QueueCall, QueueChanged, QueuesCall, QueuesSummary, Scope, Selection,
 };
+use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_cluster::duration::abbreviate_seconds;
-use mxfleet_delivery::queue::{DestinationView, EntryView};
+use mxfleet_delivery::kept::KeptSummary;
+use mxfleet_delivery::queue::{DestinationView, EntryView, TextPart};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -28,6 +32,13 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
         QueueCall::List { limit, .. } => {
             let limit = *limit;
             return list(&read(client, call)?.result, limit, output);
+        }
+        QueueCall::Show { id, text: true } | QueueCall::Text { id, .. } => {
+            return text(client, host, id);
+        }
+        QueueCall::Kept(_) => return write_json(&read::<KeptSummary>(client, call)?.result),
+        QueueCall::Retry(selection) if selection.conditions.failed => {
+            ("queued again", "their domain has left their customer")
         }
         QueueCall::Show { .. } => return show(&client.call(&Call::Queues(call))?, output),
         QueueCall::Retry(_) => ("scheduled for delivery now", "held, release them first"),
@@ -73,6 +84,39 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
     let found = WithProblems { result: &counts, problems: &problems };
     output.message(&found, &message)?;
     anyhow::ensure!(problems.is_empty(), "{}", problems.join("\nmxfleet: "));
+    Ok(())
+}
+
+/// Print a message as its server would receive it. A terminal gets no control characters.
+fn text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Result<()> {
+    let (mut host, mut next, mut stuffed) = (host.map(str::to_owned), Some(0), Vec::new());
+    while let Some(position) = next {
+        let call = QueueCall::Text { id: id.to_owned(), position };
+        let part: OnHost<TextPart> = client.call(&Call::Queues(QueuesCall { host, call }))?;
+        stuffed.extend(part.row.bytes()?);
+        (host, next) = (Some(part.host), part.row.next);
+    }
+    let (mut unstuffer, mut rest) = (Unstuffer::default(), stuffed.as_slice());
+    let text = std::iter::from_fn(|| unstuffer.next(&mut rest)).collect::<Vec<_>>().concat();
+    if std::io::stdout().is_terminal() {
+        let text = String::from_utf8_lossy(&text).replace('\t', "    ");
+        return text.lines().try_for_each(|line| write_out(&clean(line)));
+    }
+    match std::io::stdout().write_all(&text) {
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+        written => Ok(written?),
+    }
+}
+
+/// Point to the kept mail of a recipient that can receive mail again.
+pub(super) fn offer_kept(client: &AdminClient, address: String) -> anyhow::Result<()> {
+    let conditions = Conditions { to: Some(address), ..Conditions::kept() };
+    let (options, call) = (clean(&conditions.options()), QueueCall::Kept(conditions));
+    let KeptSummary { messages, .. } = read(client, QueuesCall { host: None, call })?.result;
+    if messages > 0 {
+        let mail = counted(messages, "failed message");
+        eprintln!("the fleet keeps {mail} for it; to deliver again: mxfleet queue retry{options}");
+    }
     Ok(())
 }
 
@@ -136,7 +180,7 @@ fn summary(found: &FromHosts<QueuesSummary>, totals: &str, output: Output) -> an
         return write_json(&WithProblems { result: summary, problems });
     }
     write_out(&format!(
-        "{totals}{} to {}, {} held, {}{} bytes, oldest {}, {}\n",
+        "{totals}{} to {}, {} held, {}{} bytes, oldest {}, {}{}\n",
         counted(summary.messages, "message"),
         counted(summary.recipients, "recipient"),
         summary.held,
@@ -147,6 +191,10 @@ fn summary(found: &FromHosts<QueuesSummary>, totals: &str, output: Output) -> an
         summary.bytes,
         summary.oldest_seconds.map_or("-".to_owned(), abbreviate_seconds),
         counted(summary.connections as u64, "connection"),
+        match summary.kept {
+            0 => String::new(),
+            count => format!("; {} kept", counted(count, "failed message")),
+        },
     ))?;
     let header = [
         "DESTINATION",

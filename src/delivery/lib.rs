@@ -13,6 +13,7 @@ pub mod attempt;
 pub mod check;
 pub mod client;
 pub mod health;
+pub mod kept;
 pub mod matcher;
 pub mod queue;
 pub mod route;

@@ -1,5 +1,7 @@
 //! Selects queued messages by their envelope. Pure.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::smtp::{Address, Destination, Envelope, Recipient};
@@ -61,18 +63,30 @@ impl Matcher {
         let Envelope { mail_from, origin, recipients, .. } = &*message.envelope;
         let mut waiting =
             recipients.iter().zip(&message.states).filter(|(_, state)| state.outcome.is_none());
-        self.from.as_ref().is_none_or(|from| from.matches(mail_from.as_ref()))
-            && self.client.is_none_or(|network| origin.ip.is_some_and(|ip| network.contains(&ip)))
+        self.includes_origin(mail_from.as_ref(), origin.ip)
             && waiting.any(|(to, _)| self.includes(&message.envelope, to))
+    }
+
+    pub(crate) fn includes_origin(&self, sender: Option<&Address>, client: Option<IpAddr>) -> bool {
+        self.from.as_ref().is_none_or(|from| from.matches(sender))
+            && self.client.is_none_or(|network| client.is_some_and(|ip| network.contains(&ip)))
     }
 
     /// Whether a recipient of a selected message is meant, by its own address or the one in an
     /// alias domain.
     pub fn includes(&self, envelope: &Envelope, to: &Recipient) -> bool {
+        self.includes_recipient(to, || envelope.destination(to))
+    }
+
+    pub(crate) fn includes_recipient(
+        &self,
+        to: &Recipient,
+        destination: impl Fn() -> Destination,
+    ) -> bool {
         let is_meant = |wanted: &AddressPattern| {
             wanted.matches(Some(&to.address)) || wanted.matches(Some(to.given()))
         };
         self.to.as_ref().is_none_or(is_meant)
-            && self.destination.as_ref().is_none_or(|it| it.includes(&envelope.destination(to)))
+            && self.destination.as_ref().is_none_or(|it| it.includes(&destination()))
     }
 }

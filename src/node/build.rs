@@ -101,13 +101,6 @@ impl Node {
         let stats = stats(&config.node.data_dir, &cluster, &limits);
         let Stores { spool, recovered, queue_clock, blacklist, trace, verp_records, store } =
             Stores::open(config, node_id, &limits, &cluster, Arc::clone(&clock))?;
-        let retention = Retention {
-            cluster: cluster.clone(),
-            trace: trace.clone(),
-            returns: verp_records.clone(),
-            store: store.clone(),
-            clock,
-        };
         let webhook = webhook(config)?;
         let parts = copies::Parts {
             cluster: cluster.clone(),
@@ -148,9 +141,9 @@ impl Node {
             authenticator: authenticator.clone(),
             hostname: hostname.clone(),
             blacklist: blacklist.clone(),
-            verp_records,
+            verp_records: verp_records.clone(),
             webhook: webhook.clone(),
-            store,
+            store: store.clone(),
             known: known.clone(),
             holders: Arc::new(copies.clone()),
             crashes: crashes(config),
@@ -160,6 +153,14 @@ impl Node {
             limits: Arc::clone(&limits),
         });
         let queue = delivery.queue.clone();
+        let retention = Retention {
+            cluster: cluster.clone(),
+            trace: trace.clone(),
+            queue: queue.clone(),
+            returns: verp_records,
+            store,
+            clock,
+        };
         let probes = probes(config, &cluster, router.clone(), &dns)?;
         let callout =
             callout(client.clone(), &cluster, router.clone(), &queue, &blacklist, &limits);
@@ -313,6 +314,7 @@ impl Node {
                 probes,
                 portal,
                 quotas: Arc::clone(&admin.quotas),
+                queues: admin.queues.clone(),
                 traces,
                 stats,
                 audit,

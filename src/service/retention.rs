@@ -6,6 +6,7 @@ use std::time::Duration;
 use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::{Clock, Cluster, Person, Topic, settings};
+use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::bounce::verp::VerpRecords;
 use mxfleet_reports::trace::{ErasedRecords, Trace};
@@ -23,6 +24,8 @@ pub struct Retention {
     pub cluster: Cluster,
     /// All mail.
     pub trace: Trace,
+    /// Has the mail that is kept after a failure.
+    pub queue: QueueManager,
     /// Senders of mail that was sent with a VERP return path.
     pub returns: VerpRecords,
     /// Has the authors of mail to the operators who got an acknowledgement.
@@ -53,6 +56,8 @@ pub struct Erased {
     pub returns: u64,
     /// In the records of acknowledgements.
     pub answered: u64,
+    /// Recipients for which mail was kept after a failure.
+    pub kept: u64,
 }
 
 impl Retention {
@@ -77,10 +82,16 @@ impl Retention {
         self.returns.expire()
     }
 
-    fn erase(&self, request: &Forget, answered: u64) -> io::Result<Erased> {
+    fn erase(&self, request: &Forget, answered: u64, kept: u64) -> io::Result<Erased> {
         let Forget { person, number, .. } = request;
         let ErasedRecords { records, damaged_days } = self.trace.erase(person, Some(*number))?;
-        Ok(Erased { trace: records, damaged_days, returns: self.returns.erase(person)?, answered })
+        Ok(Erased {
+            trace: records,
+            damaged_days,
+            returns: self.returns.erase(person)?,
+            answered,
+            kept,
+        })
     }
 }
 
@@ -94,8 +105,9 @@ impl QueryHandler for Retention {
         let author = question.address.to_lowercase();
         // A store that fails has logged why, and it keeps only a hash of the address.
         let answered = self.store.remove(Table::AutoReplies, &author).await.unwrap_or(false);
-        let this = self.clone();
-        let erase = move || this.erase(&question, answered.into());
+        let kept = self.queue.erase_kept(question.person.clone()).await;
+        let (this, kept) = (self.clone(), kept.map_err(|error| error.to_string())?);
+        let erase = move || this.erase(&question, answered.into(), kept);
         let erased = tokio::task::spawn_blocking(erase).await.map_err(|error| error.to_string())?;
         erased.map_err(|error| error.to_string())
     }

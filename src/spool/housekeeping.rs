@@ -143,6 +143,7 @@ pub(super) fn publish(shared: &Shared) {
     for (state, count) in states {
         METRICS.spool_messages.with_label_values(&[state]).set(gauge(count));
     }
+    METRICS.spool_kept_messages.set(gauge(stats.kept));
     METRICS.spool_bytes.set(gauge(stats.segment_bytes));
     shared.space.publish();
 }

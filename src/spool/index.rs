@@ -3,16 +3,16 @@
 //! Envelopes stay on disk. An entry with one recipient needs at most 110 bytes, including the map.
 //! Only [`super::writer`] changes the index, so it follows the order of the log.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::EntryId;
 use super::ends::Ends;
 use super::format::Location;
 use super::hold::{Hold, Small};
 use super::item::UpdateItem;
-use super::record::Part;
+use super::record::{EntryChange, Part, RemovalReason};
 use super::segments::{ENTRY_BYTES, Segments, UPDATE_BYTES};
-use super::state::{Outcome, Stats};
+use super::state::{Outcome, Stats, StatusUpdate};
 use super::totals::Totals;
 
 const SECOND_US: u64 = 1_000_000;
@@ -36,6 +36,16 @@ impl Slot {
 
     pub(super) fn attempts(self) -> u32 {
         u32::from(self.attempts)
+    }
+
+    /// The first outcome stands. The only later change is the release of kept mail.
+    fn accepts(self, update: UpdateItem) -> bool {
+        let is_release = matches!(update, UpdateItem::Final { outcome: Outcome::Suppressed, .. });
+        self.outcome.is_none() || (self.is_kept() && is_release)
+    }
+
+    pub(super) fn is_kept(self) -> bool {
+        self.outcome == Some(Outcome::Kept)
     }
 
     fn apply(&mut self, update: UpdateItem) {
@@ -130,6 +140,19 @@ impl IndexEntry {
         (self.hold(), self.pending(), self.bytes())
     }
 
+    /// Whether a recipient has no outcome yet. Other entries exist only as kept mail.
+    pub(super) fn is_open(&self) -> bool {
+        self.slots().iter().any(|slot| slot.outcome.is_none())
+    }
+
+    fn is_queued(&self) -> bool {
+        self.is_open() && !self.hold().is_copy()
+    }
+
+    fn has_kept(&self) -> bool {
+        self.slots().iter().any(|slot| slot.is_kept())
+    }
+
     pub(super) fn pending(&self) -> u64 {
         self.slots().iter().filter(|slot| slot.outcome.is_none()).count() as u64
     }
@@ -163,9 +186,11 @@ pub(super) struct Index {
     holds: HashMap<EntryId, Location>,
     pub(super) segments: Segments,
     totals: Totals,
-    /// The oldest entry that is not a copy.
+    /// The oldest entry that this host has to deliver.
     oldest: Option<EntryId>,
     pub(super) ends: Ends,
+    /// See [`super::Spool::take_kept_changes`].
+    pub(super) kept_changes: BTreeSet<EntryId>,
 }
 
 impl Index {
@@ -182,18 +207,22 @@ impl Index {
     }
 
     pub(super) fn ids(&self) -> Vec<EntryId> {
-        self.entries.keys().copied().collect()
+        self.entries.iter().filter(|(_, entry)| entry.is_open()).map(|(id, _)| *id).collect()
     }
 
     /// Entries with such a hold.
     pub(super) fn with_hold(&self, is_wanted: impl Fn(Hold) -> bool) -> Vec<(EntryId, Hold)> {
-        let wanted = self.entries.iter().filter(|(_, entry)| is_wanted(entry.hold()));
+        let wanted =
+            self.entries.iter().filter(|(_, entry)| entry.is_open() && is_wanted(entry.hold()));
         wanted.map(|(id, entry)| (*id, entry.hold())).collect()
     }
 
     /// The entries whose record is in a segment.
     pub(super) fn ids_in(&self, segment: u32) -> Vec<EntryId> {
-        let inside = self.entries.iter().filter(|(_, entry)| entry.home.segment == segment);
+        let inside = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.home.segment == segment && entry.is_open());
         inside.map(|(id, _)| *id).collect()
     }
 
@@ -204,7 +233,8 @@ impl Index {
             self.segments.replaced(old.home.segment, new);
         }
         self.totals.add(entry.sums());
-        if !entry.hold().is_copy() {
+        self.kept_changes.extend(entry.has_kept().then_some(id));
+        if entry.is_queued() {
             self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id)));
         }
         entry.large = !parts.is_empty();
@@ -224,37 +254,66 @@ impl Index {
         at: Location,
     ) -> Option<Applied> {
         let entry = self.entries.get_mut(&id)?;
-        let home = entry.home.segment;
+        let (home, sums) = (entry.home.segment, entry.sums());
+        let (was_open, had_kept) = (entry.is_open(), entry.has_kept());
         let before = match recipient(update) {
             Some(recipient) => {
-                let slot = entry.slot_mut(recipient).filter(|slot| slot.outcome.is_none())?;
+                let slot = entry.slot_mut(recipient).filter(|slot| slot.accepts(update))?;
                 slot.apply(update);
-                let has_ended = slot.outcome.is_some();
-                let before = std::mem::replace(&mut slot.update, at);
-                if !entry.hold().is_copy() {
-                    self.totals.recipients -= u64::from(has_ended);
-                }
-                before
+                std::mem::replace(&mut slot.update, at)
             }
             None => {
                 let UpdateItem::Hold(hold) = update else { return None };
-                self.totals.subtract(entry.sums());
                 entry.hold = hold.into();
-                self.totals.add(entry.sums());
-                if !hold.is_copy() {
+                if entry.is_queued() {
                     self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id)));
                 }
                 self.holds.insert(id, at).unwrap_or_default()
             }
         };
+        self.totals.subtract(sums);
+        self.totals.add(entry.sums());
         self.segments.release(before.segment, UPDATE_BYTES);
         self.segments.keep(at.segment, UPDATE_BYTES);
-        let ends = entry.pending() == 0;
+        let (is_open, has_kept) = (entry.is_open(), entry.has_kept());
+        self.kept_changes.extend((had_kept || has_kept).then_some(id));
+        if was_open && !is_open {
+            self.ends.add(id);
+            self.leave_queue(id);
+        }
+        let ends = !is_open && !has_kept;
         if ends {
             self.finish(id, at.segment);
-            self.ends.add(id);
         }
         Some(Applied { home, ends })
+    }
+
+    /// Apply a new change whose record is at `at`. `None` if it has no effect.
+    ///
+    /// Kept mail is no business of other hosts: it has no copy, and no transfer changes it. Recovery
+    /// cannot apply these rules, because compaction changes the order of holds and outcomes.
+    pub(super) fn change(
+        &mut self,
+        id: EntryId,
+        change: &EntryChange,
+        at: Location,
+    ) -> Option<Applied> {
+        match change {
+            EntryChange::Update(StatusUpdate::Hold(_))
+            | EntryChange::Removal(RemovalReason::Transferred)
+                if !self.get(id)?.is_open() =>
+            {
+                return None;
+            }
+            EntryChange::Update(update) => {
+                let applied = self.apply(id, UpdateItem::from(update), at)?;
+                if self.get(id).is_none_or(|entry| entry.is_open() || entry.hold().is_ours()) {
+                    return Some(applied);
+                }
+            }
+            EntryChange::Removal(_) => {}
+        }
+        self.finish(id, at.segment).map(|home| Applied { home, ends: true })
     }
 
     /// End an entry because of a record in segment `at`. Returns the segment of the entry.
@@ -340,7 +399,8 @@ impl Index {
     /// The statistics, except for the quarantine.
     pub(super) fn stats(&self) -> Stats {
         Stats {
-            messages: self.entries.len() as u64 - self.totals.copies,
+            messages: self.entries.len() as u64 - self.totals.copies - self.totals.kept,
+            kept: self.totals.kept,
             copies: self.totals.copies,
             recipients: self.totals.recipients,
             held: self.totals.held,
@@ -352,14 +412,19 @@ impl Index {
         }
     }
 
-    fn remove(&mut self, id: EntryId) -> Option<IndexEntry> {
-        let entry = self.entries.remove(&id)?;
-        self.totals.subtract(entry.sums());
+    fn leave_queue(&mut self, id: EntryId) {
         if self.oldest == Some(id) {
             // Entries mostly end in order, so this is close.
             let mut later = self.entries.range(id..);
-            self.oldest = later.find(|(_, entry)| !entry.hold().is_copy()).map(|(id, _)| *id);
+            self.oldest = later.find(|(_, entry)| entry.is_queued()).map(|(id, _)| *id);
         }
+    }
+
+    fn remove(&mut self, id: EntryId) -> Option<IndexEntry> {
+        let entry = self.entries.remove(&id)?;
+        self.totals.subtract(entry.sums());
+        self.kept_changes.extend(entry.has_kept().then_some(id));
+        self.leave_queue(id);
         let parts = if entry.large { self.parts.remove(&id) } else { None };
         self.release_record(&entry, &parts.unwrap_or_default());
         for slot in entry.slots() {

@@ -27,6 +27,7 @@ mod housekeeping;
 mod id;
 mod index;
 mod item;
+mod kept;
 mod message;
 mod quarantine;
 mod queue;
@@ -199,11 +200,13 @@ impl Spool {
 
     /// Read an entry; `None` if there is none with this ID. Blocks for one or two disk reads.
     pub fn load(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
-        message::load(&self.handle.shared, id)
+        let is_open =
+            |message: &Message| message.states.iter().any(|state| state.outcome.is_none());
+        Ok(self.load_any(id)?.filter(is_open))
     }
 
-    /// Record results of an entry's recipients. The entry is removed when all are final. Does not
-    /// wait: updates are synced with the next message, at the latest after a second.
+    /// Record results of an entry's recipients. The entry is removed when all are final, unless
+    /// one is kept. Does not wait: updates are synced with the next message, or after a second.
     pub fn record(&self, id: EntryId, updates: Vec<StatusUpdate>) {
         for update in updates {
             self.handle

@@ -99,6 +99,16 @@ impl TextReader {
         Ok(Self { id, body, next_part: 0, shared: Arc::clone(shared) })
     }
 
+    /// Leave out this number of pieces without reading them.
+    pub fn skip(&mut self, pieces: usize) {
+        match &mut self.body {
+            Body::Whole(text) => {
+                drop(text.split_to(pieces.saturating_mul(CHUNK_BYTES).min(text.len())))
+            }
+            Body::Parts(_) => self.next_part = self.next_part.saturating_add(pieces),
+        }
+    }
+
     /// The next piece; `None` at the end. After an error the text is incomplete, and the delivery
     /// must be aborted.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, ReadError> {

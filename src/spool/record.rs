@@ -255,6 +255,7 @@ pub(super) fn outcome_code(outcome: Outcome) -> u8 {
         Outcome::Failed => 2,
         Outcome::Suppressed => 3,
         Outcome::Removed => 4,
+        Outcome::Kept => 5,
     }
 }
 
@@ -264,6 +265,7 @@ pub(super) fn outcome_of(code: u8) -> Option<Outcome> {
         2 => Outcome::Failed,
         3 => Outcome::Suppressed,
         4 => Outcome::Removed,
+        5 => Outcome::Kept,
         _ => return None,
     })
 }

@@ -79,7 +79,7 @@ impl Recovered {
         let What::IndexEntry(found) = item.what else { return None };
         let index = self.shared.index.lock();
         let home = Location { segment, offset: item.at };
-        let entry = index.get(item.id).filter(|entry| entry.home == home)?;
+        let entry = index.get(item.id).filter(|entry| entry.home == home && entry.is_open())?;
         Some(RecoveredEntry {
             id: item.id,
             hold: entry.hold(),

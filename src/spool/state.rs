@@ -21,6 +21,9 @@ pub enum Outcome {
     Suppressed,
     /// An operator removed it.
     Removed,
+    /// Like `Suppressed`, and the message stays in the spool for this recipient until
+    /// [`super::Spool::release_kept`] changes the outcome to `Suppressed`.
+    Kept,
 }
 
 /// A change in the state of a recipient or an entry.
@@ -195,6 +198,9 @@ pub struct Stats {
     pub messages: u64,
     /// Copies of other hosts' messages.
     pub copies: u64,
+    /// Messages that have ended, and stay only for recipients with [`Outcome::Kept`]. The other
+    /// figures about messages do not include them.
+    pub kept: u64,
     /// Undelivered recipients.
     pub recipients: u64,
     /// Messages held by an operator.

@@ -7,6 +7,8 @@ use super::Hold;
 pub(super) struct Totals {
     /// The number of copies.
     pub(super) copies: u64,
+    /// The number of entries that have ended, and are kept.
+    pub(super) kept: u64,
     /// Recipients without an outcome.
     pub(super) recipients: u64,
     pub(super) bytes: u64,
@@ -20,6 +22,10 @@ impl Totals {
             self.copies += 1;
             return;
         }
+        if recipients == 0 {
+            self.kept += 1;
+            return;
+        }
         self.recipients += recipients;
         self.bytes += bytes;
         self.held += u64::from(hold.is_held());
@@ -29,6 +35,10 @@ impl Totals {
     pub(super) fn subtract(&mut self, (hold, recipients, bytes): (Hold, u64, u64)) {
         if hold.is_copy() {
             self.copies -= 1;
+            return;
+        }
+        if recipients == 0 {
+            self.kept -= 1;
             return;
         }
         self.recipients -= recipients;

@@ -36,7 +36,13 @@ impl Spool {
 
     /// Why an entry is not delivered at the moment; `None` if there is none with this ID.
     pub fn hold_of(&self, id: EntryId) -> Option<Hold> {
-        self.handle.shared.index.lock().get(id).map(IndexEntry::hold)
+        self.handle
+            .shared
+            .index
+            .lock()
+            .get(id)
+            .filter(|entry| entry.is_open())
+            .map(IndexEntry::hold)
     }
 
     /// Whether a new message is being stored and copied. Its client has no reply yet.

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use super::active::Active;
 use super::error::SpoolError;
 use super::format::{Cut, Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
-use super::index::{Index, IndexEntry};
+use super::index::{Applied, Index, IndexEntry};
 use super::item::UpdateItem;
 use super::queue::{Commit, CommitRate, CopyOf, Receipt, Request};
 use super::record::{self, EntryChange, EntryMeta, Part};
@@ -286,18 +286,8 @@ impl Writer {
             self.redo.push(Redo::New { id, change });
             return;
         };
-        let applied = match &change {
-            EntryChange::Update(update) => self
-                .shared
-                .index
-                .lock()
-                .apply(id, UpdateItem::from(update), at)
-                .map(|applied| (applied.home, applied.ends)),
-            EntryChange::Removal(_) => {
-                self.shared.index.lock().finish(id, at.segment).map(|home| (home, true))
-            }
-        };
-        if let Some((home, ends)) = applied {
+        let applied = self.shared.index.lock().change(id, &change, at);
+        if let Some(Applied { home, ends }) = applied {
             self.put_change(id, change, at, home, ends);
         }
     }

@@ -219,6 +219,7 @@ fn envelope() -> Envelope {
         authentication: None,
         generated: None,
         is_notification: false,
+        requeued_from: None,
         migration: None,
         filter_fields: String::new(),
         insertions: Vec::new(),

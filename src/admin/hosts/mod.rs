@@ -252,7 +252,8 @@ answers! {
     };
     Drain { name, deadline, .. } => Changed = {
         let moves = moves_from(admin, &name).await?;
-        leave(admin, HostCommand::Drain { name, deadline, moves }, options).await?
+        let left = queue_of_host(admin, &name).await.and_then(|queue| queue.left_behind(&name));
+        leave(admin, HostCommand::Drain { name, deadline, moves }, options).await?.warn(left)
     };
     Resume { name } => Changed = {
         require_up(admin, &name).await?;

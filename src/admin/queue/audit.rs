@@ -8,7 +8,11 @@ const IDS_MAX: usize = 10;
 /// A change as a command line; `None` if the call changes nothing.
 pub(super) fn command(call: &QueueCall, host: Option<&str>) -> Option<String> {
     let (verb, selection) = match call {
-        QueueCall::Summary(_) | QueueCall::List { .. } | QueueCall::Show { .. } => return None,
+        QueueCall::Summary(_)
+        | QueueCall::List { .. }
+        | QueueCall::Show { .. }
+        | QueueCall::Text { .. }
+        | QueueCall::Kept(_) => return None,
         QueueCall::Retry(selection) => ("retry", selection),
         QueueCall::Hold(selection) => ("hold", selection),
         QueueCall::Release(selection) => ("release", selection),

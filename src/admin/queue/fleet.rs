@@ -1,167 +1,27 @@
 //! Answers calls about the queues of all hosts.
 
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use mxfleet_cluster::Topic;
-use mxfleet_delivery::queue::{DestinationView, EntryView, QueueSummary};
-use mxfleet_delivery::worker::QueueManager;
-use mxfleet_fleet::copies::Copies;
-use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll, QueryHandler};
-use mxfleet_inbound::connection::Retry;
+use mxfleet_delivery::kept::KeptSummary;
+use mxfleet_delivery::queue::{DestinationView, EntryView, QueueSummary, TextPart};
+use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryAll};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::super::answer::{answers, to_json};
+use super::super::answer::answers;
 use super::super::protocol::{ApiError, ErrorKind, OnHost};
 use super::super::{Admin, Answer};
+use super::handler::{QueueAnswer, QueueHandler, QueueQuery};
 use super::local::LIST_MAX;
-use super::{QueueCall, QueueChanged, Scope, Selection, audit, isolated, local, queue_id};
-use crate::audit::Event;
+use super::{Conditions, QueueCall, QueueChanged, Scope, Selection, audit, kept, queue_id};
+use crate::audit::{Event, Recorder};
+use crate::trace::{self, TraceCall, TraceHandler};
 
 /// The time for a change of many messages. It goes on when nobody waits for it any more.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
-/// Destinations of one host in a summary, those with the most messages.
-const DESTINATIONS_MAX: usize = 1000;
-/// Size of a list from one host. What follows is on the next page.
-const LIST_BYTES_MAX: usize = 1 << 20;
-
-const PAUSED: &str = "it delivers nothing while delivery.paused is set";
-
-/// Answers other hosts about the queue of this one.
-pub struct QueueHandler {
-    /// The name of this host.
-    pub host: String,
-    pub queue: QueueManager,
-    /// Notifies the holders of copies of changes.
-    pub copies: Copies,
-    /// The option `delivery.paused`.
-    pub is_paused: bool,
-}
-
-impl QueueHandler {
-    /// The summary with as many destinations as fit into an answer.
-    async fn summary(&self, scope: &Scope, caveat: Option<String>) -> Answer<QueueAnswer> {
-        let mut summary = local::summary(&self.queue, scope).await?;
-        let rest = summary.destinations.split_off(summary.destinations.len().min(DESTINATIONS_MAX));
-        for row in summary.destinations.iter_mut().filter(|_| self.is_paused) {
-            row.last_reply = Some(format!("this host is paused: {PAUSED}"));
-        }
-        let omitted = match rest.iter().filter(|row| row.messages > 0).count() {
-            0 => None,
-            count => Some(format!(
-                "only its {DESTINATIONS_MAX} largest queues are listed, not {count} more; select a \
-                 domain or a customer"
-            )),
-        };
-        let caveat = caveat.into_iter().chain(omitted).reduce(|one, more| format!("{one}; {more}"));
-        Ok(QueueAnswer::Value { value: to_json(&summary)?, is_cut: false, caveat })
-    }
-
-    /// What the value of a call would conceal.
-    fn caveat(&self, call: &QueueCall) -> Option<String> {
-        let consequence = match call {
-            QueueCall::Show { .. } | QueueCall::List { .. } => return None,
-            QueueCall::Retry(_) if self.is_paused => return Some(PAUSED.to_owned()),
-            QueueCall::Retry(_) => "`queue retry` ends that wait only on that host, or with --host",
-            QueueCall::Summary(_) => "they are missing from its destinations",
-            QueueCall::Hold(_)
-            | QueueCall::Release(_)
-            | QueueCall::Delete { .. }
-            | QueueCall::Bounce { .. } => "they cannot be changed meanwhile",
-        };
-        let count = Some(self.copies.suspended().len()).filter(|count| *count > 0)?;
-        Some(format!(
-            "{count} of its messages wait for contact with the fleet, at most for \
-             spool.isolation_wait; {consequence}"
-        ))
-    }
-}
-
-/// A call from another host.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum QueueQuery {
-    /// `actor` has made it on the host `at`, or has named that host.
-    Call { call: QueueCall, actor: String, at: String },
-    /// A client has asked for the mail of a domain (RFC 1985).
-    Etrn { domain: String, client: IpAddr },
-}
-
-/// Passes ETRN on to all hosts. A host that misses it retries as usual.
-pub fn retry_for_clients(queues: QueryAll<QueueHandler>) -> Retry {
-    Arc::new(move |domain, client| {
-        let query = QueueQuery::Etrn { domain, client };
-        let mut answers = queues.ask(&query, QUERY_TIMEOUT).receiver;
-        Box::pin(async move { while answers.recv().await.is_some() {} })
-    })
-}
-
-/// The answer to another host.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum QueueAnswer {
-    /// The value that the call returns.
-    Value {
-        value: Value,
-        /// It is the beginning of a list that was too long.
-        is_cut: bool,
-        /// What else is missing from it, for people.
-        caveat: Option<String>,
-    },
-    /// The call failed.
-    Error(ApiError),
-}
-
-impl QueryHandler for QueueHandler {
-    const TOPIC: Topic = Topic::QUEUE;
-    type Query = QueueQuery;
-    type Answer = QueueAnswer;
-
-    async fn answer(&self, query: QueueQuery) -> Result<QueueAnswer, String> {
-        let (queue, copies) = (self.queue.clone(), self.copies.clone());
-        let (call, actor, is_here) = match query {
-            QueueQuery::Call { call, actor, at } => (call, actor, at == self.host),
-            QueueQuery::Etrn { domain, client } => {
-                queue.retry_for_client(&domain, &format!("ETRN from {client}"));
-                return Ok(QueueAnswer::Value { value: Value::Null, is_cut: false, caveat: None });
-            }
-        };
-        // This may cause duplicates, so a retry for the whole fleet must not do it in passing.
-        let ends_wait = is_here && matches!(call, QueueCall::Retry(_));
-        let caveat = self.caveat(&call).filter(|_| !ends_wait || self.is_paused);
-        if let QueueCall::Summary(scope) = &call {
-            return Ok(self.summary(scope, caveat).await.unwrap_or_else(QueueAnswer::Error));
-        }
-        let answer = tokio::spawn(async move {
-            if let (QueueCall::Retry(selection), true) = (&call, ends_wait) {
-                isolated::end_wait(&queue, &copies, selection).await?;
-            }
-            local::answer(call, &queue, &copies, &actor).await
-        });
-        Ok(match answer.await.map_err(|error| error.to_string())? {
-            Ok(mut value) => {
-                let is_cut = value.as_array_mut().is_some_and(cut);
-                QueueAnswer::Value { value, is_cut, caveat }
-            }
-            Err(error) => QueueAnswer::Error(error),
-        })
-    }
-}
-
-/// Keep as many rows as fit into an answer, and at least one. Returns whether they did not all fit.
-fn cut(rows: &mut Vec<Value>) -> bool {
-    let mut bytes = 0;
-    let fits = |row: &Value| {
-        bytes += row.to_string().len();
-        bytes <= LIST_BYTES_MAX
-    };
-    let end = rows.iter().map(fits).position(|fits| !fits);
-    end.inspect(|end| rows.truncate(1.max(*end))).is_some()
-}
+/// The time for a summary of kept mail, for which pages wait.
+const KEPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The combined answer of several hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -182,6 +42,8 @@ pub struct QueuesSummary {
     pub recipients: u64,
     /// Messages that an operator holds.
     pub held: u64,
+    /// Messages that failed without a bounce, and are kept. The other figures do not include them.
+    pub kept: u64,
     /// Messages that would be lost with their host, if `spool.copies` is not off.
     pub without_copy: u64,
     /// Bytes of the texts.
@@ -199,8 +61,23 @@ pub struct QueuesSummary {
 pub struct HostQueue {
     /// Messages.
     pub messages: u64,
+    /// Messages that failed without a bounce, and are kept only on this host.
+    pub kept: u64,
     /// Messages that would be lost with the host, if `spool.copies` is not off.
     pub without_copy: u64,
+}
+
+impl HostQueue {
+    /// A warning if a drain of this host leaves kept mail behind.
+    pub(crate) fn left_behind(&self, host: &str) -> Option<String> {
+        (self.kept > 0).then(|| {
+            format!(
+                "the drain leaves behind the mail that {host} has kept after failures (messages: {}); \
+                 until {host} is retired, `mxfleet queue retry --failed --host {host}` queues it again",
+                self.kept
+            )
+        })
+    }
 }
 
 answers! {
@@ -210,17 +87,31 @@ answers! {
         let of = conditions.options();
         let found = list(hosts, &QueueCall::List { conditions, after, limit }, limit).await?;
         if !found.result.is_empty() {
-            hosts.admin.record(hosts.actor, Event::Search { what: format!("queue list{of}") });
+            hosts.record(Event::Search { what: format!("queue list{of}") });
         }
         found
     };
-    Show { id } => OnHost<EntryView> = {
-        queue_id(&id)?;
-        let found = hosts.find(&QueueCall::Show { id: id.clone() }, &id).await?;
-        hosts.admin.record(hosts.actor, Event::Search { what: format!("queue show {id}") });
+    Kept(conditions) => FromHosts<KeptSummary> = {
+        let what = format!("queue list{}", conditions.options());
+        let found = hosts.kept(conditions).await?;
+        if found.result.messages > 0 {
+            hosts.record(Event::Search { what });
+        }
         found
     };
-    Retry(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Retry(which)).await?;
+    Text { id, position } => OnHost<TextPart> = {
+        queue_id(&id)?;
+        let found = hosts.find(&QueueCall::Text { id: id.clone(), position }, &id).await?;
+        hosts.record(Event::Search { what: format!("queue show {id} --text") });
+        found
+    };
+    Show { id, text } => OnHost<EntryView> = {
+        queue_id(&id)?;
+        let found = hosts.find(&QueueCall::Show { id: id.clone(), text }, &id).await?;
+        hosts.record(Event::Search { what: format!("queue show {id}") });
+        found
+    };
+    Retry(which) => FromHosts<QueueChanged> = hosts.retry(which).await?;
     Hold(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Hold(which)).await?;
     Release(which) => FromHosts<QueueChanged> = change(hosts, QueueCall::Release(which)).await?;
     Delete { selection, yes } => FromHosts<QueueChanged> =
@@ -231,46 +122,83 @@ answers! {
 
 async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<QueueChanged>> {
     let selection = call.selection().map(|selection| selection.clone()).unwrap_or_default();
-    selection.messages()?;
+    match call {
+        QueueCall::Retry(_) | QueueCall::Delete { .. } if selection.conditions.failed => {
+            drop(selection.kept_filter()?)
+        }
+        _ => drop(selection.messages()?),
+    }
     let command = audit::command(&call, hosts.host);
     let changes = match selection.ids.is_empty() {
         true => change_many(hosts, &call).await?,
         false => change_each(hosts, call, &selection.ids).await?,
     };
     if let Some(command) = command.filter(|_| changes.result.changed > 0) {
-        hosts.admin.record(hosts.actor, Event::Change { what: command });
+        hosts.record(Event::Change { what: command });
     }
     Ok(changes)
 }
 
 /// The mail in the queue of a host; `None` if it does not answer.
 pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue> {
-    let hosts = Hosts { admin, host: Some(host), actor: "" };
-    let QueuesSummary { messages, without_copy, .. } =
+    let hosts = Hosts::of(admin, Some(host), "");
+    let QueuesSummary { messages, kept, without_copy, .. } =
         summary(&hosts, Scope::default()).await.ok()?.result;
-    Some(HostQueue { messages, without_copy })
+    Some(HostQueue { messages, kept, without_copy })
 }
 
 /// The hosts that are asked.
-pub(crate) struct Hosts<'a> {
-    pub admin: &'a Admin,
+pub struct Hosts<'a> {
+    /// Asks them about their queues.
+    pub queues: &'a QueryAll<QueueHandler>,
+    /// Explains what became of a message that none of them has.
+    pub traces: &'a QueryAll<TraceHandler>,
+    /// Records searches and changes.
+    pub audit: &'a Recorder,
     /// Only this one.
     pub host: Option<&'a str>,
+    /// Who asks.
     pub actor: &'a str,
 }
 
-impl Hosts<'_> {
+impl<'a> Hosts<'a> {
+    pub(crate) fn of(admin: &'a Admin, host: Option<&'a str>, actor: &'a str) -> Self {
+        Self { queues: &admin.queues, traces: &admin.trace, audit: &admin.audit, host, actor }
+    }
+
+    /// The kept mail that matches, at a glance. The caller records the search in the audit log.
+    ///
+    /// # Errors
+    /// If the conditions are not valid.
+    pub async fn kept(&self, conditions: Conditions) -> Answer<FromHosts<KeptSummary>> {
+        let (answers, problems) = self.values(&QueueCall::Kept(conditions), KEPT_TIMEOUT).await?;
+        let mut result = KeptSummary::default();
+        answers.into_iter().for_each(|(_, one, _)| result.add(one));
+        Ok(FromHosts { result, problems })
+    }
+
+    /// Attempt the delivery of queued or kept mail now.
+    ///
+    /// # Errors
+    /// If the selection is not valid, or names one message that cannot be changed.
+    pub async fn retry(&self, selection: Selection) -> Answer<FromHosts<QueueChanged>> {
+        change(self, QueueCall::Retry(selection)).await
+    }
+
+    fn record(&self, event: Event) {
+        self.audit.record(self.actor, event);
+    }
+
     async fn ask(
         &self,
         call: &QueueCall,
         timeout: Duration,
     ) -> Result<Vec<NodeAnswer<QueueAnswer>>, ApiError> {
-        let at = self.host.unwrap_or(&self.admin.node).to_owned();
+        let at = self.host.unwrap_or(&self.queues.local().host).to_owned();
         let query = QueueQuery::Call { call: call.clone(), actor: self.actor.to_owned(), at };
         let mut replies = match self.host {
-            None => self.admin.queues.ask(&query, timeout),
+            None => self.queues.ask(&query, timeout),
             Some(host) => self
-                .admin
                 .queues
                 .ask_host(host, &query, timeout)
                 .ok_or_else(|| ApiError::no_such("host", host, "host list"))?,
@@ -345,19 +273,38 @@ impl Hosts<'_> {
             let missing = format!("message {id} was not found, but {problems}; try again later");
             return Err(failed.unwrap_or_else(|| ApiError::unavailable(missing)));
         }
-        let place = self.host.unwrap_or("any host");
-        Err(failed.unwrap_or_else(|| {
-            ApiError::not_found(format!(
-                "message {id} is not in the queue of {place}; `mxfleet trace {id}` shows what \
-                 happened to it"
-            ))
-        }))
+        match failed {
+            Some(error) => Err(error),
+            None => Err(self.not_found(call, id).await),
+        }
+    }
+
+    /// The error for a message that no host has found.
+    async fn not_found(&self, call: &QueueCall, id: &str) -> ApiError {
+        let conditions = call.clone().selection().map(|selection| selection.conditions.clone());
+        let history = TraceCall { id: Some(id.to_owned()), ..TraceCall::default() };
+        // A change of queued mail has not searched the kept mail.
+        if self.host.is_none()
+            && conditions.as_ref().is_none_or(|conditions| conditions.failed)
+            && let Ok(trace) =
+                trace::search(self.traces, &history, conditions.and_then(|it| it.owner)).await
+            && let Some(why) = kept::why_gone(&trace, &self.queues.local().queue.state())
+        {
+            return ApiError::not_found(format!("message {id} is no longer kept: {why}"));
+        }
+        let place = if call.is_about_kept() { "among the kept mail" } else { "in the queue" };
+        let host = self.host.unwrap_or("any host");
+        ApiError::not_found(format!(
+            "message {id} is not {place} of {host}; `mxfleet trace {id}` shows what happened to it"
+        ))
     }
 }
 
 async fn summary(hosts: &Hosts<'_>, scope: Scope) -> Answer<FromHosts<QueuesSummary>> {
-    if let Some(id) =
-        scope.customer.as_ref().filter(|id| hosts.admin.view().customers().get(id).is_none())
+    if let Some(id) = scope
+        .customer
+        .as_ref()
+        .filter(|id| hosts.queues.local().queue.state().customers().get(id).is_none())
     {
         return Err(ApiError::no_such("customer", id, "customer list"));
     }
@@ -368,6 +315,7 @@ async fn summary(hosts: &Hosts<'_>, scope: Scope) -> Answer<FromHosts<QueuesSumm
         all.messages += one.messages;
         all.recipients += one.recipients;
         all.held += one.held;
+        all.kept += one.kept;
         all.without_copy += one.without_copy;
         all.bytes += one.bytes;
         all.oldest_seconds = all.oldest_seconds.max(one.oldest_seconds);
@@ -426,7 +374,7 @@ async fn change_each(
     let (mut counts, mut problems) = (QueueChanged::default(), Vec::new());
     for id in ids {
         if let Some(selection) = call.selection() {
-            *selection = Selection { ids: vec![id.clone()], ..Selection::default() };
+            selection.ids = vec![id.clone()];
         }
         match hosts.find::<QueueChanged>(&call, id).await {
             Ok(changed) => counts.add(changed.row),

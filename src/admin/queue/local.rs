@@ -1,8 +1,9 @@
 //! Answers calls about the queue of this node.
 
 use mxfleet_base::smtp::Destination;
+use mxfleet_delivery::kept::KeptSummary;
 use mxfleet_delivery::matcher::Matcher;
-use mxfleet_delivery::queue::{EntryView, QueueSummary};
+use mxfleet_delivery::queue::{EntryView, QueueSummary, TextPart};
 use mxfleet_delivery::worker::{OperateError, QueueManager};
 use mxfleet_fleet::copies::Copies;
 use mxfleet_spool::EntryId;
@@ -10,7 +11,9 @@ use mxfleet_spool::EntryId;
 use super::super::Answer;
 use super::super::answer::answers;
 use super::super::protocol::{ApiError, ErrorKind};
-use super::{Messages, QueueCall, QueueChanged, Scope, Selection, destination, isolated, queue_id};
+use super::{
+    Messages, QueueCall, QueueChanged, Scope, Selection, destination, isolated, kept, queue_id,
+};
 
 /// The most messages in one answer.
 pub(super) const LIST_MAX: usize = 10_000;
@@ -31,6 +34,14 @@ enum Operation {
 answers! {
     QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
     Summary(scope) => QueueSummary = summary(queue, &scope).await?;
+    Kept(conditions) => KeptSummary = queue.kept_summary(&conditions.kept_filter()?).await?;
+    List { conditions, after, limit } if conditions.failed => Vec<EntryView> =
+        kept::list(queue, &conditions, after.as_deref(), limit.min(LIST_MAX)).await?;
+    Retry(selection) if selection.conditions.failed => QueueChanged =
+        kept::requeue(queue, copies, &selection, actor).await?;
+    Delete { selection, .. } if selection.conditions.failed => QueueChanged =
+        kept::delete(queue, copies, &selection, actor).await?;
+    Text { id, position } => TextPart = queue.text(queue_id(&id)?, position).await?;
     List { conditions, after, limit } => Vec<EntryView> = {
         let matcher = conditions.parse()?;
         let after = after.as_deref().map(queue_id).transpose()?;
@@ -42,7 +53,7 @@ answers! {
         entries.truncate(limit);
         entries
     };
-    Show { id } => EntryView = {
+    Show { id, .. } => EntryView = {
         let entry = queue.show(queue_id(&id)?).await?;
         if copies.suspended().contains(&entry.id) { isolated::with_reason(entry) } else { entry }
     };
@@ -166,7 +177,10 @@ impl From<OperateError> for ApiError {
         let kind = match error {
             OperateError::NotFound(_) => ErrorKind::NotFound,
             OperateError::Running(_) | OperateError::InTransfer(_) => ErrorKind::Conflict,
-            OperateError::Unreadable(_) | OperateError::NotReported(..) => ErrorKind::Unavailable,
+            OperateError::Unreadable(_)
+            | OperateError::NotReported(..)
+            | OperateError::NotStored(_)
+            | OperateError::Stopping => ErrorKind::Unavailable,
         };
         Self::new(error.to_string(), kind)
     }

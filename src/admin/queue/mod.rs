@@ -5,14 +5,18 @@
 
 mod audit;
 pub(super) mod fleet;
+mod handler;
 mod isolated;
+mod kept;
 pub(super) mod local;
 
 use std::net::IpAddr;
 
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Arg, ArgGroup, Args, Subcommand};
 use ipnet::IpNet;
 use mxfleet_base::smtp::Destination;
+use mxfleet_cluster::{OwnerId, UnixTime};
+use mxfleet_delivery::kept::KeptFilter;
 use mxfleet_delivery::matcher::{AddressPattern, Matcher};
 use mxfleet_spool::EntryId;
 use schemars::JsonSchema;
@@ -20,14 +24,17 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::domain_name;
 use super::protocol::ApiError;
+use super::time;
 
 pub(super) use fleet::queue_of_host;
-pub use fleet::{
-    FromHosts, HostQueue, QueueAnswer, QueueHandler, QueueQuery, QueuesSummary, retry_for_clients,
-};
+pub use fleet::{FromHosts, HostQueue, Hosts, QueuesSummary};
+pub use handler::{QueueAnswer, QueueHandler, QueueQuery, retry_for_clients};
 
 /// Messages in a list, if the call has no limit.
 const LIMIT: usize = 100;
+
+/// The options that select messages without naming them.
+const CONDITIONS: [&str; 5] = ["domain", "from", "to", "client", "since"];
 
 fn limit() -> usize {
     LIMIT
@@ -69,12 +76,34 @@ pub enum QueueCall {
     Show {
         /// Queue ID
         id: String,
+        /// Print the message itself instead, like postcat. The audit log records that
+        #[arg(long)]
+        #[serde(skip)]
+        text: bool,
     },
+    /// Read a part of the text of a queued or kept message
+    #[command(skip)]
+    Text {
+        /// Queue ID
+        id: String,
+        /// 0, or `next` of the last part
+        position: usize,
+    },
+    /// Count the mail that is kept after a failure, and show the first recipients
+    #[command(skip)]
+    Kept(Conditions),
     /// Attempt delivery now
+    #[command(
+        after_help = "With --failed, each message is queued again under a new ID. If it fails \
+        again, it is kept again, and its sender is not notified.\n\n\
+        Example: mxfleet queue retry --failed --domain acme.test --since 3h"
+    )]
     Retry(Selection),
     /// Stop delivery of messages, to all their recipients, until you release them
+    #[command(mut_args(only_queued))]
     Hold(Selection),
     /// Resume delivery of held messages
+    #[command(mut_args(only_queued))]
     Release(Selection),
     /// Delete messages without notifying anyone
     Delete {
@@ -92,6 +121,7 @@ pub enum QueueCall {
         after_help = "As with every bounce, a sender is notified only if it passes SPF or DKIM. \
         Held messages stay in the queue, unless you name their IDs."
     )]
+    #[command(mut_args(only_queued))]
     Bounce {
         /// The messages
         #[command(flatten)]
@@ -102,6 +132,12 @@ pub enum QueueCall {
         #[serde(skip)]
         yes: bool,
     },
+}
+
+/// Hides the options for kept mail in the help of a command that refuses them.
+fn only_queued(arg: Arg) -> Arg {
+    let is_for_kept = ["failed", "since"].contains(&arg.get_id().as_str());
+    arg.hide(is_for_kept)
 }
 
 /// The destinations in a summary. Its totals are always those of the whole queue.
@@ -116,10 +152,19 @@ pub struct Scope {
 }
 
 impl QueueCall {
+    /// Whether it selects kept mail instead of queued mail.
+    fn is_about_kept(&self) -> bool {
+        self.clone().selection().is_some_and(|selection| selection.conditions.failed)
+    }
+
     /// The messages that it changes.
     fn selection(&mut self) -> Option<&mut Selection> {
         match self {
-            Self::Summary(_) | Self::List { .. } | Self::Show { .. } => None,
+            Self::Summary(_)
+            | Self::List { .. }
+            | Self::Show { .. }
+            | Self::Text { .. }
+            | Self::Kept(_) => None,
             Self::Retry(selection)
             | Self::Hold(selection)
             | Self::Release(selection)
@@ -145,6 +190,18 @@ pub struct Conditions {
     /// Only messages that were received from this IP address or network
     #[arg(long, value_name = "NETWORK")]
     pub client: Option<String>,
+    /// Instead of queued mail: mail that failed without a bounce, and is kept for queue.keep_failed
+    #[arg(long)]
+    #[serde(default)]
+    pub failed: bool,
+    /// With --failed: only mail that failed at or after this time: `today`, `yesterday`, `2h` (2
+    /// hours ago), a date, or a date and time
+    #[arg(long, value_name = "TIME", requires = "failed", value_parser = time::parse_past)]
+    #[serde(rename = "since_ms")]
+    pub since: Option<UnixTime>,
+    /// With `failed`: only mail that was accepted for this owner
+    #[arg(skip)]
+    pub owner: Option<OwnerId>,
 }
 
 impl Conditions {
@@ -153,16 +210,43 @@ impl Conditions {
         Self { domain: Some(domain), ..Self::default() }
     }
 
-    /// As options of a command line, each with a space before it.
-    pub fn options(&self) -> String {
-        let Self { domain, from, to, client } = self;
-        let all = [("domain", domain), ("from", from), ("to", to), ("client", client)];
-        let option =
-            |(name, value): (&str, &Option<String>)| Some(format!(" --{name} {}", value.as_ref()?));
-        all.into_iter().filter_map(option).collect()
+    /// All kept mail.
+    pub fn kept() -> Self {
+        Self { failed: true, ..Self::default() }
     }
 
+    /// As options of a command line, each with a space before it.
+    pub fn options(&self) -> String {
+        let Self { domain, from, to, client, failed, since, owner: _ } = self;
+        let since = &since.map(time::render);
+        let all =
+            [("domain", domain), ("from", from), ("to", to), ("client", client), ("since", since)];
+        let option =
+            |(name, value): (&str, &Option<String>)| Some(format!(" --{name} {}", value.as_ref()?));
+        let failed = failed.then(|| " --failed".to_owned());
+        failed.into_iter().chain(all.into_iter().filter_map(option)).collect()
+    }
+
+    /// The conditions for queued mail.
     fn parse(&self) -> Result<Matcher, ApiError> {
+        if self.failed || self.since.is_some() || self.owner.is_some() {
+            return Err(ApiError::invalid(
+                "only `list`, `retry` and `delete` select kept mail, and they need --failed for that",
+            ));
+        }
+        self.matcher()
+    }
+
+    fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
+        Ok(KeptFilter {
+            ids: Vec::new(),
+            matcher: self.matcher()?,
+            owner: self.owner,
+            since: self.since,
+        })
+    }
+
+    fn matcher(&self) -> Result<Matcher, ApiError> {
         let invalid =
             |text: &str, what| ApiError::invalid(format!("{} is not {what}", text.escape_debug()));
         let address = |text| {
@@ -184,10 +268,10 @@ impl Conditions {
 /// Messages: by their IDs, by conditions, or all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[command(group = ArgGroup::new("messages").required(true).multiple(true)
-    .args(["ids", "domain", "from", "to", "client", "all"]))]
+    .args(["ids", "domain", "from", "to", "client", "failed", "all"]))]
 pub struct Selection {
     /// Queue IDs
-    #[arg(value_name = "ID", conflicts_with_all = ["Conditions", "all"])]
+    #[arg(value_name = "ID", conflicts_with = "all", conflicts_with_all = CONDITIONS)]
     #[serde(rename = "id", default, deserialize_with = "one_or_several")]
     #[schemars(extend("type" = ["array", "string", "null"]))]
     pub ids: Vec<String>,
@@ -196,7 +280,7 @@ pub struct Selection {
     #[serde(flatten)]
     pub conditions: Conditions,
     /// All messages
-    #[arg(long, conflicts_with = "Conditions")]
+    #[arg(long, conflicts_with_all = CONDITIONS)]
     #[serde(default, deserialize_with = "is_set")]
     pub all: bool,
 }
@@ -226,7 +310,8 @@ fn is_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> 
 pub struct QueueChanged {
     /// Messages that changed.
     pub changed: u64,
-    /// Messages that already were in the requested state, or are kept because they are held.
+    /// Messages that already were in the requested state, or are held. For kept mail: those
+    /// whose domain has left their customer.
     pub unchanged: u64,
     /// Messages that cannot be changed during a delivery attempt or transfer.
     pub busy: u64,
@@ -258,11 +343,15 @@ enum Messages {
 }
 
 impl Selection {
+    fn kept_filter(&self) -> Result<KeptFilter, ApiError> {
+        let ids = self.ids.iter().map(|id| queue_id(id)).collect::<Result<_, _>>()?;
+        Ok(KeptFilter { ids, ..self.conditions.kept_filter()? })
+    }
+
     fn messages(&self) -> Result<Messages, ApiError> {
+        let matcher = self.conditions.parse()?;
         match (self.ids.as_slice(), self.conditions != Conditions::default(), self.all) {
-            ([], true, false) | ([], false, true) => {
-                self.conditions.parse().map(Messages::Matching)
-            }
+            ([], true, false) | ([], false, true) => Ok(Messages::Matching(matcher)),
             ([_, ..], false, false) => {
                 let ids = self.ids.iter().map(|id| queue_id(id));
                 Ok(Messages::Ids(ids.collect::<Result<_, _>>()?))

@@ -181,7 +181,7 @@ fn attempted(host: &str, attempt: &PastAttempt) -> Event {
         Outcome::Failed => {
             format!("delivery failed{at}, and the sender was not notified: {reply}")
         }
-        Outcome::Removed => format!("it was {reply}."),
+        Outcome::Removed | Outcome::Requeued => format!("it was {reply}."),
         Outcome::Rejected | Outcome::Unknown => format!("it was rejected: {reply}"),
     };
     let times = Times { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };

@@ -60,6 +60,9 @@ limits! {
     /// Percentage of the disk space not used by others that the queued mail of one customer may
     /// use. Beyond it its recipients are answered 452, so that one failing server cannot block all.
     spool_share_percent: u64 = 20, 0..=100;
+    /// Mail that failed without a bounce, and is kept for `queue.keep_failed`. It never gets more
+    /// than a quarter of the free disk space. A busy host rewrites all of it about once an hour.
+    kept_bytes_max: u64 = 512 * MIB, 0..;
     /// Size of the trace, which also uses at most a tenth of the disk. The oldest days are deleted
     /// before `trace.retention` if it is larger.
     trace_bytes_max: u64 = 20 * GIB, MIB..;

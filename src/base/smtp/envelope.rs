@@ -44,6 +44,10 @@ pub struct Envelope {
     /// Set on notifications to customers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_notification: bool,
+    /// Set on kept mail that was queued again: the queue ID under which it failed, and the indexes
+    /// that its recipients had there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requeued_from: Option<Box<(String, Vec<u32>)>>,
     /// Set on notifications about a migration, whose results the fleet records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<Box<mxfleet_cluster::MigrationMail>>,
@@ -111,6 +115,7 @@ impl Envelope {
             authentication: None,
             generated: None,
             is_notification: false,
+            requeued_from: None,
             migration: None,
             filter_fields: String::new(),
             insertions: Vec::new(),
@@ -145,6 +150,7 @@ impl Envelope {
             authentication: None,
             generated: None,
             is_notification: false,
+            requeued_from: None,
             migration: None,
             filter_fields: String::new(),
             insertions: Vec::new(),

@@ -64,6 +64,10 @@ pub enum Status {
     Failed,
     /// An operator removed it.
     Removed,
+    /// It was kept after `Failed`, and is queued again under another ID.
+    Requeued,
+    /// It was kept after `Failed`, and an operator deleted it.
+    Discarded,
 }
 
 impl Status {
@@ -74,6 +78,8 @@ impl Status {
             // Tools count both as failures. The reply of the second ends with the reason.
             Self::Bounced | Self::Failed => "bounced",
             Self::Removed => "removed",
+            Self::Requeued => "requeued",
+            Self::Discarded => "discarded",
         }
     }
 }
@@ -262,7 +268,7 @@ impl DeliveryLog {
         self
     }
 
-    /// Log that a message was accepted.
+    /// Log that a message was accepted, and for one that is queued again, under which ID it failed.
     pub fn accepted(&self, acceptance: &Acceptance<'_>) {
         for observer in &self.observers {
             observer.accepted(acceptance);
@@ -272,6 +278,24 @@ impl DeliveryLog {
             Some(postfix) => postfix.accepted(acceptance, time),
             None => json::accepted(acceptance, time),
         });
+        let Some((original, recipients)) = acceptance.envelope.requeued_from.as_deref() else {
+            return;
+        };
+        for (recipient, _) in (0..).zip(recipients) {
+            self.attempt(&Attempt {
+                id: acceptance.id,
+                envelope: acceptance.envelope,
+                recipient,
+                relay: None,
+                delays: Delays::default(),
+                dsn: Enhanced(4, 0, 0),
+                status: Status::Deferred,
+                reply: &format!("queued again after it had failed as message {original}"),
+                failure: None,
+                is_unknown_user: false,
+                duplicate: None,
+            });
+        }
     }
 
     /// Report a message that came from another host. Its acceptance is in the log of that host.

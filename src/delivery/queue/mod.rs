@@ -2,9 +2,11 @@
 //! servers.
 
 mod findings;
+mod text;
 mod view;
 
 pub use findings::{Silence, add_problems};
+pub use text::TextPart;
 pub use view::{
     DestinationState, DestinationView, EntryView, QueueGauges, QueueSummary, RecipientStatus,
     RecipientView,

@@ -29,6 +29,8 @@ pub struct QueueSummary {
     pub recipients: u64,
     /// Messages that an operator set aside.
     pub held: u64,
+    /// Messages that failed without a bounce, and are kept. The other figures do not include them.
+    pub kept: u64,
     /// Messages that would be lost with this host, if `spool.copies` is not off.
     pub without_copy: u64,
     /// Bytes of the texts.
@@ -193,6 +195,8 @@ pub enum RecipientStatus {
     Delivered,
     Failed,
     Suppressed,
+    /// It failed without a bounce, and the message can be delivered again.
+    Kept,
     Removed,
 }
 
@@ -207,6 +211,7 @@ impl RecipientView {
             RecipientStatus::Delivered => "delivered",
             RecipientStatus::Failed => "bounced",
             RecipientStatus::Suppressed => "failed",
+            RecipientStatus::Kept => "kept",
             RecipientStatus::Removed => "removed",
         }
     }
@@ -249,6 +254,7 @@ impl QueueManager {
             messages: stats.messages,
             recipients: stats.recipients,
             held: stats.held,
+            kept: stats.kept,
             without_copy: u64::try_from(METRICS.messages_without_copy.get()).unwrap_or(0),
             bytes: stats.bytes,
             oldest_seconds: stats.oldest.map(|oldest| timeline.age(oldest).as_secs()),
@@ -373,10 +379,9 @@ impl QueueManager {
         }
     }
 
-    /// One message with its envelope, its recipients and their last replies.
+    /// A queued or kept message with its envelope, its recipients and their last replies.
     pub async fn show(&self, id: EntryId) -> Result<EntryView, OperateError> {
-        let message = self.read(id).await?.filter(|message| !message.hold.is_copy());
-        Ok(entry(self, &message.ok_or(OperateError::NotFound(id))?))
+        Ok(entry(self, &self.read_any(id).await?))
     }
 }
 
@@ -413,6 +418,7 @@ fn recipient(queue: &QueueManager, message: &Message, index: usize) -> Option<Re
         (Some(Outcome::Delivered), _) => RecipientStatus::Delivered,
         (Some(Outcome::Failed), _) => RecipientStatus::Failed,
         (Some(Outcome::Suppressed), _) => RecipientStatus::Suppressed,
+        (Some(Outcome::Kept), _) => RecipientStatus::Kept,
         (Some(Outcome::Removed), _) => RecipientStatus::Removed,
         (None, Some(JobState::Waiting(_))) => RecipientStatus::Waiting,
         (None, Some(JobState::Held)) => RecipientStatus::Held,

@@ -44,6 +44,7 @@ impl Expiry {
         let mut ticks = clock::ticks(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.search(&stop).await;
+            self.0.sweep_kept().await;
         }
     }
 

@@ -17,10 +17,12 @@ mod delays;
 mod delivery;
 mod expiry;
 mod interface;
+mod kept;
 mod maintenance;
 mod operate;
 mod poison;
 mod recover;
+mod requeue;
 mod results;
 mod servers;
 mod state;
@@ -118,6 +120,7 @@ pub struct QueueManager {
 struct Engine {
     parts: Parts,
     state: Mutex<QueueState>,
+    kept: kept::Kept,
     /// Wakes the main loop when something is due earlier than planned.
     alarm: Notify,
     /// No new attempts.
@@ -151,6 +154,7 @@ impl QueueManager {
         let engine = Engine {
             parts,
             state: Mutex::new(QueueState::new(schedule)),
+            kept: kept::Kept::default(),
             alarm: Notify::new(),
             stopping: CancellationToken::new(),
             aborting: CancellationToken::new(),
@@ -216,6 +220,7 @@ impl QueueManager {
         let mut ticks = clock::ticks(REREAD_PAUSE);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.engine.update(|state, now| state.drop_stale(now));
+            self.engine.sweep_kept().await;
             self.save_clock().await;
         }
         self.engine.stop().await;

@@ -6,7 +6,9 @@ use std::time::Instant;
 use mxfleet_base::smtp::{Destination, Enhanced, Failure};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::Status;
-use mxfleet_spool::{EntryId, Hold, Message, Outcome, ReadError, RecoveredEntry, StatusUpdate};
+use mxfleet_spool::{
+    EntryId, Hold, Message, Outcome, ReadError, RecoveredEntry, SpoolError, StatusUpdate,
+};
 
 use super::state::QueueState;
 use super::{Engine, QueueManager};
@@ -15,7 +17,7 @@ use crate::matcher::Matcher;
 use crate::schedule::{JobState, Removal};
 use crate::verdict::{Reason, Verdict};
 
-const REMOVED: &str = "removed by an operator";
+pub(super) const REMOVED: &str = "removed by an operator";
 const RETURNED: &str = "canceled by an operator";
 
 /// Why an action on a message failed.
@@ -41,6 +43,12 @@ pub enum OperateError {
     /// The bounce could not be stored.
     #[error("message {0} is unchanged: {1}")]
     NotReported(EntryId, String),
+    /// The change could not be stored.
+    #[error(transparent)]
+    NotStored(#[from] SpoolError),
+    /// The node is stopping.
+    #[error("the node is stopping; try again later")]
+    Stopping,
 }
 
 impl QueueManager {
@@ -251,7 +259,7 @@ impl Engine {
 
     /// Record the outcomes of some recipients, and schedule the `others` again.
     fn remove(self: &Arc<Self>, message: &Message, updates: Vec<StatusUpdate>, others: &[u32]) {
-        self.parts.spool.record(message.id, updates);
+        self.store_results(message.id, &message.envelope, updates);
         if !others.is_empty() {
             return self.schedule(&only(message.pending(), others));
         }

@@ -84,14 +84,15 @@ impl QueueManager {
             };
             let status = match outcome {
                 Outcome::Delivered => Status::Sent,
-                Outcome::Failed | Outcome::Suppressed | Outcome::Removed => Status::Bounced,
+                Outcome::Failed | Outcome::Removed => Status::Bounced,
+                Outcome::Suppressed | Outcome::Kept => Status::Failed,
             };
             engine.log_status(&message, *recipient, (status, *dsn), reply, None);
             if let Some(state) = message.states.get_mut(*recipient as usize) {
                 state.outcome = Some(*outcome);
             }
         }
-        engine.parts.spool.record(id, updates);
+        engine.store_results(id, &message.envelope, updates);
         let destinations = message.envelope.by_destination(|_| true);
         let remaining = message.pending();
         let was_scheduled = engine.update(|state, now| {

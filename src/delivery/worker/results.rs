@@ -288,7 +288,7 @@ impl Engine {
             })
             .collect();
         if !updates.is_empty() {
-            self.parts.spool.record(attempt.id, updates);
+            self.store_results(attempt.id, &attempt.message.envelope, updates);
         }
     }
 

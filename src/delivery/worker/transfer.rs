@@ -154,7 +154,7 @@ fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierR
         None => Status::Deferred,
         Some(Outcome::Delivered) => Status::Sent,
         Some(Outcome::Failed) => Status::Bounced,
-        Some(Outcome::Suppressed) => Status::Failed,
+        Some(Outcome::Suppressed | Outcome::Kept) => Status::Failed,
         Some(Outcome::Removed) => Status::Removed,
     };
     let (at_us, dsn, reply) = (state.at_us?, state.dsn?, state.last_reply.as_deref()?);

@@ -159,6 +159,7 @@ impl Incoming {
             authentication,
             generated: None,
             is_notification: false,
+            requeued_from: None,
             migration: None,
             filter_fields: String::new(),
             insertions: Vec::new(),

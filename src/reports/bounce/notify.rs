@@ -242,6 +242,9 @@ impl Notifier {
         let non_customers = view.settings().get(settings::bounce::NON_CUSTOMER);
         match message.envelope.recipients.get(recipient as usize) {
             None => Rule::Suppress(NoBounce::NotRequested),
+            Some(_) if message.envelope.requeued_from.is_some() => {
+                Rule::Suppress(NoBounce::Requeued)
+            }
             Some(recipient) => policy::rule(BounceInput {
                 cause,
                 sender,

@@ -86,6 +86,8 @@ pub enum NoBounce {
     BudgetExceeded,
     /// It could not be stored, and the message was already delivered.
     NotStored,
+    /// The message has failed without a bounce before, and was queued again.
+    Requeued,
 }
 
 impl NoBounce {
@@ -99,6 +101,7 @@ impl NoBounce {
             Self::NotAuthentic => "not_authentic",
             Self::BudgetExceeded => "budget_spent",
             Self::NotStored => "not_stored",
+            Self::Requeued => "requeued",
         }
     }
 
@@ -117,6 +120,7 @@ impl NoBounce {
             Self::NotAuthentic => "the sender passes neither SPF nor DKIM",
             Self::BudgetExceeded => "the sender's domain has used up its budget of bounces",
             Self::NotStored => "it could not be stored",
+            Self::Requeued => "the message had failed without one before",
         }
     }
 }

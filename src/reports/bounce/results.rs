@@ -58,13 +58,16 @@ impl ResultReporter {
     }
 
     /// The event for a recipient that does not exist. A message counts once for each mailbox, even
-    /// if it names the mailbox in several spellings.
+    /// if it names the mailbox in several spellings, or is queued again.
     fn rejection(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
         let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
         let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
             return None;
         };
-        if attempt.domain.is_none() || envelope.first_spelling(recipient) != recipient {
+        if attempt.domain.is_none()
+            || envelope.requeued_from.is_some()
+            || envelope.first_spelling(recipient) != recipient
+        {
             return None;
         }
         let to = envelope.recipients.get(recipient as usize)?;

@@ -107,7 +107,8 @@ impl Observer for Tally {
 
     fn attempted(&self, attempt: &Attempt<'_>) {
         let measure = match attempt.status {
-            Status::Deferred => return,
+            // Kept mail was counted when it failed.
+            Status::Deferred | Status::Requeued | Status::Discarded => return,
             Status::Sent => Measure::Delivered,
             Status::Bounced | Status::Failed => Measure::Failed,
             Status::Removed => Measure::Removed,

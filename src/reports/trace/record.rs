@@ -34,6 +34,8 @@ pub enum Outcome {
     Removed,
     /// Rejected during the SMTP session, so never accepted
     Rejected,
+    /// Failed without a bounce, and was queued again under another ID
+    Requeued,
     /// Finished, but the result was not recorded: the host crashed, or its trace was full
     #[value(skip)]
     Unknown,
@@ -41,7 +43,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// All outcomes that are stored, by their positions.
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Queued,
         Self::Deferred,
         Self::Delivered,
@@ -49,6 +51,7 @@ impl Outcome {
         Self::Failed,
         Self::Removed,
         Self::Rejected,
+        Self::Requeued,
     ];
 
     pub(super) fn code(self) -> i64 {
@@ -69,6 +72,7 @@ impl Outcome {
             Self::Failed => "failed",
             Self::Removed => "removed",
             Self::Rejected => "rejected",
+            Self::Requeued => "requeued",
             Self::Unknown => "unknown",
         }
     }
@@ -86,7 +90,8 @@ impl From<Status> for Outcome {
             Status::Deferred => Self::Deferred,
             Status::Bounced => Self::Bounced,
             Status::Failed => Self::Failed,
-            Status::Removed => Self::Removed,
+            Status::Removed | Status::Discarded => Self::Removed,
+            Status::Requeued => Self::Requeued,
         }
     }
 }

@@ -95,6 +95,7 @@ fn envelope(number: u64) -> Envelope {
         authentication: None,
         generated: None,
         is_notification: false,
+        requeued_from: None,
         migration: None,
         filter_fields: String::new(),
         insertions: Vec::new(),

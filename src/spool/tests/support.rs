@@ -54,6 +54,7 @@ pub(super) fn envelope(recipients: &[&str]) -> Envelope {
         authentication: None,
         generated: None,
         is_notification: false,
+        requeued_from: None,
         migration: None,
         filter_fields: String::new(),
         insertions: Vec::new(),

@@ -30,10 +30,25 @@ const RESULTS: &[(&str, &str, &[Outcome])] = &[
     ("", "any", &[]),
     ("delivered", "delivered", &[Outcome::Delivered]),
     ("waiting", "queued or deferred", &[Outcome::Queued, Outcome::Deferred]),
-    ("failed", "bounced or failed", &[Outcome::Bounced, Outcome::Failed]),
+    ("failed", "bounced or failed", &[Outcome::Bounced, Outcome::Failed, Outcome::Requeued]),
     ("removed", "removed", &[Outcome::Removed]),
     ("rejected", "rejected", &[Outcome::Rejected]),
 ];
+
+/// The views of the mail: the path after that of the search, and the label.
+pub(crate) const ALL: (&str, &str) = ("", "All mail");
+pub(crate) const FAILURES: (&str, &str) = ("/failures", "Failed without a bounce");
+
+/// The links to the views. `mail` is the path of the search.
+pub(crate) fn tabs(mail: &str, chosen: (&str, &str)) -> Markup {
+    html! {
+        nav .tabs aria-label="Mail" {
+            @for (path, label) in [ALL, FAILURES] {
+                a href={ (mail) (path) } aria-current=[(path == chosen.0).then_some("true")] { (label) }
+            }
+        }
+    }
+}
 
 /// The fields of a search.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -200,6 +215,7 @@ pub(super) fn level(outcome: Outcome) -> Level {
         Outcome::Delivered => Level::Good,
         Outcome::Queued => Level::Planned,
         Outcome::Deferred | Outcome::Unknown => Level::Reduced,
+        Outcome::Requeued => Level::Planned,
         Outcome::Bounced | Outcome::Failed | Outcome::Removed | Outcome::Rejected => Level::Issue,
     }
 }

@@ -1,8 +1,8 @@
 //! What happened to a message: its properties, and a timeline for each recipient.
 
 use maud::{Markup, html};
-use mxfleet_admin::trace::FleetTrace;
 use mxfleet_admin::trace::story::{Event, Story};
+use mxfleet_admin::trace::{FleetTrace, is_queue_id};
 use mxfleet_cluster::UnixTime;
 use mxfleet_reports::trace::MessageHistory;
 
@@ -57,8 +57,18 @@ fn step(event: &Event) -> Markup {
                     }
                 }
             }
-            p { (event.what) }
+            p { (linked(&event.what)) }
         }
+    }
+}
+
+/// A sentence that ends with the other ID of a requeued message links to the page of that ID.
+fn linked(sentence: &str) -> Markup {
+    match sentence.trim_end_matches('.').rsplit_once(" as message ") {
+        Some((start, id)) if is_queue_id(id) => {
+            html! { (start) " as " a href=(id) { "message " (id) } "." }
+        }
+        Some(_) | None => html! { (sentence) },
     }
 }
 

@@ -7,6 +7,7 @@ mod assets;
 mod chart;
 mod form;
 pub(crate) mod health;
+pub(crate) mod kept;
 mod layout;
 pub(crate) mod mail;
 mod message;

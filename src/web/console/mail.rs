@@ -1,7 +1,7 @@
 //! Finds mail, and shows what happened to a message.
 
 use axum::Router;
-use axum::extract::{Path, Query};
+use axum::extract::{Path, Query, Request};
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use maud::{Markup, html};
@@ -13,12 +13,14 @@ use mxfleet_reports::trace::TraceRow;
 
 use super::session::Session;
 use super::{Console, Failure, Shown, page};
-use crate::components::mail::MailForm;
+use crate::components::kept::{KeptForm, Place, deliver_again};
+use crate::components::mail::{ALL, FAILURES, MailForm, tabs};
 use crate::components::{Level, alert, heading, history, query_value};
 
 pub(super) fn router() -> Router<Console> {
     Router::new()
         .route("/mail", get(search))
+        .route("/mail/failures", get(kept).post(requeue))
         .route("/mail/{id}", get(message))
         .route("/mail/{id}/{action}", post(operate).get(back))
 }
@@ -30,7 +32,7 @@ async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
     }
     let found = session.try_call::<FleetTrace>(Call::Trace(form.call())).await;
     let content = html! {
-        (heading(&[], "Mail", &html! {}))
+        (heading(&[], "Mail", &tabs("/mail", ALL)))
         (form.render("/mail"))
         @match &found {
             Ok(found) => (form.results("/mail", found, link)),
@@ -42,6 +44,32 @@ async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
         *response.status_mut() = error.kind.status();
     }
     Ok(response)
+}
+
+/// `GET /mail/failures`
+async fn kept(session: Session, Query(form): Query<KeptForm>) -> Shown {
+    let find = async {
+        session.try_call(on_all_hosts(QueueCall::Kept(form.selection(None)?.conditions))).await
+    };
+    let (found, state) = (find.await, session.admin.cluster.view());
+    let may_deliver = session.may(&on_all_hosts(QueueCall::Retry(Selection::default())));
+    let content = html! {
+        (heading(&[], "Mail", &tabs("/mail", FAILURES)))
+        (form.render(&Place { mail: "/mail", may_deliver, state: &state }, &found))
+    };
+    Ok(page(&session, FAILURES.1, "/mail", &content))
+}
+
+/// `POST /mail/failures`
+async fn requeue(session: Session, request: Request) -> Shown {
+    let form: KeptForm = session.fields(request).await?;
+    let selection = form.selection(None).map_err(|error| Failure::new(&session, &error))?;
+    let done = session.call(on_all_hosts(QueueCall::Retry(selection))).await?;
+    Ok(Redirect::to(&form.after("/mail", &done)).into_response())
+}
+
+pub(super) fn on_all_hosts(call: QueueCall) -> Call {
+    Call::Queues(QueuesCall { host: None, call })
 }
 
 /// A rejected recipient has a page that explains it.
@@ -67,12 +95,13 @@ async fn message(session: Session, Path(id): Path<String>) -> Shown {
     let waits = found.histories.iter().flat_map(|host| &host.row.next);
     let (waits, holds): (Vec<_>, Vec<_>) = waits.partition(|next| !next.is_held);
     let one = || Selection { ids: vec![id.clone()], ..Selection::default() };
-    let may = |call| session.may(&Call::Queues(QueuesCall { host: None, call }));
+    let may = |call| session.may(&on_all_hosts(call));
     let buttons = html! {
         @if !waits.is_empty() && may(QueueCall::Retry(one())) {
             (action(&id, "retry", "Deliver now"))
             (action(&id, "hold", "Hold"))
         }
+        @if may(QueueCall::Retry(one())) { (deliver_again("/mail", &found)) }
         @if !holds.is_empty() && may(QueueCall::Release(one())) {
             (action(&id, "release", "Release"))
         }
@@ -97,8 +126,7 @@ async fn operate(session: Session, Path((id, action)): Path<(String, String)>) -
         "release" => QueueCall::Release(selection),
         _ => return Err(Failure::new(&session, &ApiError::not_found("There is no such action."))),
     };
-    let call = Call::Queues(QueuesCall { host: None, call });
-    session.call::<FromHosts<QueueChanged>>(call).await?;
+    session.call::<FromHosts<QueueChanged>>(on_all_hosts(call)).await?;
     Ok(back(Path((id, action))).await.into_response())
 }
 

@@ -10,14 +10,17 @@ use mxfleet_admin::call::Call;
 use mxfleet_admin::domains::DomainCall;
 use mxfleet_admin::explain::{ExplainCall, Explanation};
 use mxfleet_admin::protocol::{ApiError, Changed};
+use mxfleet_admin::queue::{Conditions, FromHosts, QueueCall};
+use mxfleet_delivery::kept::KeptSummary;
 use serde::Deserialize;
 
+use super::mail::on_all_hosts;
 use super::queues::domain_link;
 use super::session::Session;
 use super::standing::{customer_path, offer, related};
 use super::{Console, Failure, Shown, page};
 use crate::components::{
-    Field, Level, Table, alert, card, heading, properties, query_value, time_of,
+    Field, Level, Table, alert, card, heading, kept, properties, query_value, time_of,
 };
 
 pub(super) fn router() -> Router<Console> {
@@ -55,6 +58,9 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
     let show = BlacklistCall::Show { address: address.to_owned() };
     let entry: BlacklistEntryRow = session.try_call(Call::Blacklist(show)).await?;
     let explained = explain(session, address).await?;
+    let its_mail =
+        QueueCall::Kept(Conditions { to: Some(address.to_owned()), ..Conditions::kept() });
+    let failed: FromHosts<KeptSummary> = session.try_call(on_all_hosts(its_mail)).await?;
     let remove = Call::Blacklist(BlacklistCall::Remove { address: address.to_owned() });
     let rejections = Table::<&RejectionRow>::new("Rejections", "")
         .column("Time", |row| time_of(&row.at))
@@ -68,6 +74,7 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
                 (remedy(session, address, &explained))
                 @if session.may(&remove) { (buttons(&entry, &explained)) }
                 a href={ "/mail?to=" (query_value(&entry.address)) } { "Find its mail" }
+                (kept::offer("/mail", address, &failed.result))
             }
         }))
         @if !newest_first.is_empty() {

@@ -106,6 +106,11 @@ impl Login {
         self.customer.status != CustomerStatus::Suspended && self.may(needed)
     }
 
+    /// The path of the search for mail.
+    fn mail_path(&self) -> String {
+        format!("{}/mail", self.path())
+    }
+
     /// The path of the page of a domain.
     fn domain_path(&self, name: &str) -> String {
         format!("{}/domains/{}", self.path(), query_value(name))
@@ -135,7 +140,7 @@ pub(super) fn router() -> Router<Shared> {
         .route("/customer/{secret}/options", get(options::show))
         .route("/customer/{secret}/setup", get(setup::show))
         .route("/customer/{secret}/mail", get(mail::search))
-        .route("/customer/{secret}/mail/failures", get(mail::failed))
+        .route("/customer/{secret}/mail/failures", get(mail::failed).post(mail::requeue))
         .route("/customer/{secret}/mail/{id}", get(mail::message))
         .route("/customer/{secret}/unblock", post(blacklist::unblock).get(back))
         .route("/customer/{secret}/deliver", post(changes::deliver).get(back))

@@ -29,7 +29,7 @@ fn needed(is_form: bool, action: &str) -> Permission {
         (false, "mail" | "blacklist") => Permission::Inspect,
         (false, "tools") | (true, "test-message") => Permission::Assist,
         (false, _) | (true, "end") => Permission::Read,
-        (true, "unblock" | "deliver") => Permission::Support,
+        (true, "unblock" | "deliver" | "mail") => Permission::Support,
         (true, "maintenance" | "lifetime" | "senders") => Permission::Provision,
         // A new form is closed to the other roles until it is listed.
         (true, _) => Permission::Admin,

@@ -33,6 +33,7 @@ use axum::routing::get;
 use futures_util::future::BoxFuture;
 use maud::{Markup, html};
 use mxfleet_admin::audit::Recorder;
+use mxfleet_admin::queue::QueueHandler;
 use mxfleet_admin::quotas::Quotas;
 use mxfleet_admin::stats::StatsHandler;
 use mxfleet_admin::trace::TraceHandler;
@@ -66,6 +67,7 @@ struct Shared {
     probes: Probes,
     portal: Portal,
     quotas: Arc<Quotas>,
+    queues: QueryAll<QueueHandler>,
     traces: QueryAll<TraceHandler>,
     stats: QueryAll<StatsHandler>,
     audit: Recorder,
@@ -87,6 +89,8 @@ pub struct Parts {
     pub portal: Portal,
     /// How often customers may use their pages.
     pub quotas: Arc<Quotas>,
+    /// Finds the kept mail of every node, and delivers it again.
+    pub queues: QueryAll<QueueHandler>,
     /// Searches the mail of every node.
     pub traces: QueryAll<TraceHandler>,
     /// Counts the mail of every node.
@@ -110,6 +114,7 @@ impl Site {
                 probes,
                 portal,
                 quotas,
+                queues: parts.queues,
                 traces,
                 stats,
                 audit,

@@ -7,6 +7,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
+use mxfleet_admin::queue::Conditions;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{RejectedRecipient, UnixTime, address_of_key, domain_of};
 use serde::Deserialize;
@@ -112,7 +113,7 @@ struct Origin {
     domain: String,
 }
 
-/// `POST /customer/SECRET/unblock`
+/// `POST /customer/SECRET/unblock`. If mail is kept for the recipient, the next page offers it.
 pub(super) async fn unblock(visit: Visit, request: Request) -> Shown {
     let Unblocked { address } = visit.fields(request).await?;
     let Visit { shared, login, .. } = &visit;
@@ -123,10 +124,18 @@ pub(super) async fn unblock(visit: Visit, request: Request) -> Shown {
     // No change of the replicated state if the recipient is not blacklisted.
     if login.tables.blacklist().has_rejections(&address) {
         let _turn = visit.change_turn().await?;
-        let unblocked = shared.portal.links.unblock(&login.secret, &login.customer, address).await;
+        let unblocked =
+            shared.portal.links.unblock(&login.secret, &login.customer, address.clone()).await;
         unblocked.map_err(|error| visit.not_done(&error))?;
     }
+    let to = address_of_key(&address).into_owned();
+    let its_mail =
+        Conditions { to: Some(to.clone()), owner: Some(login.owner()), ..Conditions::kept() };
+    let kept = visit.hosts(&visit.actor()).kept(its_mail).await;
     let back = match login.domain(&visit.query::<Origin>().domain) {
+        _ if kept.is_ok_and(|kept| kept.result.messages > 0) => {
+            format!("{}/failures?to={}", login.mail_path(), query_value(&to))
+        }
         Some(domain) => login.domain_path(&domain.name),
         None => format!("{}/blacklist", login.path()),
     };

@@ -6,9 +6,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use mxfleet_base::system::clock::{self, wall_time};
 use mxfleet_cluster::duration::HOUR;
-use mxfleet_cluster::{
-    CustomerStatus, DomainChange, MaintenanceWindow, SenderRule, UnixTime, sender_pattern,
-};
+use mxfleet_cluster::{DomainChange, MaintenanceWindow, SenderRule, UnixTime, sender_pattern};
 use mxfleet_service::customers::portal::PortalError;
 
 use super::frame::Done;
@@ -24,10 +22,7 @@ pub(super) struct Submitted {
 
 impl Submitted {
     pub(super) async fn read(visit: Visit, request: Request) -> Result<Self, Stop> {
-        if visit.login.customer.status == CustomerStatus::Suspended {
-            let why = "Your service is suspended, so nothing can be changed.";
-            return Err(visit.stop(StatusCode::FORBIDDEN, why));
-        }
+        visit.require_active()?;
         let typed = visit.fields(request).await?;
         Ok(Self { visit, typed })
     }

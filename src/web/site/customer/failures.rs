@@ -18,8 +18,9 @@ const FAILURES_MAX: usize = 20;
 /// Domains that are shown, those with the most failures.
 const COUNTS_MAX: usize = 50;
 
-/// The failures on all hosts.
-pub(super) fn render(replies: &[NodeAnswer<MailSummary>]) -> Markup {
+/// The failures in the traces of all hosts, which remember more than is kept. `with_newest`: list
+/// single failures, because the page has no list of kept mail.
+pub(super) fn render(replies: &[NodeAnswer<MailSummary>], with_newest: bool) -> Markup {
     let (mut counts, mut lines) = (BTreeMap::<&str, u64>::new(), Vec::<&Failure>::new());
     for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
         for (domain, count) in &found.suppressed.counts {
@@ -29,29 +30,29 @@ pub(super) fn render(replies: &[NodeAnswer<MailSummary>]) -> Markup {
     }
     let mut counts: Vec<(&str, u64)> = counts.into_iter().collect();
     counts.sort_by_key(|(_, count)| Reverse(*count));
-    let title = if counts.len() > COUNTS_MAX { "Domains with the most" } else { "By domain" };
+    let title = if counts.len() > COUNTS_MAX {
+        "Domains with the most failures"
+    } else {
+        "All failures by domain"
+    };
     counts.truncate(COUNTS_MAX);
     lines.sort_by_key(|failure| Reverse(failure.at_us));
     lines.truncate(FAILURES_MAX);
     let by_domain = Table::<(&str, u64)>::new("Failures by domain", "")
         .column("Domain", |(domain, _)| html! { (domain) })
         .count("Failed", |(_, count)| *count);
-    let newest = Table::<&Failure>::new("Most recent failures", "")
+    let newest = Table::<&Failure>::new("Failures", "")
         .column("Recipient", |failure| html! { (failure.to) })
         .column("Sender", |failure| html! { (sender(&failure.from)) })
         .column("Failed", |failure| time(UnixTime::from_us(failure.at_us)))
         .text("Reply", |failure| html! { (failure.reply) });
     html! {
-        p .aside {
-            "Most mail that your server rejects has a forged sender, and a bounce would go to a \
-             stranger. So these senders were not notified."
-        }
         (incomplete(&silent(replies)))
         @for one in replies { (partly(one)) }
         @if counts.is_empty() {
             (empty("No mail has failed without a bounce."))
         } @else {
-            (card("Most recent", &newest.all(&lines)))
+            @if with_newest { (card("Most recent failures", &newest.all(&lines))) }
             (card(title, &by_domain.all(&counts)))
         }
     }

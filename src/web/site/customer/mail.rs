@@ -1,57 +1,68 @@
 //! Customers search for their own mail. The query names the customer, and each host shows only
 //! recipients in its domains.
 
-use axum::extract::Path;
+use axum::extract::{Path, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
 use mxfleet_admin::audit::Event;
+use mxfleet_admin::permission::Permission;
 use mxfleet_admin::protocol::ErrorKind;
 use mxfleet_admin::trace::{self, FleetTrace, TraceCall};
-use mxfleet_service::customers::portal::holder;
 
 use super::super::page;
 use super::visit::{Shown, Stop, Visit};
 use super::{failures, queued};
-use crate::components::mail::MailForm;
+use crate::components::kept::{KeptForm, Place, deliver_again};
+use crate::components::mail::{ALL, FAILURES, MailForm, tabs};
 use crate::components::{heading, history};
-
-/// The views of the mail: the path after that of the link, and the label.
-const SEARCH: (&str, &str) = ("/mail", "All mail");
-const FAILURES: (&str, &str) = ("/mail/failures", "Failed without a bounce");
 
 /// `GET /customer/SECRET/mail`
 pub(super) async fn search(visit: Visit) -> Shown {
-    let (form, path) = (visit.query::<MailForm>(), format!("{}/mail", visit.login.path()));
+    let (form, path) = (visit.query::<MailForm>(), visit.login.mail_path());
     if let Some(id) = form.queue_id() {
         return Ok(Redirect::to(&format!("{path}/{id}")).into_response());
     }
     let found = ask(&visit, &form.call()).await?;
     let results = form.results(&path, &found, |row| Some(format!("{path}/{}", row.id.as_ref()?)));
-    Ok(view(&visit, SEARCH, &html! { (form.render(&path)) (results) }))
+    Ok(view(&visit, ALL, &html! { (form.render(&path)) (results) }))
 }
 
 /// `GET /customer/SECRET/mail/failures`
 pub(super) async fn failed(visit: Visit) -> Shown {
     let _turn = visit.page_turn().await?;
     let Visit { shared, login, .. } = &visit;
-    let replies = queued::ask(shared, login, false).await;
-    let actor = holder(&shared.cluster.view(), &login.secret, &login.customer);
+    let (form, actor) = (visit.query::<KeptForm>(), visit.actor());
+    let kept =
+        async { visit.hosts(&actor).kept(form.selection(Some(login.owner()))?.conditions).await };
+    let (kept, replies) = tokio::join!(kept, queued::ask(shared, login, false));
     let what = format!("trace --status failed (mail of customer {})", login.customer.id);
     shared.audit.record(&actor, Event::Search { what });
-    Ok(view(&visit, FAILURES, &failures::render(&replies)))
+    let may_deliver = login.may_change(Permission::Support);
+    let place = Place { mail: &login.mail_path(), may_deliver, state: &login.tables };
+    let has_kept = kept.as_ref().is_ok_and(|kept| kept.result.messages > 0);
+    let content = html! { (form.render(&place, &kept)) (failures::render(&replies, !has_kept)) };
+    Ok(view(&visit, FAILURES, &content))
+}
+
+/// `POST /customer/SECRET/mail/failures`
+pub(super) async fn requeue(visit: Visit, request: Request) -> Shown {
+    visit.require_active()?;
+    let (form, actor): (KeptForm, _) = (visit.fields(request).await?, visit.actor());
+    let _turn = visit.change_turn().await?;
+    let retry =
+        async { visit.hosts(&actor).retry(form.selection(Some(visit.login.owner()))?).await };
+    let done = retry.await.map_err(|error| {
+        // The advice after the semicolon is for operators.
+        let why = error.error.split("; ").next().unwrap_or_default();
+        visit.stop(error.kind.status(), &format!("Nothing was delivered: {why}."))
+    })?;
+    Ok(Redirect::to(&form.after(&visit.login.mail_path(), &done)).into_response())
 }
 
 fn view(visit: &Visit, chosen: (&str, &str), content: &Markup) -> Response {
-    let tabs = html! {
-        nav .tabs aria-label="Mail" {
-            @for (path, label) in [SEARCH, FAILURES] {
-                a href={ (visit.login.path()) (path) }
-                    aria-current=[(path == chosen.0).then_some("true")] { (label) }
-            }
-        }
-    };
-    page(StatusCode::OK, visit.around(chosen.1, SEARCH.0, &heading(&[], "Mail", &tabs), content))
+    let head = heading(&[], "Mail", &tabs(&visit.login.mail_path(), chosen));
+    page(StatusCode::OK, visit.around(chosen.1, "/mail", &head, content))
 }
 
 /// `GET /customer/SECRET/mail/ID`
@@ -72,15 +83,18 @@ pub(super) async fn message(visit: Visit, Path((_, id)): Path<(String, String)>)
         };
         return Err(visit.stop(status, &text));
     };
-    let head = heading(&[(&format!("{}/mail", visit.login.path()), "Mail")], "Message", &html! {});
-    Ok(page(StatusCode::OK, visit.around("Message", SEARCH.0, &head, &history)))
+    let (path, may_deliver) =
+        (visit.login.mail_path(), visit.login.may_change(Permission::Support));
+    let button = html! { @if may_deliver { (deliver_again(&path, &found)) } };
+    let head = heading(&[(&path, "Mail")], "Message", &button);
+    Ok(page(StatusCode::OK, visit.around("Message", "/mail", &head, &history)))
 }
 
 async fn ask(visit: &Visit, call: &TraceCall) -> Result<FleetTrace, Stop> {
     let Visit { shared, login, .. } = visit;
     let _turn = visit.page_turn().await?;
     let found = trace::search(&shared.traces, call, Some(login.owner())).await;
-    let actor = holder(&shared.cluster.view(), &login.secret, &login.customer);
+    let actor = visit.actor();
     found.inspect(|found| shared.audit.traced(&actor, call, found)).map_err(|error| {
         tracing::debug!(%error, "a customer's search failed");
         match error.kind {

@@ -10,9 +10,11 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
+use mxfleet_admin::queue::Hosts;
 use mxfleet_admin::run_blocking;
 use mxfleet_admin::turns::Turn;
-use mxfleet_service::customers::portal::PortalError;
+use mxfleet_cluster::CustomerStatus;
+use mxfleet_service::customers::portal::{PortalError, holder};
 use mxfleet_service::probe::TestPermit;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -78,6 +80,26 @@ impl Visit {
         fields(request).await.map_err(|(status, why)| self.stop(status, why))
     }
 
+    /// The holder of the link, as the audit log names it.
+    pub(super) fn actor(&self) -> String {
+        holder(&self.shared.cluster.view(), &self.login.secret, &self.login.customer)
+    }
+
+    /// The queues of all hosts. Each call must name the customer as the owner of the mail.
+    pub(super) fn hosts<'a>(&'a self, actor: &'a str) -> Hosts<'a> {
+        let Shared { queues, traces, audit, .. } = &self.shared;
+        Hosts { queues, traces, audit, host: None, actor }
+    }
+
+    /// Refuse a form of a suspended customer.
+    pub(super) fn require_active(&self) -> Result<(), Stop> {
+        let why = "Your service is suspended, so nothing can be changed.";
+        match self.login.customer.status {
+            CustomerStatus::Active => Ok(()),
+            CustomerStatus::Suspended => Err(self.stop(StatusCode::FORBIDDEN, why)),
+        }
+    }
+
     /// Wait until a page may be prepared. That lasts while the result is kept.
     pub(super) async fn page_turn(&self) -> Result<Turn, Stop> {
         Ok(self.page_turn_after(async {}).await?.0)
@@ -138,7 +160,8 @@ impl Visit {
     /// not repeat the change. A program gets the result at once.
     pub(super) fn done(&self, path: &str, done: Done) -> Response {
         if self.is_from_browser {
-            return Redirect::to(&format!("{path}?done={}", done.code())).into_response();
+            let joint = if path.contains('?') { '&' } else { '?' };
+            return Redirect::to(&format!("{path}{joint}done={}", done.code())).into_response();
         }
         self.page("Done", "/done", &alert(Level::Good, &html! { (done.words()) }))
     }

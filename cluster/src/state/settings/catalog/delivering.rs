@@ -52,6 +52,14 @@ super::settings! {
 
     /// How long and how often delivery is attempted.
     queue {
+        KEEP_FAILED: Duration {
+            name: "queue.keep_failed", default: "5d",
+            kind: SettingKind::Duration { min: Duration::ZERO, max: days(60) },
+            about: "how long a message that failed or expired without a bounce is kept, so that it \
+                    can be delivered again; `0` keeps none",
+            caution: "too low: mail that a customer's server rejects by mistake is lost; too high: \
+                      the texts of rejected mail stay on disk for longer",
+        }
         LIFETIME: Duration {
             name: "queue.lifetime", default: "5d", kind: UP_TO_60_DAYS,
             about: "how long delivery of a message is attempted before it is bounced",

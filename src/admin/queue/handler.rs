@@ -1,0 +1,160 @@
+//! Answers other hosts about the queue of this one.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use mxfleet_cluster::Topic;
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_fleet::copies::Copies;
+use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
+use mxfleet_inbound::connection::Retry;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{QueueCall, Scope, isolated, local};
+use crate::Answer;
+use crate::answer::to_json;
+use crate::protocol::ApiError;
+
+/// Destinations of one host in a summary, those with the most messages.
+const DESTINATIONS_MAX: usize = 1000;
+/// Size of a list from one host. What follows is on the next page.
+const LIST_BYTES_MAX: usize = 1 << 20;
+
+const PAUSED: &str = "it delivers nothing while delivery.paused is set";
+
+/// Answers other hosts about the queue of this one.
+pub struct QueueHandler {
+    /// The name of this host.
+    pub host: String,
+    pub queue: QueueManager,
+    /// Notifies the holders of copies of changes.
+    pub copies: Copies,
+    /// The option `delivery.paused`.
+    pub is_paused: bool,
+}
+
+impl QueueHandler {
+    /// The summary with as many destinations as fit into an answer.
+    async fn summary(&self, scope: &Scope, caveat: Option<String>) -> Answer<QueueAnswer> {
+        let mut summary = local::summary(&self.queue, scope).await?;
+        let rest = summary.destinations.split_off(summary.destinations.len().min(DESTINATIONS_MAX));
+        for row in summary.destinations.iter_mut().filter(|_| self.is_paused) {
+            row.last_reply = Some(format!("this host is paused: {PAUSED}"));
+        }
+        let omitted = match rest.iter().filter(|row| row.messages > 0).count() {
+            0 => None,
+            count => Some(format!(
+                "only its {DESTINATIONS_MAX} largest queues are listed, not {count} more; select a \
+                 domain or a customer"
+            )),
+        };
+        let caveat = caveat.into_iter().chain(omitted).reduce(|one, more| format!("{one}; {more}"));
+        Ok(QueueAnswer::Value { value: to_json(&summary)?, is_cut: false, caveat })
+    }
+
+    /// What the value of a call would conceal.
+    fn caveat(&self, call: &QueueCall) -> Option<String> {
+        let consequence = match call {
+            QueueCall::Show { .. }
+            | QueueCall::List { .. }
+            | QueueCall::Text { .. }
+            | QueueCall::Kept(_) => return None,
+            QueueCall::Retry(_) if self.is_paused => return Some(PAUSED.to_owned()),
+            _ if call.is_about_kept() => return None,
+            QueueCall::Retry(_) => "`queue retry` ends that wait only on that host, or with --host",
+            QueueCall::Summary(_) => "they are missing from its destinations",
+            QueueCall::Hold(_)
+            | QueueCall::Release(_)
+            | QueueCall::Delete { .. }
+            | QueueCall::Bounce { .. } => "they cannot be changed meanwhile",
+        };
+        let count = Some(self.copies.suspended().len()).filter(|count| *count > 0)?;
+        Some(format!(
+            "{count} of its messages wait for contact with the fleet, at most for \
+             spool.isolation_wait; {consequence}"
+        ))
+    }
+}
+
+/// A call from another host.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueQuery {
+    /// `actor` has made it on the host `at`, or has named that host.
+    Call { call: QueueCall, actor: String, at: String },
+    /// A client has asked for the mail of a domain (RFC 1985).
+    Etrn { domain: String, client: IpAddr },
+}
+
+/// Passes ETRN on to all hosts. A host that misses it retries as usual.
+pub fn retry_for_clients(queues: QueryAll<QueueHandler>) -> Retry {
+    Arc::new(move |domain, client| {
+        let query = QueueQuery::Etrn { domain, client };
+        let mut answers = queues.ask(&query, QUERY_TIMEOUT).receiver;
+        Box::pin(async move { while answers.recv().await.is_some() {} })
+    })
+}
+
+/// The answer to another host.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueAnswer {
+    /// The value that the call returns.
+    Value {
+        value: Value,
+        /// It is the beginning of a list that was too long.
+        is_cut: bool,
+        /// What else is missing from it, for people.
+        caveat: Option<String>,
+    },
+    /// The call failed.
+    Error(ApiError),
+}
+
+impl QueryHandler for QueueHandler {
+    const TOPIC: Topic = Topic::QUEUE;
+    type Query = QueueQuery;
+    type Answer = QueueAnswer;
+
+    async fn answer(&self, query: QueueQuery) -> Result<QueueAnswer, String> {
+        let (queue, copies) = (self.queue.clone(), self.copies.clone());
+        let (call, actor, is_here) = match query {
+            QueueQuery::Call { call, actor, at } => (call, actor, at == self.host),
+            QueueQuery::Etrn { domain, client } => {
+                queue.retry_for_client(&domain, &format!("ETRN from {client}"));
+                return Ok(QueueAnswer::Value { value: Value::Null, is_cut: false, caveat: None });
+            }
+        };
+        // This may cause duplicates, so a retry for the whole fleet must not do it in passing.
+        let ends_wait = is_here && matches!(call, QueueCall::Retry(_)) && !call.is_about_kept();
+        let caveat = self.caveat(&call).filter(|_| !ends_wait || self.is_paused);
+        if let QueueCall::Summary(scope) = &call {
+            return Ok(self.summary(scope, caveat).await.unwrap_or_else(QueueAnswer::Error));
+        }
+        let answer = tokio::spawn(async move {
+            if let (QueueCall::Retry(selection), true) = (&call, ends_wait) {
+                isolated::end_wait(&queue, &copies, selection).await?;
+            }
+            local::answer(call, &queue, &copies, &actor).await
+        });
+        Ok(match answer.await.map_err(|error| error.to_string())? {
+            Ok(mut value) => {
+                let is_cut = value.as_array_mut().is_some_and(cut);
+                QueueAnswer::Value { value, is_cut, caveat }
+            }
+            Err(error) => QueueAnswer::Error(error),
+        })
+    }
+}
+
+/// Keep as many rows as fit into an answer, and at least one. Returns whether they did not all fit.
+fn cut(rows: &mut Vec<Value>) -> bool {
+    let mut bytes = 0;
+    let fits = |row: &Value| {
+        bytes += row.to_string().len();
+        bytes <= LIST_BYTES_MAX
+    };
+    let end = rows.iter().map(fits).position(|fits| !fits);
+    end.inspect(|end| rows.truncate(1.max(*end))).is_some()
+}

@@ -1,0 +1,124 @@
+//! Answers calls about the mail that this node keeps after a failure.
+
+use futures_util::future::join_all;
+use mxfleet_base::system::clock::{exact_moment, wall_time};
+use mxfleet_cluster::{State, UnixTime, settings};
+use mxfleet_delivery::kept::KeptFilter;
+use mxfleet_delivery::queue::EntryView;
+use mxfleet_delivery::worker::{OperateError, QueueManager};
+use mxfleet_fleet::copies::Copies;
+use mxfleet_reports::trace::Outcome;
+use mxfleet_spool::EntryId;
+
+use super::{Conditions, QueueChanged, Selection, queue_id};
+use crate::Answer;
+use crate::protocol::ApiError;
+use crate::trace::FleetTrace;
+
+/// Messages that are changed at the same time, so that they share syncs and round trips.
+const PARALLEL_MAX: usize = 32;
+
+pub(super) async fn list(
+    queue: &QueueManager,
+    conditions: &Conditions,
+    after: Option<&str>,
+    limit: usize,
+) -> Answer<Vec<EntryView>> {
+    let (after, mut entries) = (after.map(queue_id).transpose()?, Vec::new());
+    let mut ids = queue.kept_ids(&conditions.kept_filter()?).await?.into_iter();
+    while entries.len() < limit
+        && let Some(id) = ids.find(|id| Some(*id) > after)
+    {
+        match queue.show(id).await {
+            // The message was released in the meantime.
+            Err(OperateError::NotFound(_)) => {}
+            entry => entries.push(entry?),
+        }
+    }
+    Ok(entries)
+}
+
+pub(super) async fn requeue(
+    queue: &QueueManager,
+    copies: &Copies,
+    selection: &Selection,
+    actor: &str,
+) -> Answer<QueueChanged> {
+    let filter = &selection.kept_filter()?;
+    change(queue, copies, filter, |id| queue.requeue(id, filter, actor)).await
+}
+
+pub(super) async fn delete(
+    queue: &QueueManager,
+    copies: &Copies,
+    selection: &Selection,
+    actor: &str,
+) -> Answer<QueueChanged> {
+    // An empty variable in a script must not select everything.
+    if selection.ids.is_empty() && selection.conditions == Conditions::kept() && !selection.all {
+        return Err(ApiError::invalid("select messages by queue ID, by conditions, or with --all"));
+    }
+    let filter = &selection.kept_filter()?;
+    let delete = |id| async move { queue.discard(id, filter, actor).await.map(|()| true) };
+    change(queue, copies, filter, delete).await
+}
+
+async fn change<F: Future<Output = Result<bool, OperateError>>>(
+    queue: &QueueManager,
+    copies: &Copies,
+    filter: &KeptFilter,
+    change_one: impl Fn(EntryId) -> F,
+) -> Answer<QueueChanged> {
+    let mut ids = Vec::from_iter(queue.kept_ids(filter).await?);
+    if let ([named, ..], []) = (&filter.ids[..], &ids[..]) {
+        return Err(OperateError::NotFound(*named).into());
+    }
+    let (mut counts, mut failure) = (QueueChanged::default(), None);
+    for batch in ids.chunks(PARALLEL_MAX) {
+        for result in join_all(batch.iter().copied().map(&change_one)).await {
+            match result {
+                Ok(has_changed) => counts.count(has_changed),
+                Err(OperateError::Running(_)) => counts.busy += 1,
+                // Another request was faster.
+                Err(OperateError::NotFound(_)) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+    }
+    // A message that is still queued for other recipients has a copy, which must learn of this.
+    ids.retain(|id| queue.spool().owns(*id));
+    counts.unconfirmed = copies.confirm(&ids).await;
+    failure.map_or(Ok(counts), |error| {
+        Err(ApiError::unavailable(format!(
+            "only {} of its messages were changed: {error}",
+            counts.changed
+        )))
+    })
+}
+
+/// Why no host keeps a message, according to its trace; `None` if it never failed without a bounce.
+///
+/// Expiry and displacement have no records, because nearly all of them would be about junk.
+pub(super) fn why_gone(trace: &FleetTrace, state: &State) -> Option<String> {
+    let recipients = trace.histories.iter().flat_map(|host| {
+        host.row.history.recipients.iter().map(move |recipient| (&host.host, &recipient.attempts))
+    });
+    let failed = recipients.filter(|(_, all)| all.iter().any(|one| one.status == Outcome::Failed));
+    let ends = failed.filter_map(|(host, attempts)| Some((host, attempts.last()?)));
+    let (host, last) = ends.max_by_key(|(_, last)| last.last_us)?;
+    let (at, lifetime) =
+        (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
+    let (when, end) = (exact_moment(at), exact_moment(at + lifetime));
+    let is_in_fleet = state.hosts().named(host).is_some_and(|row| !row.is_retired());
+    Some(if last.status != Outcome::Failed {
+        format!("on {when}, it was {}", last.reply)
+    } else if lifetime.is_zero() {
+        format!("it failed on {when}, and this fleet keeps no failed mail")
+    } else if at + lifetime <= wall_time() {
+        format!("it failed on {when}, and its time ended on {end}")
+    } else if is_in_fleet {
+        format!("it failed on {when}, and was displaced by other mail or erased")
+    } else {
+        format!("it failed on {when} on {host}, which has left the fleet")
+    })
+}

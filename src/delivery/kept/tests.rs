@@ -1,0 +1,55 @@
+use super::*;
+
+const KNOWN: bool = false;
+const JUNK: bool = true;
+
+/// Groups of messages, the oldest first: their customer, their kind, their number and their size.
+/// Returns how many of each group a budget of 1,600 bytes keeps. It is freed down to 1,500.
+fn survivors<const N: usize>(groups: [(u64, bool, usize, u64); N]) -> [usize; N] {
+    let mut all = Vec::new();
+    for (index, (owner, is_unknown, count, bytes)) in (0..).zip(groups) {
+        let to = Recipient::new(Address::parse("jane@acme.test", false).unwrap());
+        let row = KeptRecipient {
+            id: EntryId::new(1, 1).unwrap(),
+            index,
+            to: Recipient { owner: OwnerId::new(owner), is_unknown, ..to },
+            failed_at: UnixTime::from_ms(index.into()),
+            bytes,
+            from: None,
+            author: None,
+            client: None,
+            reply: String::new(),
+        };
+        all.extend(vec![row; count]);
+    }
+    let mut left = groups.map(|group| group.2);
+    displaced(all.iter().collect(), 1600).iter().for_each(|row| left[row.index as usize] -= 1);
+    left
+}
+
+#[test]
+fn nothing_goes_within_the_budget() {
+    assert_eq!(survivors([(1, JUNK, 160, 10)]), [160]);
+}
+
+#[test]
+fn junk_goes_before_older_mail_for_addresses_that_worked() {
+    let groups = [(1, KNOWN, 100, 10), (1, JUNK, 900, 10), (2, JUNK, 900, 10)];
+    assert_eq!(survivors(groups), [100, 0, 50]);
+}
+
+#[test]
+fn the_customer_who_uses_most_loses_its_oldest_mail() {
+    let groups = [(1, KNOWN, 70, 10), (2, KNOWN, 500, 10), (2, KNOWN, 60, 10)];
+    assert_eq!(survivors(groups), [70, 20, 60]);
+}
+
+#[test]
+fn nobody_displaces_the_reserved_part_of_a_new_customer() {
+    assert_eq!(survivors([(1, JUNK, 60, 10), (2, KNOWN, 900, 10)]), [40, 110]);
+}
+
+#[test]
+fn a_message_beyond_the_budget_displaces_only_itself() {
+    assert_eq!(survivors([(1, KNOWN, 100, 10), (1, KNOWN, 1, 5000)]), [100, 0]);
+}

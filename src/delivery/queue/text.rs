@@ -1,0 +1,53 @@
+//! The text of a queued or kept message, in parts that fit into an answer to another host.
+
+use data_encoding::{BASE64, DecodeError};
+use mxfleet_spool::EntryId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::worker::{OperateError, QueueManager};
+
+/// A part ends after this size. The first part has the largest header, and a slow link carries a
+/// part in about a second.
+const PART_BYTES: usize = 512 << 10;
+
+/// A part of a text as it is sent to a server: dot-stuffed, and with CRLF.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TextPart {
+    base64: String,
+    /// The position of the next part; absent after the last one.
+    pub next: Option<usize>,
+}
+
+impl TextPart {
+    /// The bytes of this part.
+    ///
+    /// # Errors
+    /// If the answer was not valid.
+    pub fn bytes(&self) -> Result<Vec<u8>, DecodeError> {
+        BASE64.decode(self.base64.as_bytes())
+    }
+}
+
+impl QueueManager {
+    /// The part of a message's text at `position`, which is 0 or [`TextPart::next`].
+    ///
+    /// # Errors
+    /// If this host has no such message, or cannot read it.
+    pub async fn text(&self, id: EntryId, position: usize) -> Result<TextPart, OperateError> {
+        let message = self.read_any(id).await?;
+        let (mut reader, mut text, mut next) = (message.text(), Vec::new(), position);
+        reader.skip(position);
+        while text.len() < PART_BYTES
+            && let Some(piece) = reader.next_chunk().await?
+        {
+            text.extend_from_slice(&piece);
+            next += 1;
+        }
+        let next = (text.len() >= PART_BYTES).then_some(next);
+        if position == 0 {
+            text = message.envelope.inserter().whole(text.into()).into();
+        }
+        Ok(TextPart { base64: BASE64.encode(&text), next })
+    }
+}

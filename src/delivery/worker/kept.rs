@@ -1,0 +1,183 @@
+//! Keeps mail that has failed without a bounce, finds it, and releases it when its time is over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mxfleet_base::smtp::Envelope;
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Person, settings, spawn_blocking};
+use mxfleet_spool::{EntryId, Outcome, ReadError, Spool, StatusUpdate};
+use parking_lot::Mutex;
+
+use super::{Engine, OperateError, QueueManager};
+use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, displaced};
+
+/// Kept mail gets at most this fraction of the free disk space, so it gives way to queued mail.
+const ROOM_FRACTION: u64 = 4;
+/// Mail may stay for this fraction of its time longer, seven minutes by default. So it is released
+/// in batches, which share a sync.
+const GRACE_FRACTION: u32 = 1000;
+
+/// What the queue manager knows about kept mail.
+#[derive(Default)]
+pub(super) struct Kept {
+    /// Only blocking threads wait for this lock, since its holder reads the disk.
+    index: Mutex<KeptIndex>,
+    /// The messages that are being queued again or deleted.
+    pub(super) busy: Mutex<BTreeSet<EntryId>>,
+}
+
+/// The kept recipients in the spool. All of it is derived from the spool.
+#[derive(Default)]
+struct KeptIndex {
+    messages: BTreeMap<EntryId, Vec<KeptRecipient>>,
+    /// The messages that could not be read, and are tried again.
+    unread: BTreeSet<EntryId>,
+}
+
+impl KeptIndex {
+    fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.unread.is_empty()
+    }
+
+    fn rows(&self) -> impl Iterator<Item = &KeptRecipient> {
+        self.messages.values().flatten()
+    }
+
+    fn refresh(&mut self, spool: &Spool) {
+        let unread = std::mem::take(&mut self.unread);
+        for &id in spool.take_kept_changes().union(&unread) {
+            self.messages.remove(&id);
+            match spool.load_any(id) {
+                Ok(Some(message)) => {
+                    let rows = KeptRecipient::all(&message, wall_time());
+                    self.messages.extend((!rows.is_empty()).then_some((id, rows)));
+                }
+                Ok(None) | Err(ReadError::Quarantined(_)) => {}
+                Err(error @ ReadError::Io { .. }) => {
+                    if !unread.contains(&id) {
+                        tracing::warn!(%error, "cannot read kept mail; trying again later");
+                    }
+                    self.unread.insert(id);
+                }
+            }
+        }
+    }
+
+    /// Release the recipients that `choose` returns. Returns their number.
+    fn release(&mut self, spool: &Spool, choose: impl FnOnce(&Self) -> Vec<&KeptRecipient>) -> u64 {
+        let chosen: Vec<_> = choose(self).into_iter().map(|row| (row.id, row.index)).collect();
+        for &(id, index) in &chosen {
+            spool.release_kept(id, index);
+            self.messages.entry(id).or_default().retain(|row| row.index != index);
+        }
+        chosen.len() as u64
+    }
+}
+
+impl QueueManager {
+    /// The kept mail that matches, at a glance.
+    pub async fn kept_summary(&self, filter: &KeptFilter) -> Result<KeptSummary, OperateError> {
+        self.select_kept(filter, KeptSummary::of).await
+    }
+
+    /// The kept messages that match, oldest first.
+    pub async fn kept_ids(&self, filter: &KeptFilter) -> Result<BTreeSet<EntryId>, OperateError> {
+        self.select_kept(filter, |rows| rows.iter().map(|row| row.id).collect()).await
+    }
+
+    /// Delete the kept mail from and to a person. Returns the number of recipients.
+    pub async fn erase_kept(&self, person: Person) -> Result<u64, OperateError> {
+        let erase = self.engine.with_kept(move |engine, kept| {
+            kept.release(&engine.parts.spool, |all| {
+                all.rows().filter(|row| row.concerns(&person)).collect()
+            })
+        });
+        let count = erase.await?;
+        if count > 0 {
+            self.spool().flush().await?;
+        }
+        Ok(count)
+    }
+
+    async fn select_kept<T: Send + 'static>(
+        &self,
+        filter: &KeptFilter,
+        read: fn(Vec<&KeptRecipient>) -> T,
+    ) -> Result<T, OperateError> {
+        let filter = filter.clone();
+        self.engine
+            .with_kept(move |_, kept| read(kept.rows().filter(|row| filter.matches(row)).collect()))
+            .await
+    }
+}
+
+impl Engine {
+    /// Record results in the spool. Customers' mail that fails without a bounce is kept.
+    pub(super) fn store_results(
+        &self,
+        id: EntryId,
+        envelope: &Envelope,
+        mut updates: Vec<StatusUpdate>,
+    ) {
+        for update in &mut updates {
+            if let StatusUpdate::Final { recipient, outcome: outcome @ Outcome::Suppressed, .. } =
+                update
+                && envelope.recipients.get(*recipient as usize).is_some_and(|to| to.owner.is_some())
+                && !envelope.is_generated()
+                && !self.keep_failed().is_zero()
+            {
+                *outcome = Outcome::Kept;
+            }
+        }
+        // A crash may have come between storing this message and releasing its original.
+        if let Some((original, recipients)) = envelope.requeued_from.as_deref()
+            && let Ok(original) = original.parse()
+        {
+            recipients.iter().for_each(|index| self.parts.spool.release_kept(original, *index));
+        }
+        self.parts.spool.record(id, updates);
+    }
+
+    /// Release the kept mail whose time is over, or that exceeds the budget.
+    pub(super) async fn sweep_kept(self: &Arc<Self>) {
+        let is_empty = self.kept.index.try_lock().is_some_and(|index| index.is_empty());
+        if (!is_empty || self.parts.spool.has_kept_changes())
+            && let Err(error) = self.with_kept(Self::sweep).await
+        {
+            tracing::warn!(%error, "cannot release kept mail");
+        }
+    }
+
+    fn sweep(&self, kept: &mut KeptIndex) {
+        let (spool, lifetime) = (&self.parts.spool, self.keep_failed());
+        // The clock of the queue does not jump, so a wrong wall clock releases no new mail.
+        let (now, newest) = (wall_time(), self.parts.clock.timeline().before(lifetime));
+        let is_older =
+            |row: &KeptRecipient, age| row.id.time() <= newest && row.failed_at + age <= now;
+        if kept.rows().any(|row| is_older(row, lifetime + lifetime / GRACE_FRACTION)) {
+            kept.release(spool, |all| all.rows().filter(|row| is_older(row, lifetime)).collect());
+        }
+        let budget = self.parts.limits.kept_bytes_max.min(spool.room_bytes() / ROOM_FRACTION);
+        kept.release(spool, |all| displaced(all.rows().collect(), budget));
+    }
+
+    fn keep_failed(&self) -> Duration {
+        self.parts.cluster.view().settings().get(settings::queue::KEEP_FAILED)
+    }
+
+    /// Bring the index up to date, and work on it.
+    async fn with_kept<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self, &mut KeptIndex) -> T + Send + 'static,
+    ) -> Result<T, OperateError> {
+        let engine = Arc::clone(self);
+        let done = spawn_blocking(move || {
+            let mut index = engine.kept.index.lock();
+            index.refresh(&engine.parts.spool);
+            work(&engine, &mut index)
+        });
+        done.await.map_err(|_| OperateError::Stopping)
+    }
+}

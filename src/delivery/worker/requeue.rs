@@ -1,0 +1,125 @@
+//! Queues kept mail again, or deletes it.
+//!
+//! The message has ended, and other hosts have a tombstone for its ID. So it returns as a new
+//! message, like one that Postfix requeues, and gets a copy and a lifetime as any other.
+//!
+//! **Invariant:** the new message is on stable storage before the kept one is released.
+
+use mxfleet_base::smtp::{Enhanced, Envelope, Notify, Recipient};
+use mxfleet_base::system::clock::{wall_time, wall_us};
+use mxfleet_base::telemetry::delivery_log::Status;
+use mxfleet_cluster::spawn_blocking;
+use mxfleet_spool::{EntryId, Message, Queued, SpoolError};
+
+use super::kept::Kept;
+use super::operate::REMOVED;
+use super::{OperateError, QueueManager};
+use crate::kept::{KeptFilter, KeptRecipient};
+
+/// The exclusive right to change a kept message, so that two requests cannot both queue it.
+struct Claim<'a>(&'a Kept, EntryId);
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.0.busy.lock().remove(&self.1);
+    }
+}
+
+impl QueueManager {
+    /// Read a message that this host has to deliver, or keeps.
+    ///
+    /// # Errors
+    /// If there is no such message, or it cannot be read.
+    pub async fn read_any(&self, id: EntryId) -> Result<Message, OperateError> {
+        let spool = self.spool().clone();
+        let read = spawn_blocking(move || spool.load_any(id)).await;
+        let message = read.map_err(|_| OperateError::Stopping)??;
+        message.filter(|message| message.hold.is_ours()).ok_or(OperateError::NotFound(id))
+    }
+
+    /// Queue a kept message again for the recipients that match. Returns `false` if their domains
+    /// have left the customer that it was accepted for.
+    ///
+    /// # Errors
+    /// If it is not kept for such a recipient, is being changed, or cannot be stored.
+    pub async fn requeue(
+        &self,
+        id: EntryId,
+        filter: &KeptFilter,
+        by: &str,
+    ) -> Result<bool, OperateError> {
+        let (_claim, message, mut rows) = self.claim(id, filter).await?;
+        rows.retain(|row| row.to.destination().row(&self.state()).is_some());
+        if rows.is_empty() {
+            return Ok(false);
+        }
+        let queued = self.store_again(&message, &rows).await?;
+        self.engine.parts.log.operated(Some(&id.to_string()), "requeued", by);
+        let text = format!("queued again as message {}", queued.id);
+        self.release_rows(&message, &rows, Status::Requeued, &text);
+        self.accept(queued);
+        self.spool().flush().await?;
+        Ok(true)
+    }
+
+    /// Delete a kept message for the recipients that match.
+    ///
+    /// # Errors
+    /// As [`QueueManager::requeue`].
+    pub async fn discard(
+        &self,
+        id: EntryId,
+        filter: &KeptFilter,
+        by: &str,
+    ) -> Result<(), OperateError> {
+        let (_claim, message, rows) = self.claim(id, filter).await?;
+        self.release_rows(&message, &rows, Status::Discarded, &format!("{REMOVED}: {by}"));
+        Ok(self.spool().flush().await?)
+    }
+
+    /// The spool shows a release only after a flush, so the claim must last until then.
+    async fn claim(
+        &self,
+        id: EntryId,
+        filter: &KeptFilter,
+    ) -> Result<(Claim<'_>, Message, Vec<KeptRecipient>), OperateError> {
+        if !self.engine.kept.busy.lock().insert(id) {
+            return Err(OperateError::Running(id));
+        }
+        let claim = Claim(&self.engine.kept, id);
+        let message = self.read_any(id).await?;
+        let mut rows = KeptRecipient::all(&message, wall_time());
+        rows.retain(|row| filter.matches(row));
+        if rows.is_empty() { Err(OperateError::NotFound(id)) } else { Ok((claim, message, rows)) }
+    }
+
+    async fn store_again(
+        &self,
+        message: &Message,
+        rows: &[KeptRecipient],
+    ) -> Result<Queued, OperateError> {
+        let mut draft = self.spool().begin(message.bytes).map_err(SpoolError::from)?;
+        let mut text = message.text();
+        while let Some(piece) = text.next_chunk().await? {
+            draft.push(&piece).await?;
+        }
+        // The sender may be forged, so the customer's server must send no bounce either.
+        let silent =
+            |row: &KeptRecipient| Recipient { notify: Some(Notify::NEVER), ..row.to.clone() };
+        let indexes = rows.iter().map(|row| row.index).collect();
+        let mut envelope = Envelope {
+            recipients: rows.iter().map(silent).collect(),
+            requeued_from: Some(Box::new((message.id.to_string(), indexes))),
+            ..Envelope::clone(&message.envelope)
+        };
+        envelope.origin.received_at_us = wall_us();
+        Ok(draft.commit(envelope).await?)
+    }
+
+    fn release_rows(&self, message: &Message, rows: &[KeptRecipient], status: Status, text: &str) {
+        for row in rows {
+            self.engine.log_status(message, row.index, (status, Enhanced(5, 0, 0)), text, None);
+            self.spool().release_kept(row.id, row.index);
+        }
+    }
+}

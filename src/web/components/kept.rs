@@ -1,0 +1,171 @@
+//! Kept mail: the list, and the forms that deliver it again.
+
+use maud::{Markup, html};
+use mxfleet_admin::protocol::ApiError;
+use mxfleet_admin::queue::{Conditions, FromHosts, QueueChanged, Selection};
+use mxfleet_admin::trace::FleetTrace;
+use mxfleet_admin::{Answer, time};
+use mxfleet_cluster::duration::round_duration;
+use mxfleet_cluster::{OwnerId, State, settings};
+use mxfleet_delivery::kept::{KeptRow, KeptSummary};
+use mxfleet_reports::trace::Outcome;
+use serde::Deserialize;
+
+use super::form::Field;
+use super::layout::{Level, query_value, time as moment};
+use super::mail::sender;
+use super::parts::{alert, counted, incomplete, number};
+use super::table::Table;
+
+/// The fields that select kept mail, in a search or in a form that delivers it.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeptForm {
+    to: String,
+    since: String,
+    /// The queue ID, if the button of one message was pressed.
+    id: String,
+    /// After a form: the number of messages that it has queued.
+    queued: Option<u64>,
+    /// After a form: whether some of the selected mail may not be queued.
+    partly: bool,
+}
+
+/// Where a list of kept mail is shown.
+pub(crate) struct Place<'a> {
+    /// The path of the search for mail. The list is at `failures` below it.
+    pub(crate) mail: &'a str,
+    /// Whether the reader may deliver mail again.
+    pub(crate) may_deliver: bool,
+    pub(crate) state: &'a State,
+}
+
+impl KeptForm {
+    /// The mail that the fields select among that of `owner`, or of all customers.
+    pub(crate) fn selection(&self, owner: Option<OwnerId>) -> Answer<Selection> {
+        let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+        let since = filled(&self.since).map(|text| time::parse_past(&text)).transpose();
+        let (to, since) = (filled(&self.to), since.map_err(ApiError::invalid)?);
+        let conditions = Conditions { to, since, owner, ..Conditions::kept() };
+        Ok(Selection { ids: Vec::from_iter(filled(&self.id)), conditions, all: false })
+    }
+
+    /// The URL that shows the result of this form.
+    pub(crate) fn after(&self, mail: &str, done: &FromHosts<QueueChanged>) -> String {
+        let QueueChanged { changed, unchanged, busy, .. } = done.result;
+        let partly = unchanged + busy > 0 || !done.problems.is_empty();
+        let (to, since) = (query_value(&self.to), query_value(&self.since));
+        format!("{mail}/failures?to={to}&since={since}&queued={changed}&partly={partly}")
+    }
+
+    /// The search, and what it has `found`.
+    pub(crate) fn render(
+        &self,
+        place: &Place<'_>,
+        found: &Answer<FromHosts<KeptSummary>>,
+    ) -> Markup {
+        let path = format!("{}/failures", place.mail);
+        let lifetime = place.state.settings().get(settings::queue::KEEP_FAILED);
+        html! {
+            @if let Some(count) = self.queued { (self.result(count)) }
+            p .aside {
+                "Most mail that a server rejects has a forged sender, and a bounce would go to a \
+                 stranger. So these senders were not notified."
+                @if let Some(time) = round_duration(lifetime) {
+                    " We keep such mail for up to " (time) ". If it was rejected by mistake, repair \
+                     the server first, and then deliver the mail again."
+                }
+            }
+            form .search .toolbar role="search" action=(path) method="get" {
+                (Field::new("to", "Recipient or domain", &self.to).input())
+                (Field::new("since", "Failed since (UTC)", &self.since).input_of("datetime-local"))
+                button .quiet { "Search" }
+            }
+            @match found {
+                Ok(found) => { (incomplete(&found.problems)) (self.list(place, &path, &found.result)) }
+                Err(error) => (alert(Level::Issue, &html! { (error.error) })),
+            }
+        }
+    }
+
+    fn result(&self, count: u64) -> Markup {
+        let words = html! {
+            "Queued again: " (counted(count, "message")) ". Mail that fails again returns to this list."
+            @if self.partly {
+                " Some mail may not be queued yet: a host was busy or did not answer, or a domain \
+                 was removed. Check this list again in a few minutes."
+            }
+        };
+        alert(if self.partly { Level::Reduced } else { Level::Good }, &words)
+    }
+
+    fn list(&self, place: &Place<'_>, path: &str, kept: &KeptSummary) -> Markup {
+        let form = |button: Markup| {
+            html! {
+                form action=(path) method="post" {
+                    input type="hidden" name="to" value=(self.to);
+                    input type="hidden" name="since" value=(self.since);
+                    (button)
+                }
+            }
+        };
+        let mut table = Table::<KeptRow>::new("Kept mail", "No kept mail was found.")
+            .column("Recipient", |row| {
+                html! {
+                    a href={ (place.mail) "/" (row.id) } { (row.to) }
+                    @if !row.is_known { small { "no recent delivery" } }
+                }
+            })
+            .column("Sender", |row| html! { (sender(&row.from)) })
+            .column("Failed", |row| moment(row.failed_at))
+            .text("Reply", |row| html! { (row.reply) });
+        if place.may_deliver {
+            table = table.actions(|row| {
+                form(html! {
+                    button .quiet .small name="id" value=(row.id) {
+                        "Deliver again" span .unseen { " to " (row.to) }
+                    }
+                })
+            });
+        }
+        html! {
+            @if place.may_deliver && kept.messages > 1 {
+                div .actions {
+                    (form(html! { button { "Deliver again: all " (counted(kept.messages, "message")) } }))
+                }
+            }
+            (table.all(&kept.first))
+            @if kept.recipients > kept.first.len() as u64 {
+                p .aside {
+                    "These are " (kept.first.len()) " of " (number(kept.recipients)) " failures: \
+                     first the newest for addresses that have received mail before."
+                }
+            }
+        }
+    }
+}
+
+/// A link to the kept mail of a recipient; nothing if it has none.
+pub(crate) fn offer(mail: &str, address: &str, kept: &KeptSummary) -> Markup {
+    html! {
+        @if kept.messages > 0 {
+            a href={ (mail) "/failures?to=" (query_value(address)) } {
+                "Deliver again: " (counted(kept.messages, "kept message"))
+            }
+        }
+    }
+}
+
+/// The button on the page of a message that has failed without a bounce. If the message is no
+/// longer kept, the answer explains why.
+pub(crate) fn deliver_again(mail: &str, found: &FleetTrace) -> Markup {
+    let mut histories = found.histories.iter().map(|host| &host.row.history);
+    let failed = histories.find(|it| it.recipients.iter().any(|to| to.status == Outcome::Failed));
+    html! {
+        @if let Some(message) = failed {
+            form action={ (mail) "/failures" } method="post" {
+                button .quiet name="id" value=(message.id) { "Deliver again" }
+            }
+        }
+    }
+}

@@ -93,9 +93,10 @@ pub use state::{
     RecipientEvent, RecipientList, RecipientObservation, RecipientsCommand, RecipientsView,
     RejectedRecipient, RejectionNote, Request, Resealed, ReturnKey, ReturnPath, ReturnPathCommand,
     ReturnPaths, Route, RouteError, Score, SealedSecret, SenderRule, SenderRules, Server,
-    ServerProblem, ServerReport, SettingCommand, Settings, Size, SmtpOptions, State, Survey,
-    SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl, Verification, Verify, WaitedMail,
-    address_of_key, domain_of, parse_size, recipient_key, settings, some_of, wildcard_parent,
+    ServerProblem, ServerReport, SettingCommand, Settings, Size, SmtpOptions, SourceCommand,
+    SourceRow, Sources, State, Survey, SurveyRow, TRAFFIC_COUNTS_MAX, TlsPolicy, TrafficCount, Ttl,
+    Verification, Verify, WaitedMail, address_of_key, domain_of, parse_size, recipient_key,
+    settings, some_of, wildcard_parent,
 };
 pub use state::{AuditEntry, AuditEvent, AuditKind};
 pub use state::{Availability, Downtime};

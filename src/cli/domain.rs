@@ -222,5 +222,6 @@ fn options(domain: &DomainRow) -> Vec<String> {
         0 => format!("{} valid recipients", list.addresses),
         patterns => format!("{} valid recipients, {patterns} patterns", list.addresses),
     });
-    list.into_iter().chain(options).collect()
+    let source = domain.observed.source.iter().map(|name| format!("source {name}"));
+    source.chain(list).chain(options).collect()
 }

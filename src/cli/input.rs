@@ -10,13 +10,21 @@ use super::output::clean;
 
 /// The text of a file in any common encoding; `-` is standard input.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
+    read_at_most(path, u64::MAX)
+}
+
+/// Like [`read`], but a file of `limit` bytes or more is an error.
+pub(super) fn read_at_most(path: &Path, limit: u64) -> anyhow::Result<String> {
     let cannot_read = || format!("cannot read {}", path.display());
     let mut bytes = Vec::new();
     match path == Path::new("-") {
-        true => std::io::stdin().read_to_end(&mut bytes),
-        false => std::fs::File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)),
+        true => std::io::stdin().take(limit).read_to_end(&mut bytes),
+        false => {
+            std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
+        }
     }
     .with_context(cannot_read)?;
+    anyhow::ensure!((bytes.len() as u64) < limit, "{}: the limit is {limit} bytes", cannot_read());
     let (text, encoding) = decode(&bytes).with_context(cannot_read)?;
     if encoding == Encoding::Utf16 {
         let note = format!("note: {} is encoded in UTF-16, not UTF-8", path.display());

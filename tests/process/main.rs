@@ -27,6 +27,7 @@ mod delivery {
     mod backup_mx;
     mod bounces;
     mod classification;
+mod kept;
     mod delivery_log;
     mod encrypt;
     mod misbehaving_servers;
@@ -56,6 +57,7 @@ mod mx {
 mod operations {
     mod admin_api;
     mod apply;
+mod sources;
     mod command_line;
     mod doctor;
     mod explain;

@@ -166,6 +166,8 @@ pub(crate) fn logged(attempt: &Attempt<'_>) {
     }
     let is_true = match status {
         Status::Deferred => return,
+        // No simulated operator changes kept mail.
+        Status::Requeued | Status::Discarded => false,
         Status::Sent => recipient.deliveries > 0,
         Status::Removed => mail.orders.iter().any(|(order, _)| *order == Order::Delete),
         Status::Bounced | Status::Failed => {

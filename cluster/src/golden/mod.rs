@@ -30,6 +30,7 @@ use crate::state::{
     RecipientsCommand, Request, Resealed, ReturnPathCommand, SenderRule, ServerProblem,
     ServerReport, SettingCommand, State, Survey, SurveyRow, TlsPolicy, TrafficCount,
 };
+use crate::{SourceCommand, SourceRow};
 
 /// The content of a golden file. If `GOLDEN` is set, a missing one is written first.
 fn golden(name: &str, found: &[u8]) -> String {
@@ -138,6 +139,7 @@ fn commands() -> Vec<Command> {
 }
 
 fn blacklist_and_lists() -> Vec<Command> {
+    let listed = || SourceRow::Domain("list.test".to_owned());
     let address = || "someone@acme.test".to_owned();
     let rejected = RecipientEvent::Rejected {
         address: address(),
@@ -180,6 +182,9 @@ fn blacklist_and_lists() -> Vec<Command> {
             upload: 1006,
             parts: 1,
         }),
+        Command::Source(SourceCommand::Mark(listed(), Some("panel".to_owned()))),
+        Command::Source(SourceCommand::Remember(listed())),
+        Command::Source(SourceCommand::Restore(name())),
         Command::Recipients(RecipientsCommand::Remove { domain: name() }),
         Command::ReturnPath(ReturnPathCommand::AddKey { number: 1, sealed: vec![4; 60] }),
         Command::DkimKey {

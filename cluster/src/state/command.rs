@@ -14,7 +14,7 @@ use super::{
     DkimKey, DomainCommand, FailoverCommand, HostCommand, IncidentCommand, LinkCommand,
     LossCommand, MigrationCommand, MtaStsCommand, NameCommand, NoticeCommand, NotificationCommand,
     OperatorCommand, RecipientObservation, RecipientsCommand, ReturnPathCommand, RowKey,
-    SenderCommand, SettingCommand, TrafficCount, UsedNames,
+    SenderCommand, SettingCommand, SourceCommand, TrafficCount, UsedNames,
 };
 use crate::clocks::UnixTime;
 use crate::codec;
@@ -144,6 +144,8 @@ pub enum Command {
         /// The selector of the present key.
         replaces: Option<String>,
     },
+    /// The sources of customers and domains, and what they have pruned.
+    Source(SourceCommand),
 }
 
 impl Command {
@@ -169,6 +171,7 @@ impl Command {
             Self::Failover(command) => command.summary(),
             Self::Notification(command) => Some(command.summary()),
             Self::Incident(command) => command.summary(),
+            Self::Source(command) => command.summary(),
             Self::Batch(edits) => Some(batch::summary(edits)),
             Self::DkimKey { key, replaces: Some(_) } => {
                 Some(format!("notification dkim --replace: selector {}", key.selector))
@@ -197,6 +200,7 @@ impl Command {
         match self {
             Self::Customer(command) => command.row(),
             Self::Domain(command) => Some(RowKey::Domain(command.name())),
+            Self::Source(command) => Some(command.row()),
             Self::Batch(edits) => batch::row(edits),
             Self::Recipients(command) => command.row(),
             Self::Setting(SettingCommand::Set { name, .. }) => Some(RowKey::Setting(name)),
@@ -275,4 +279,5 @@ from_commands_of_tables! {
     ReturnPath(ReturnPathCommand),
     MtaSts(MtaStsCommand),
     Notification(NotificationCommand),
+    Source(SourceCommand),
 }

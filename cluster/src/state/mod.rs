@@ -45,6 +45,7 @@ mod secrets;
 mod senders;
 pub mod settings;
 mod size;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -119,6 +120,7 @@ pub use senders::{PatternError, RuleTable, SenderCommand, SenderRule, Senders, s
 use settings::ConfiguredFilters;
 pub use settings::{SettingCommand, Settings};
 pub use size::{Size, parse_size};
+pub use sources::{SourceCommand, SourceRow, Sources};
 pub use text::{domain_of, is_host_name, some_of};
 pub use trace_log::{Tenure, TraceLogCommand, TraceLogView};
 
@@ -131,6 +133,7 @@ pub type HostId = u16;
 pub struct State {
     customers: Customers,
     domains: Domains,
+    sources: Sources,
     recipient_lists: recipients::RecipientLists,
     answers: recipients::CalloutResults,
     known: recipients::KnownRecipients,
@@ -268,6 +271,7 @@ impl State {
             Command::Loss(command) => command.apply(self),
             Command::TraceLog(command) => command.apply(self),
             Command::Failover(command) => self.all_or_nothing(|state| command.apply(state)),
+            Command::Source(command) => command.apply(self, at),
             Command::Sender(command) => command.apply(self),
             Command::MtaSts(command) => command.apply(self),
             Command::Notification(command) => command.apply(self),
@@ -318,6 +322,11 @@ impl State {
     /// The customers' domains.
     pub fn domains(&self) -> &Domains {
         &self.domains
+    }
+
+    /// The sources of customers and domains, and what they have pruned.
+    pub fn sources(&self) -> &Sources {
+        &self.sources
     }
 
     /// Recipient lists, and the results of callouts.

@@ -22,6 +22,7 @@ use super::operators::AccessPart;
 use super::recipients::{AnswersChunk, KnownPiece, ListPiece};
 use super::requests::AppliedRequest;
 use super::return_paths::ReturnPaths;
+use super::sources::SourcesPart;
 use super::trace_log::TraceLogPart;
 use super::{
     AuditEntry, AuditRecord, Certificate, Customer, Domain, Fault, HostShare, Migration,
@@ -90,6 +91,7 @@ pub(crate) enum Part {
     Audit(Vec<AuditEntry>),
     DkimKey(super::DkimKey),
     Surveyed(Vec<(String, (DomainMx, UnixTime))>),
+    Sources(SourcesPart),
 }
 
 impl Part {
@@ -111,7 +113,7 @@ impl State {
         // Without `..`, so that a new table cannot be forgotten.
         #[rustfmt::skip]
         let Self {
-            customers, domains, recipient_lists, answers, known,
+            customers, domains, sources, recipient_lists, answers, known,
             blacklist, senders, return_paths, connections, settings, hosts, authserv_ids, usages,
             mta_sts, links, notifications, operators, losses, trace_log, failovers, availability,
             incidents, outages, audit, dkim_key, requests, clock, applied_index, surveyed,
@@ -161,6 +163,7 @@ impl State {
             .chain(operators.access_parts().map(Part::Access))
             .chain(audit.pieces().map(Part::Audit))
             .chain(dkim_key.as_deref().cloned().map(Part::DkimKey))
+            .chain(sources.parts().map(Part::Sources))
     }
 
     /// Add a part to a state that is being restored.
@@ -221,6 +224,7 @@ impl State {
             Part::Availability(table) => self.availability = table,
             Part::MtaSts(part) => self.mta_sts.restore(part),
             Part::Surveyed(rows) => self.surveyed.restore(rows),
+            Part::Sources(part) => self.sources.restore(part),
             Part::Usages(rows) => self.usages.restore(rows),
             Part::Notifications(rows) => self.notifications.restore(rows),
             Part::Outages(rows) => self.outages.restore(rows),

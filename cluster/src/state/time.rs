@@ -39,6 +39,7 @@ impl State {
             self.answers.sweep(request_time, lifetime);
             recipients::sweep_known(self);
             self.domains.former.sweep(request_time);
+            self.sources.sweep(&self.domains, request_time);
             self.audit.sweep(now);
         }
         let lifetime = self.links().lifetime();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
-    Claim, CustomerCommand, Domain, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
-    SettingCommand, State, UnixTime, sender_pattern, some_of,
+    CustomerCommand, Domain, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
+    SettingCommand, SourceCommand, SourceRow, State, UnixTime, sender_pattern, some_of,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
 use serde::Serialize;
@@ -19,13 +19,16 @@ use super::super::notifications;
 use super::super::own::Own;
 use super::super::protocol::ApiError;
 use super::super::steps::{Fault, Plan, ROW, Step, try_out};
-use super::{Checked, Difference, Key, Mode, Problem, Row, Table};
+use super::{Checked, Difference, Key, Mode, Problem, Row, Table, sources};
 
 /// A copy of the state in which the rows that were checked so far have taken effect.
 pub(super) struct Draft {
     pub(super) state: State,
+    /// The state before the first row.
+    pub(super) before: State,
     own: Arc<HostIdentity>,
     mentioned: HashSet<Key>,
+    skipped: HashSet<Key>,
     /// When the check began.
     now: UnixTime,
     /// Aliases that have moved to another customer with their target before their own row was
@@ -41,17 +44,27 @@ enum Values {
 
 impl Draft {
     pub(super) fn new(state: &State, own: Arc<HostIdentity>, now: UnixTime) -> Self {
-        Self { state: state.clone(), own, mentioned: HashSet::new(), now, moved: BTreeMap::new() }
+        Self {
+            state: state.clone(),
+            before: state.clone(),
+            own,
+            mentioned: HashSet::new(),
+            skipped: HashSet::new(),
+            now,
+            moved: BTreeMap::new(),
+        }
     }
 
     /// A row that the state refuses is tried again after the others, as long as that helps. So the
     /// order does not matter for settings that limit each other, or for aliases and their targets.
-    pub(super) fn check(&mut self, rows: &[Row], mode: Mode) -> (Checked, Vec<Step>) {
+    pub(super) fn check(&mut self, rows: &[Row], mode: &Mode) -> (Checked, Vec<Step>) {
         let (mut checked, mut all_steps, mut waiting) =
             (Checked::default(), Vec::new(), Vec::new());
         for (at, row) in rows.iter().enumerate() {
             let key = canonical(row);
-            if self.mentioned.insert(key.clone()) {
+            if let Row::Skipped(_) = row {
+                self.skipped.insert(key);
+            } else if self.mentioned.insert(key.clone()) {
                 waiting.push((at, row, key, Vec::new()));
             } else {
                 let text = format!("{} is in the file twice", key.name);
@@ -96,9 +109,12 @@ impl Draft {
         at: usize,
         row: &Row,
         key: &Key,
-        mode: Mode,
+        mode: &Mode,
     ) -> Result<Option<(Difference, Vec<Step>)>, Vec<Fault>> {
-        let steps = self.plan(row, &key.name, mode)?;
+        let refused = |error| vec![Fault::new(ROW, error)];
+        mode.check_rights(&self.state, row, key).map_err(refused)?;
+        let mut steps = self.plan(row, &key.name, mode)?;
+        steps.extend(mode.mark(&self.state, key, &steps).map_err(refused)?);
         let former = self.moved.get(&key.name).cloned();
         if steps.is_empty() && former.is_none() {
             return Ok(None);
@@ -107,7 +123,8 @@ impl Draft {
         if let (Some(_), Row::Domain { values, .. }, Some(Domain { name, customer, .. })) =
             (&former, row, self.state.domains().get(&key.name))
         {
-            let claimed = self.state.check_claim(name, customer, claim(values));
+            let claimed =
+                self.state.check_claim(name, customer, mode.claim(&self.state, name, values));
             claimed.map_err(|refusal| vec![Fault::new(ROW, refusal)])?;
         }
         let mut before = values(&self.state, key);
@@ -155,7 +172,7 @@ impl Draft {
         )))
     }
 
-    fn plan(&self, row: &Row, name: &str, mode: Mode) -> Plan {
+    fn plan(&self, row: &Row, name: &str, mode: &Mode) -> Plan {
         let state = &self.state;
         match row {
             Row::Setting { value, .. } => {
@@ -177,51 +194,73 @@ impl Draft {
             }
             Row::Customer { id, values } => match state.customers().get(id) {
                 Some(_) => customers::plan_change(state, id, values),
-                None => customers::plan_new(id, values),
+                None => sources::plan_missing(state, id, values, mode),
             },
             Row::Domain { values, lines, .. } => {
                 let us = FleetIdentity { own: &self.own, fleet: state };
-                let args = domain_args(name, values, lines.clone(), mode);
-                domains::plan(us, state.domains().get(name), &args, claim(values), self.now)
+                let mut args = domain_args(name, values, lines.clone(), mode);
+                sources::restore_values(state, &mut args);
+                let (old, claim) =
+                    (state.domains().get(name), mode.claim(state, name, &args.values));
+                let mut steps = domains::plan(us, old, &args, claim, self.now)?;
+                if old
+                    .zip(sources::customer_of(state, values))
+                    .is_some_and(|(old, id)| old.customer != *id)
+                {
+                    steps.insert(0, remember(SourceRow::Domain(name.to_owned())));
+                }
+                Ok(steps)
             }
-            Row::Absent(key) if values(state, key).is_none() => Ok(Vec::new()),
-            Row::Absent(Key { table, name }) => Ok(vec![match table {
-                Table::Sender => {
-                    Step::new(ROW, SenderCommand::Change { rules: vec![(name.clone(), None)] })
-                }
-                Table::Notification => {
-                    Step::new(ROW, NotificationCommand::Set { name: name.clone(), template: None })
-                }
-                Table::Customer => Step::new(ROW, CustomerCommand::Remove { id: name.clone() }),
-                Table::Domain => Step::new(ROW, DomainCommand::Remove { name: name.clone() }),
-                Table::Setting => {
-                    return Err(vec![Fault::new(
-                        ROW,
-                        ApiError::invalid("a setting always exists"),
-                    )]);
-                }
-            }]),
+            Row::Absent(key) if values(state, key).is_some() => removal(key),
+            Row::Absent(_) | Row::Skipped(_) => Ok(Vec::new()),
         }
     }
 
-    pub(super) fn unmentioned(&self) -> Vec<Row> {
-        let senders = self.state.senders().iter().map(|(pattern, _)| (Table::Sender, pattern));
+    /// The rows of this run's source that it has not named. A customer stays if a domain does.
+    pub(super) fn unmentioned(&self, mode: &Mode) -> Vec<Row> {
+        let state = &self.state;
+        let absent = |table, name: &str| {
+            let key = Key { table, name: name.to_owned() };
+            let is_named = self.mentioned.contains(&key) || self.skipped.contains(&key);
+            (!is_named && mode.owns(state, key.source_row().as_ref())).then_some(Row::Absent(key))
+        };
+        let senders = state.senders().iter().map(|(pattern, _)| absent(Table::Sender, pattern));
+        let notifications =
+            state.notifications().iter().map(|(name, _)| absent(Table::Notification, name));
         // Aliases must be removed before their targets.
         let (aliases, others): (Vec<_>, Vec<_>) =
-            self.state.domains().iter().partition(|row| row.alias_of().is_some());
-        let domains =
-            aliases.into_iter().chain(others).map(|row| (Table::Domain, row.name.as_str()));
-        let customers = self.state.customers().iter().map(|row| (Table::Customer, row.id.as_str()));
-        let notifications =
-            self.state.notifications().iter().map(|(name, _)| (Table::Notification, name));
-        let all = senders.chain(notifications).chain(domains).chain(customers);
-        let keys = all.map(|(table, name)| Key { table, name: name.to_owned() });
-        keys.filter(|key| !self.mentioned.contains(key)).map(Row::Absent).collect()
+            state.domains().iter().partition(|row| row.alias_of().is_some());
+        let domain = |row: &Domain| absent(Table::Domain, &row.name);
+        let is_emptied =
+            |id: &str| state.domains().of_customer(id).all(|row| domain(row).is_some());
+        let customers = state.customers().iter();
+        let customers =
+            customers.map(|row| absent(Table::Customer, &row.id).filter(|_| is_emptied(&row.id)));
+        let domains = aliases.into_iter().chain(others).map(domain);
+        senders.chain(notifications).chain(domains).chain(customers).flatten().collect()
     }
 }
 
+fn removal(key: &Key) -> Plan {
+    let name = key.name.clone();
+    let remove = match key.table {
+        Table::Sender => Step::new(ROW, SenderCommand::Change { rules: vec![(name, None)] }),
+        Table::Notification => Step::new(ROW, NotificationCommand::Set { name, template: None }),
+        Table::Customer => Step::new(ROW, CustomerCommand::Remove { id: name }),
+        Table::Domain => Step::new(ROW, DomainCommand::Remove { name }),
+        Table::Setting => {
+            return Err(vec![Fault::new(ROW, ApiError::invalid("a setting always exists"))]);
+        }
+    };
+    Ok(key.source_row().map(remember).into_iter().chain([remove]).collect())
+}
+
+fn remember(row: SourceRow) -> Step {
+    Step::new(ROW, SourceCommand::Remember(row))
+}
+
 /// The key as the tables have it. Planning reports an invalid name.
-fn canonical(row: &Row) -> Key {
+pub fn canonical(row: &Row) -> Key {
     let Key { table, name } = row.key();
     match table {
         Table::Domain => Key { table, name: domain_name(&name).unwrap_or(name) },
@@ -230,21 +269,16 @@ fn canonical(row: &Row) -> Key {
     }
 }
 
-fn claim(values: &DomainValues) -> Claim {
-    if values.allow_overlap == Own::given(true) { Claim::Override } else { Claim::Admin }
-}
-
 fn domain_args(
     name: &str,
     values: &DomainValues,
     lines: Option<Vec<String>>,
-    mode: Mode,
+    mode: &Mode,
 ) -> DomainArgs {
     let mut args =
         DomainArgs { name: name.to_owned(), values: values.clone(), ..DomainArgs::default() };
-    // An empty list in the file itself is meant; an empty file is more often a failed export.
-    args.list.allow_empty = lines.is_none() || mode.force;
-    args.list.force = mode.force;
+    // `harm.rs` judges the run as a whole.
+    (args.list.allow_empty, args.list.force) = (true, true);
     args.list.entries = lines;
     // Customers add rules on their page, which the file does not know.
     if !mode.prune {

@@ -7,21 +7,34 @@
 mod check;
 mod drafts;
 mod export;
+mod harm;
+mod sources;
 
 use std::sync::Arc;
 
+use clap::Args;
+use mxfleet_base::smtp::Address;
+use mxfleet_cluster::SourceCommand;
+use mxfleet_inbound::policy::PastMail;
+use mxfleet_reports::trace::{Outcome, TraceRow};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use self::check::Draft;
+pub use self::check::canonical;
 pub use self::drafts::Drafts;
+pub use self::harm::{Harm, HarmedDomain};
 use super::answer::answers;
 use super::customers::CustomerValues;
 use super::domains::{DomainValues, stranded_mail};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::steps::Step;
+use super::trace::{self, TraceCall};
 use super::{Admin, Answer, changed, domain_name, run_blocking};
+
+/// The guard replays this many of the last deliveries, if they are no older than this.
+const REPLAYED: (usize, &str) = (2000, "7d");
 
 /// Calls about the desired state. `draft` is the ID that `Begin` returns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -34,7 +47,9 @@ pub enum DesiredCall {
     /// Try rows on a draft.
     Check { draft: u64, rows: Vec<Row>, mode: Mode },
     /// Rows that remove what was not checked, in an order in which that is possible.
-    Unmentioned { draft: u64 },
+    Unmentioned { draft: u64, mode: Mode },
+    /// What the draft would reject of the mail that flows today, apart from the `forced` domains.
+    Harm { draft: u64, mode: Mode, forced: Vec<String> },
     /// Delete a draft.
     End { draft: u64 },
     /// Let rows take effect.
@@ -42,12 +57,24 @@ pub enum DesiredCall {
 }
 
 /// What `apply` may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Args)]
 pub struct Mode {
-    /// Lists of senders replace the rules, instead of adding to them.
+    /// Also remove the customers, domains and templates that the file lacks, and the rules that its
+    /// lists of senders lack. Rows of other sources stay
+    #[arg(long)]
     pub prune: bool,
-    /// Recipient lists may shrink by much.
-    pub force: bool,
+    /// Name of the panel or repository that the file comes from. The customers and domains that it
+    /// adds belong to this source: no other file can change or prune them
+    #[arg(long, value_name = "NAME")]
+    #[arg(value_parser = |name: &str| SourceCommand::check_name(name).map(|()| name.to_owned()))]
+    pub source: Option<String>,
+    /// Take over the customers and domains in the file that have another source, or none
+    #[arg(long)]
+    pub adopt: bool,
+    /// For a file from another machine: allow only the source's own customers and domains, read no
+    /// other file, and require `# end` as the last line
+    #[arg(long, requires = "source", conflicts_with = "adopt")]
+    pub restricted: bool,
 }
 
 /// The tables of the desired state. A row may need rows of those before it.
@@ -100,6 +127,8 @@ pub enum Row {
     },
     /// The row must not exist.
     Absent(Key),
+    /// The row stays as it is, although the file has other values or lacks it.
+    Skipped(Key),
 }
 
 impl Row {
@@ -111,7 +140,7 @@ impl Row {
             Self::Notification { name, .. } => (Table::Notification, name),
             Self::Customer { id, .. } => (Table::Customer, id),
             Self::Domain { name, .. } => (Table::Domain, name),
-            Self::Absent(key) => return key.clone(),
+            Self::Absent(key) | Self::Skipped(key) => return key.clone(),
         };
         Key { table, name: name.clone() }
     }
@@ -165,9 +194,10 @@ answers! {
     Export { draft, after } => Vec<Row> =
         admin.drafts.work_on(draft, move |draft| export::page(&draft.state, after.as_ref())).await?;
     Check { draft, rows, mode } => Checked =
-        admin.drafts.work_on(draft, move |draft| draft.check(&rows, mode).0).await?;
-    Unmentioned { draft } => Vec<Row> =
-        admin.drafts.work_on(draft, |draft| draft.unmentioned()).await?;
+        admin.drafts.work_on(draft, move |draft| draft.check(&rows, &mode).0).await?;
+    Unmentioned { draft, mode } => Vec<Row> =
+        admin.drafts.work_on(draft, move |draft| draft.unmentioned(&mode)).await?;
+    Harm { draft, mode, forced } => Harm = measure(admin, draft, mode, &forced).await?;
     End { draft } => () = {
         let moved = admin.drafts.work_on(draft, |draft| draft.check_moved()).await?;
         admin.drafts.remove(draft).await?;
@@ -177,10 +207,43 @@ answers! {
         apply(admin, rows, mode, &options.actor).await?;
 }
 
+/// A host that does not answer only makes the sample of messages smaller.
+async fn measure(admin: &Admin, draft: u64, mode: Mode, forced: &[String]) -> Answer<Harm> {
+    let forced = forced.iter().map(|name| domain_name(name)).collect::<Answer<_>>()?;
+    let (limit, since, status) =
+        (REPLAYED.0, Some(REPLAYED.1.to_owned()), vec![Outcome::Delivered]);
+    let search = TraceCall { limit, since, status, ..TraceCall::default() };
+    let rows = trace::search(&admin.trace, &search, None).await?.rows;
+    let recent: Vec<_> = rows.into_iter().filter_map(|found| past_mail(found.row)).collect();
+    let (policy, now) = (Arc::clone(&admin.policy), admin.now().time());
+    let judge = move |draft: &mut Draft| {
+        let run = harm::Run {
+            before: &draft.before,
+            after: &draft.state,
+            source: mode.source.as_deref(),
+            forced: &forced,
+            replay: &|state, mail| policy.replay(state, mail, now),
+            now,
+        };
+        run.harm(&recent)
+    };
+    admin.drafts.work_on(draft, judge).await
+}
+
+/// `None` for mail that the fleet has written itself, or whose recipient was erased.
+fn past_mail(row: TraceRow) -> Option<PastMail> {
+    Some(PastMail {
+        to: Address::parse(&row.orig_to.or(row.to)?, true).ok()?,
+        from: Address::parse(&row.from, true).ok(),
+        client: Some(row.client?),
+        bytes: row.size.unwrap_or(0),
+    })
+}
+
 /// The rows are planned again, since others may have changed the state meanwhile.
 async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer<Changed> {
     let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().time());
-    let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, mode), rows)).await?;
+    let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, &mode), rows)).await?;
     if let Some(problem) = checked.problems.first() {
         let name = rows.get(problem.row).map(|row| row.key().name).unwrap_or_default();
         let why = format!("the fleet was changed in the meantime: {name}: {}", problem.text);

@@ -1,6 +1,6 @@
 //! Domains as rows.
 
-use mxfleet_cluster::{AgreedTime, Domain, State};
+use mxfleet_cluster::{AgreedTime, Domain, SourceRow, State};
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,8 @@ pub struct DomainRow {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Observed {
+    /// The source with which `apply` has added it. Read-only.
+    pub source: Option<String>,
     /// The size of its recipient list. Read-only.
     pub recipient_list: Option<RecipientListRow>,
     /// What this host has learned about the domain's servers. Read-only, and not in lists.
@@ -74,6 +76,7 @@ pub(super) fn list(
 pub(super) fn domain_row(state: &State, domain: &Domain, now: AgreedTime) -> DomainRow {
     let name = &domain.name;
     let observed = Observed {
+        source: state.sources().of(&SourceRow::Domain(name.clone())).map(str::to_owned),
         recipient_list: state.recipients().list(name).map(recipients::row),
         workarounds: Vec::new(),
         uncounted_rejection: None,

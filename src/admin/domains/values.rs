@@ -26,6 +26,11 @@ macro_rules! values {
             /// The names of the fields, in the order in which people see them.
             pub const FIELDS: &[&str] = &[$(stringify!($field)),*];
 
+            /// These values, and where they are absent the other ones.
+            pub(crate) fn or(self, other: Self) -> Self {
+                Self {$($field: self.$field.or(other.$field),)*}
+            }
+
             /// The values that differ from the other ones.
             #[must_use]
             pub fn unlike(&self, other: &Self) -> Self {

@@ -151,6 +151,7 @@ mod tests {
             notifications: Vec::new(),
             is_queued: false,
             is_held: false,
+            size: None,
             possible_duplicate: None,
         }
     }

@@ -1,51 +1,56 @@
 //! `mxfleet apply`: checks all rows of a file, shows how they differ, and lets them take effect.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use clap::Args;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::desired::{Begun, Checked, DesiredCall, Mode, Row, Table};
-use mxfleet_admin::own::own;
+use mxfleet_admin::desired::{DesiredCall, Mode, Row, Table};
 use mxfleet_admin::protocol::Changed;
 use serde::Serialize;
 
 use super::super::confirm::confirm;
 use super::super::output::{StatusLine, clean, counted, error_text, write_json, write_out};
 use super::super::{EXIT_DIFFERS, Output, input};
-use super::call;
-use super::file::{self, Placed};
+use super::check::{Check, Plan, parts};
+use super::file::{self, Read, Refusal};
 use super::report::{Action, Item, counts};
+use super::{call, guard};
 
-/// A call has this many rows at most, and ends after this many recipients and senders.
-const PART_ROWS: usize = 1000;
-const PART_ENTRIES: usize = 50_000;
+/// The last line of a restricted file. A connection that breaks looks like the end of the file.
+const END: &str = "# end";
+/// The size of a restricted file: about 100,000 domains with a million addresses.
+const RESTRICTED_BYTES_MAX: u64 = 32 << 20;
 /// Up to this many changes are printed one by one.
 const ITEMIZED_MAX: usize = 100;
 
 /// The options of `apply`.
 #[derive(Debug, Args)]
 #[command(after_help = "Everything is checked before anything is changed. What the file does not \
-    mention stays as it is. If the command is interrupted, repeat it.\n\n\
+    mention stays as it is. If the command is interrupted, repeat it. A run that would reject \
+    much of the mail that flows today is refused. A pruned account that is back within 7 days has \
+    its options and its queued mail.\n\n\
     Examples:\n  \
     mxfleet export > fleet.toml\n  \
     mxfleet apply fleet.toml --dry-run\n  \
-    mxfleet apply fleet.toml --prune --yes")]
+    mxfleet apply panel.toml --source panel --prune --keep-going --yes")]
 pub(crate) struct ApplyArgs {
     /// A TOML file as `mxfleet export` prints it; `-` is standard input
     file: PathBuf,
     /// Only print what differs; exit with 3 if anything does
     #[arg(long)]
     dry_run: bool,
-    /// Also remove the customers, domains and templates that the file lacks, and the rules that its
-    /// lists of senders lack
+    #[command(flatten)]
+    mode: Mode,
+    /// Skip the rows that are refused, apply the others, and exit with 3 if any was skipped
     #[arg(long)]
-    prune: bool,
-    /// Accept recipient lists that lose more than 10% of their entries, and prune with a file that
-    /// has no domain
-    #[arg(long)]
-    force: bool,
+    keep_going: bool,
+    /// Allow the run to reject mail of this domain; may be repeated. A refusal also prints a code
+    /// that allows exactly the refused changes
+    #[arg(long, value_name = "DOMAIN|CODE", value_delimiter = ',')]
+    force: Vec<String>,
     /// Do not ask for confirmation before something is removed
     #[arg(long)]
     yes: bool,
@@ -59,17 +64,7 @@ struct Applied<'a> {
     differences: &'a [Item],
     /// Rows that the file lacks, and that stay.
     unmentioned: usize,
-}
-
-/// The check of a file.
-struct Check<'a> {
-    client: &'a AdminClient,
-    draft: u64,
-    mode: Mode,
-    /// The rows that differ, in the order of `items`.
-    rows: Vec<Row>,
-    items: Vec<Item>,
-    problems: Vec<(usize, String)>,
+    skipped: &'a [Refusal],
 }
 
 pub(crate) fn apply(
@@ -78,112 +73,69 @@ pub(crate) fn apply(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let status = StatusLine::new(output);
-    let checked = check(args, client, &status);
+    let (mode, forced, name) =
+        (args.mode.clone(), args.force.clone(), args.file.display().to_string());
+    let mut check = Check { client, status: &status, mode, forced, skipped: HashSet::new() };
+    status.show(&format!("reading {name}"));
+    let settled = read(args)
+        .and_then(|mut file| guard::settle(&mut check, &mut file, &name, args.keep_going));
     status.clear();
-    let (Check { rows, items, mode, .. }, unmentioned) = checked?;
+    let (Plan { rows, items, unmentioned, .. }, skipped) = settled?;
     let deletions = items.iter().filter(|item| item.deletes).count();
     if output == Output::Table {
         let is_shown = |item: &&Item| args.dry_run || items.len() <= ITEMIZED_MAX || item.deletes;
         items.iter().filter(is_shown).try_for_each(|item| write_out(&clean(&item.text)))?;
     }
     if !args.dry_run {
-        if args.prune && deletions > 0 {
+        if check.mode.prune && deletions > 0 {
             confirm(args.yes, &consequence(&items))?;
         }
-        let sent = send(client, &rows, mode, &status);
+        let sent = send(client, &rows, &check.mode, &status);
         status.clear();
         sent?;
     }
     if output == Output::Json {
-        write_json(&Applied { changed: items.len(), differences: &items, unmentioned })?;
+        write_json(&Applied {
+            changed: items.len(),
+            differences: &items,
+            unmentioned,
+            skipped: &skipped,
+        })?;
     } else {
         summarize(&items, args.dry_run, unmentioned);
     }
-    Ok(if args.dry_run && !items.is_empty() { EXIT_DIFFERS.into() } else { ExitCode::SUCCESS })
+    skipped.iter().for_each(|refusal| eprintln!("skipped: {}", clean(&refusal.to_string())));
+    if args.mode.prune && !check.mode.prune {
+        eprintln!("nothing is pruned while so much mail would be rejected");
+    }
+    let differs = !skipped.is_empty() || (args.dry_run && !items.is_empty());
+    Ok(if differs { EXIT_DIFFERS.into() } else { ExitCode::SUCCESS })
 }
 
-/// Also returns the number of rows that only `--prune` would remove.
-fn check<'a>(
-    args: &ApplyArgs,
-    client: &'a AdminClient,
+fn read(args: &ApplyArgs) -> anyhow::Result<Read> {
+    if !args.mode.restricted {
+        return Ok(file::read(
+            &input::read(&args.file)?,
+            args.file.parent().or(Some(Path::new(""))),
+        ));
+    }
+    let text = input::read_at_most(&args.file, RESTRICTED_BYTES_MAX)?;
+    ensure!(
+        text.lines().next_back() == Some(END),
+        "nothing was changed: the file is incomplete, since its last line is not `{END}`"
+    );
+    Ok(file::read(&text, None))
+}
+
+fn send(
+    client: &AdminClient,
+    rows: &[Row],
+    mode: &Mode,
     status: &StatusLine,
-) -> anyhow::Result<(Check<'a>, usize)> {
-    status.show(&format!("reading {}", args.file.display()));
-    let folder = args.file.parent().unwrap_or(Path::new(""));
-    let file::Read { mut rows, problems, has_senders } =
-        file::read(&input::read(&args.file)?, folder);
-    ensure!(
-        !args.prune || args.force || !problems.is_empty() || rows.iter().any(is_domain),
-        "nothing was changed: {} has no domain, so --prune would remove all. If the command that \
-         wrote the file did not fail, add --force",
-        args.file.display()
-    );
-    // A target may be in a later part than its alias.
-    rows.sort_by_key(|placed| is_alias(&placed.row));
-    let Begun { draft, is_current, .. } = call(client, DesiredCall::Begin)?;
-    ensure!(
-        is_current,
-        "no quorum of the fleet can be reached, or this host is behind it; nothing was changed"
-    );
-    let mode = Mode { prune: args.prune, force: args.force };
-    let mut check = Check { client, draft, mode, rows: Vec::new(), items: Vec::new(), problems };
-    check.rows(rows, status)?;
-    let mut absent: Vec<Row> = call(client, DesiredCall::Unmentioned { draft })?;
-    absent.retain(|row| has_senders || row.key().table != Table::Sender);
-    // After a problem, rows of the file may be missing.
-    if args.prune && check.problems.is_empty() {
-        let placed = |row| Placed { row, line: 0, fields: Vec::new() };
-        check.rows(absent.drain(..).map(placed).collect(), status)?;
-    }
-    let ended = call::<()>(client, DesiredCall::End { draft });
-    if check.problems.is_empty() {
-        return ended.map(|()| (check, absent.len()));
-    }
-    check.problems.sort_by_key(|(line, _)| *line);
-    let lines = check.problems.iter().map(|(line, text)| match line {
-        0 => format!("\n{text}"),
-        line => format!("\nline {line}: {text}"),
-    });
-    let count = counted(check.problems.len() as u64, "problem");
-    bail!("nothing was changed: {} has {count}:{}", args.file.display(), lines.collect::<String>())
-}
-
-impl Check<'_> {
-    fn rows(&mut self, all: Vec<Placed>, status: &StatusLine) -> anyhow::Result<()> {
-        let (mut done, mut differing) = (0, Vec::new());
-        for part in parts(&all, |placed| &placed.row) {
-            let rows = part.iter().map(|placed| placed.row.clone()).collect();
-            let check = DesiredCall::Check { draft: self.draft, rows, mode: self.mode };
-            let Checked { differences, problems } = call(self.client, check)?;
-            for difference in differences {
-                let Some(Placed { row, .. }) = part.get(difference.row) else { continue };
-                differing.push(done + difference.row);
-                self.items.push(Item::new(row.key(), difference)?);
-            }
-            for problem in problems {
-                let Some(placed) = part.get(problem.row) else { continue };
-                let (key, text) = (placed.row.key(), problem.text);
-                self.problems.push(match placed.fields.iter().find(|(f, _)| *f == problem.field) {
-                    Some((field, line)) => (*line, format!("{}: {field}: {text}", key.name)),
-                    None if matches!(key.table, Table::Setting | Table::Sender) => {
-                        (placed.line, text)
-                    }
-                    None => (placed.line, format!("{}: {text}", key.name)),
-                });
-            }
-            done += part.len();
-            status.show(&format!("{done} of {} checked", all.len()));
-        }
-        let mut rows: Vec<Option<Row>> = all.into_iter().map(|placed| Some(placed.row)).collect();
-        self.rows.extend(differing.into_iter().filter_map(|at| rows.get_mut(at)?.take()));
-        Ok(())
-    }
-}
-
-fn send(client: &AdminClient, rows: &[Row], mode: Mode, status: &StatusLine) -> anyhow::Result<()> {
+) -> anyhow::Result<()> {
     let mut done = 0;
     for part in parts(rows, |row| row) {
-        let apply = DesiredCall::Apply { rows: part.to_vec(), mode };
+        let apply = DesiredCall::Apply { rows: part.to_vec(), mode: mode.clone() };
         match call::<Changed>(client, apply) {
             Ok(Changed { warning: None, .. }) => {}
             Ok(Changed { warning: Some(warning), .. }) => eprintln!("warning: {}", clean(&warning)),
@@ -198,35 +150,6 @@ fn send(client: &AdminClient, rows: &[Row], mode: Mode, status: &StatusLine) -> 
         status.show(&format!("{done} of {} changes made", rows.len()));
     }
     Ok(())
-}
-
-/// The rows in parts for one call each.
-fn parts<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T]> {
-    std::iter::from_fn(move || {
-        let mut sum = 0;
-        let fitting = all.iter().take(PART_ROWS).take_while(|each| {
-            let has_room = sum < PART_ENTRIES;
-            sum += entries(row(each));
-            has_room
-        });
-        let part;
-        (part, all) = all.split_at(fitting.count());
-        (!part.is_empty()).then_some(part)
-    })
-}
-
-fn is_domain(placed: &Placed) -> bool {
-    matches!(placed.row, Row::Domain { .. })
-}
-
-fn is_alias(row: &Row) -> bool {
-    matches!(row, Row::Domain { values, .. } if own(&values.alias_of).is_some())
-}
-
-fn entries(row: &Row) -> usize {
-    let Row::Domain { values, lines, .. } = row else { return 0 };
-    let lists = [&values.recipients, &values.allowed_senders, &values.blocked_senders];
-    lists.into_iter().filter_map(own).chain(lines).map(Vec::len).sum()
 }
 
 fn consequence(items: &[Item]) -> String {

@@ -58,7 +58,7 @@ fn text(rows: &[Row]) -> anyhow::Result<String> {
             Row::Domain { name, values, .. } => {
                 write_row(&mut sections, Table::Domain, name, values)?
             }
-            Row::Absent(_) => {}
+            Row::Absent(_) | Row::Skipped(_) => {}
         }
     }
     let mut text = HEADER.to_owned();

@@ -4,9 +4,10 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use mxfleet_admin::desired::{Row, Table};
+use mxfleet_admin::desired::{Key, Row, Table, canonical};
 use mxfleet_admin::domains::DomainValues;
 use mxfleet_base::config::hint;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use toml_edit::{Item, TableLike};
@@ -30,19 +31,39 @@ pub(super) struct Placed {
     pub(super) fields: Vec<(String, usize)>,
 }
 
+/// Why a file, or a row of it, is refused.
+#[derive(Debug, Serialize)]
+pub(super) struct Refusal {
+    /// From 1; 0 if no line is at fault.
+    pub(super) line: usize,
+    pub(super) text: String,
+    /// The row that can be skipped; `None` if it is unknown which rows the file means.
+    #[serde(flatten)]
+    pub(super) row: Option<Key>,
+}
+
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.line {
+            0 => f.write_str(&self.text),
+            line => write!(f, "line {line}: {}", self.text),
+        }
+    }
+}
+
 /// The rows, in an order in which they can take effect, and the problems with their lines. A field
 /// with a problem is left out of its row.
 #[derive(Default)]
 pub(super) struct Read {
     pub(super) rows: Vec<Placed>,
-    pub(super) problems: Vec<(usize, String)>,
+    pub(super) problems: Vec<Refusal>,
     /// Without this section, the file has no opinion on the fleet's sender rules.
     pub(super) has_senders: bool,
 }
 
 struct Reader<'a> {
-    /// Files of recipients are relative to it.
-    folder: &'a Path,
+    /// Files of recipients are relative to it. Without one, no file may be read.
+    folder: Option<&'a Path>,
     line_ends: Vec<usize>,
     /// Where the piece that is being read begins in the file.
     offset: usize,
@@ -51,7 +72,7 @@ struct Reader<'a> {
     read: Read,
 }
 
-pub(super) fn read(text: &str, folder: &Path) -> Read {
+pub(super) fn read(text: &str, folder: Option<&Path>) -> Read {
     let line_ends = memchr::memchr_iter(b'\n', text.as_bytes()).collect();
     let (sections, read) = Default::default();
     let mut reader = Reader { folder, line_ends, offset: 0, sections, read };
@@ -79,7 +100,7 @@ impl Reader<'_> {
     }
 
     fn problem(&mut self, line: usize, text: String) {
-        self.read.problems.push((line, text));
+        self.read.problems.push(Refusal { line, text, row: None });
     }
 
     /// The keys of a table with their lines and values.
@@ -164,6 +185,7 @@ impl Reader<'_> {
 
     fn row(&mut self, kind: Table, name: String, line: usize, table: &dyn TableLike) {
         let (mut values, mut places, mut lines) = (Map::new(), Vec::new(), None);
+        let earlier = self.read.problems.len();
         for (field, line, item) in self.entries(table) {
             let value = match (kind, field, json(item)) {
                 (Table::Domain, RECIPIENTS_FILE, _) => {
@@ -202,6 +224,9 @@ impl Reader<'_> {
             },
             _ => Row::Customer { values: self.typed(&name, values, &places), id: name },
         };
+        for problem in self.read.problems.iter_mut().skip(earlier) {
+            problem.row = Some(canonical(&row));
+        }
         self.read.rows.push(Placed { row, line, fields: places });
     }
 
@@ -235,7 +260,8 @@ impl Reader<'_> {
             return Err(format!("a domain has either this or {RECIPIENTS}"));
         }
         let name = item.as_str().ok_or("the name of a file is a string in quotes")?;
-        let text = input::read(&self.folder.join(name)).map_err(|error| error_text(&error))?;
+        let folder = self.folder.ok_or("--restricted reads no other file")?;
+        let text = input::read(&folder.join(name)).map_err(|error| error_text(&error))?;
         Ok(text.lines().map(str::to_owned).collect())
     }
 }

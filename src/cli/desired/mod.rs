@@ -1,8 +1,10 @@
 //! `mxfleet export` and `mxfleet apply`: the desired state as one TOML file.
 
 mod apply;
+mod check;
 mod export;
 mod file;
+mod guard;
 mod pieces;
 mod report;
 

@@ -31,7 +31,7 @@ pub(super) struct Item {
     pub(super) deletes: bool,
     /// A line for the row, and one for each field.
     pub(super) text: String,
-    json: Box<str>,
+    pub(super) json: Box<str>,
 }
 
 impl Item {

@@ -13,6 +13,7 @@ pub(super) const BLACKLIST: &str = "blacklist";
 pub(super) const CUSTOMER_ACTIVE: &str = "customer_active";
 pub(super) const CALLOUT: &str = "callout";
 pub(super) const LIST: &str = "recipient_list";
+pub(super) const SERVED: &str = "served_domain";
 const RETURN_PATH: &str = "return_path";
 pub(super) const ROLE: &str = "role_address";
 
@@ -65,7 +66,7 @@ impl Check {
 pub(super) const CHECKS: &[Check] = &[
     Check::of_state(RETURN_PATH, valid_return_path),
     Check::of_state(ROLE, role_has_reader),
-    Check::of_state("served_domain", served_domain),
+    Check::of_state(SERVED, served_domain),
     Check { name: "relay_syntax", run: relay_syntax, depends_on_state: false },
     Check::of_state(CUSTOMER_ACTIVE, customer_active),
     Check::of_state(BLACKLIST, not_blacklisted),

@@ -11,6 +11,7 @@ mod extensions;
 mod guesses;
 pub mod list;
 mod rejection_monitor;
+mod replay;
 mod spool_shares;
 mod verify;
 
@@ -32,6 +33,7 @@ use checks::{BLACKLIST, CHECKS, CUSTOMER_ACTIVE, CheckInput, ROLE};
 pub(crate) use guesses::PendingGuess;
 pub use guesses::{GUESSES, Guesses, QueuedGuesses};
 pub use rejection_monitor::{RateChange, RejectionMonitor};
+pub use replay::{PastMail, Refused};
 pub use spool_shares::{IncomingMessage, SpoolShares};
 use verify::Doubt;
 pub use verify::OUTAGE;
@@ -124,8 +126,7 @@ impl Policy {
 
     /// The largest message for a recipient, if its domain has a limit.
     pub fn bytes_max(&self, to: &Recipient) -> Option<u64> {
-        let limit = self.view().target_of(to.address.domain())?.options.message_size_max?;
-        Some(limit.0.saturating_sub(OWN_FIELDS_BYTES))
+        bytes_max(&self.view(), to)
     }
 
     /// `hostnames`: all names of this host, in lower case.
@@ -351,6 +352,11 @@ impl Policy {
     pub fn view(&self) -> Arc<State> {
         self.cluster.view()
     }
+}
+
+fn bytes_max(state: &State, to: &Recipient) -> Option<u64> {
+    let limit = state.target_of(to.address.domain())?.options.message_size_max?;
+    Some(limit.0.saturating_sub(OWN_FIELDS_BYTES))
 }
 
 fn role_at(role: Role, domain: &str) -> Option<Address> {

@@ -180,6 +180,7 @@ fn row(from: &str, to: &str, status: Outcome, client: Option<IpAddr>) -> TraceRo
         notifications: Vec::new(),
         is_queued: false,
         is_held: false,
+        size: None,
         possible_duplicate: None,
     }
 }

@@ -202,6 +202,8 @@ pub struct TraceRow {
     pub reply: Option<String>,
     /// The client.
     pub client: Option<IpAddr>,
+    /// The size of the message in bytes, if it is recorded.
+    pub size: Option<u64>,
     /// The number of rejections; 1 for a message.
     pub count: u64,
     /// Whether the sender was notified about the recipient.
@@ -228,7 +230,7 @@ impl TraceRow {
         let texts = [&self.to, &self.orig_to, &self.server, &self.reply].into_iter().flatten();
         let replies = self.notifications.iter().map(|notification| &notification.reply);
         // Names and numbers take the rest, and some characters are escaped.
-        440 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
+        460 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
     }
 }
 

@@ -15,7 +15,8 @@ fn the_file_has_every_field_of_domains_and_customers() {
     changed(&node, EVERYTHING);
     let exported = node.admin(&["export"]);
     let observed = [
-        "recipient_list",
+        "source",
+"recipient_list",
         "workarounds",
         "ownership",
         "mta_sts_check",
@@ -69,7 +70,7 @@ fn nothing_is_deleted_without_prune() {
     let with_rules = format!("{ACME}{rules}");
     assert_eq!(changed(&node, &with_rules), 0);
     assert_fails(&apply(&node, ACME, &["--prune"]), "removes 1 customer and 1 domain");
-    assert_fails(&apply(&node, "", &["--prune", "--yes"]), "has no domain");
+    assert_fails(&apply(&node, "", &["--prune", "--yes"]), "would reject 2 of 2 domains");
     node.admin(&["domain", "show", "old.test"]);
 
     assert_eq!(outcome(&apply(&node, ACME, &["--prune", "--yes"])).0, 0);

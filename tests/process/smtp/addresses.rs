@@ -87,6 +87,6 @@ fn an_alias_moves_to_another_customer_only_together_with_its_target() {
                 [domains.'a.test']\ncustomer = 'z'\n[domains.'hr.z.test']\ncustomer = 'z'\n";
     assert_fails(&apply(back, &[]), "hr.z.test is below *.z.test");
     assert!(apply(&format!("{back}allow_overlap = true\n"), &[]).status.success());
-    assert!(apply("", &["--prune", "--yes", "--force"]).status.success());
+    assert!(apply("", &["--prune", "--yes", "--force", "z.test,*.z.test"]).status.success());
     assert_eq!(node.json(&["domain", "list"]), json!([]));
 }

@@ -161,8 +161,8 @@ fn a_list_that_drops_many_entries_or_a_pattern_in_use_needs_force() {
 
     let file = write(&folder, "fleet.toml", "[domains.\"acme.test\"]\nrecipients_file = \"few\"\n");
     write(&folder, "few", "u9@acme.test OK\nu9@bolt.test OK\n");
-    assert_fails(&node.try_admin(&["apply", &file]), "drops 88 of 89 entries");
-    let forced = stderr(&node.try_admin(&["apply", &file, "--force"]));
+    assert_fails(&node.try_admin(&["apply", &file]), "working addresses");
+    let forced = stderr(&node.try_admin(&["apply", &file, "--force", "acme.test"]));
     assert!(forced.contains("left out: 1 address of another domain (line 2"), "{forced}");
     assert_succeeds("a small list", &set("jane\n"));
 }

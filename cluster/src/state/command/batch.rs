@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::{
     Command, CommandError, CustomerCommand, DomainCommand, NotificationCommand, Outcome,
-    RecipientsCommand, RowKey, SenderCommand, SettingCommand, State,
+    RecipientsCommand, RowKey, SenderCommand, SettingCommand, SourceCommand, State,
 };
 
 /// A command that can be part of a batch. A batch cannot, so decoding never recurses.
@@ -17,6 +17,7 @@ pub enum Edit {
     Setting(SettingCommand),
     Sender(SenderCommand),
     Notification(NotificationCommand),
+    Source(SourceCommand),
 }
 
 macro_rules! edits {
@@ -44,6 +45,7 @@ edits! {
     Setting(SettingCommand),
     Sender(SenderCommand),
     Notification(NotificationCommand),
+    Source(SourceCommand),
 }
 
 fn commands(edits: &[Edit]) -> impl Iterator<Item = Command> {
@@ -60,6 +62,7 @@ pub(super) fn row(edits: &[Edit]) -> Option<RowKey<'_>> {
         Edit::Customer(command) => command.row(),
         Edit::Domain(command) => Some(RowKey::Domain(command.name())),
         Edit::Recipients(command) => command.row(),
+        Edit::Source(command) => Some(command.row()),
         Edit::Setting(_) | Edit::Sender(_) | Edit::Notification(_) => None,
     }
 }

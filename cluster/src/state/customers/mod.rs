@@ -177,12 +177,14 @@ fn without_duplicates(contacts: &[String]) -> Vec<String> {
     unique
 }
 
-fn check(customer: &Customer) -> Result<(), CommandError> {
-    let id = &customer.id;
-    let is_valid_id = (1..=ID_BYTES_MAX).contains(&id.len())
+pub(super) fn is_valid_id(id: &str) -> bool {
+    (1..=ID_BYTES_MAX).contains(&id.len())
         && id.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-        && !id.starts_with('-');
-    if !is_valid_id {
+        && !id.starts_with('-')
+}
+
+fn check(customer: &Customer) -> Result<(), CommandError> {
+    if !is_valid_id(&customer.id) {
         return Err(CommandError::invalid(
             "a customer ID is 1 to 64 lowercase letters, digits and hyphens",
         ));

@@ -90,6 +90,8 @@ pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
         blacklist: _,
         // It is public, and follows the row.
         mta_sts: _,
+        // A tombstone carries its owner, and is restored for no other one.
+        sources: _,
         // Only admins read it.
         audit: _, changes: _,
         // These have nothing about a domain.

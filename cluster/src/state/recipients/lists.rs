@@ -231,7 +231,12 @@ impl RecipientLists {
         Ok(count as u64)
     }
 
-    fn put(&mut self, at: u64, domain: &str, list: RecipientList) -> Result<(), CommandError> {
+    pub(crate) fn put(
+        &mut self,
+        at: u64,
+        domain: &str,
+        list: RecipientList,
+    ) -> Result<(), CommandError> {
         if list.len() > ENTRIES_MAX || list.bytes() > BYTES_MAX {
             return Err(CommandError::invalid(format!(
                 "a list has at most {ENTRIES_MAX} recipients and {BYTES_MAX} bytes"

@@ -30,6 +30,14 @@ impl<'a> RecipientsView<'a> {
         rows.map(|(recipient, _)| split(recipient).0)
     }
 
+    /// The keys of at most `count` known recipients of a domain, spread evenly over all of them.
+    pub fn known_sample(self, domain: &str, now: UnixTime, count: usize) -> Vec<String> {
+        let since = known_since(self.state, now);
+        let rows = || self.state.known.of_domain(domain).filter(move |row| row.1 >= since);
+        let step = rows().count().div_ceil(count.max(1)).max(1);
+        rows().step_by(step).map(|(recipient, _)| format!("{recipient}@{domain}")).collect()
+    }
+
     /// The local parts of other mailboxes in the domain of `address` that have received mail, the
     /// latest first. Role addresses are left out, because servers exempt them from their checks.
     pub fn known_neighbors(self, address: &str, now: UnixTime) -> Vec<&'a str> {

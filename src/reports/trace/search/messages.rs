@@ -132,7 +132,7 @@ impl<'a> Search<'a> {
             "SELECT m.id, s.value, a.value, r.status, iif(r.count, r.last, NULL), w.value, \
              r.reply, m.client, r.number, r.address, o.value, max(r.dsn, ( \
              SELECT ifnull(max(dsn), 0) FROM attempt WHERE message = m.id AND number = r.number)), \
-             m.queue_id FROM {tables} LEFT JOIN address o ON o.id = r.original \
+             m.queue_id, m.bytes FROM {tables} LEFT JOIN address o ON o.id = r.original \
              JOIN address s ON s.id = m.sender JOIN address a ON a.id = r.address \
              LEFT JOIN address u ON u.id = m.author LEFT JOIN word w ON w.id = r.server \
              WHERE {order} >= ?2 AND {order} <= ?3 AND {key}"
@@ -206,6 +206,7 @@ impl<'a> Search<'a> {
             server: row.get(5)?,
             reply: row.get(6)?,
             client: value::client(row.get(7)?),
+            size: row.get(13)?,
             count: 1,
             notifications: Vec::new(),
             is_queued: false,

@@ -144,6 +144,7 @@ impl Search<'_> {
             notifications: Vec::new(),
             is_queued: false,
             is_held: false,
+            size: None,
             possible_duplicate: None,
         })
     }

@@ -1,0 +1,166 @@
+//! Sources: the files and panels from which `apply` takes customers and domains.
+//!
+//! The table records which source has added a row, and keeps a tombstone with the values of each
+//! row that `apply` has removed. So the next run can undo a run that lacked the row by mistake.
+
+mod commands;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use compact_str::{CompactString, format_compact};
+use serde::{Deserialize, Serialize};
+
+pub use commands::SourceCommand;
+
+use super::collections::{Sharded, in_pieces};
+use super::recipients::{ListPiece, RecipientLists};
+use super::{Customer, Domain, Domains, OwnerId, RecipientList};
+use crate::clocks::UnixTime;
+use crate::codec;
+use crate::duration::days;
+
+/// How long a removal can be undone: longer than the default lifetime of queued mail.
+const RETENTION: Duration = days(7);
+/// What a tombstone takes in memory besides its encoded values.
+const ROW_BYTES: usize = 256;
+
+/// Names a row that can have a source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceRow {
+    /// A customer, by its ID.
+    Customer(String),
+    /// A domain, by its name.
+    Domain(String),
+}
+
+impl SourceRow {
+    /// No domain begins with `@`.
+    fn key(&self) -> CompactString {
+        match self {
+            Self::Customer(id) => format_compact!("@{id}"),
+            Self::Domain(name) => name.into(),
+        }
+    }
+}
+
+/// A row as it was when `apply` removed it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Tombstone {
+    at: UnixTime,
+    values: Removed,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+enum Removed {
+    Customer { row: Customer, owner: OwnerId, names: Vec<String>, source: Option<String> },
+    Domain(Box<Domain>),
+}
+
+impl Tombstone {
+    fn bytes(&self) -> usize {
+        ROW_BYTES + codec::size(self).unwrap_or_default() // texts and numbers always encode
+    }
+}
+
+/// A part of the table, in a snapshot.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum SourcesPart {
+    Marks(Vec<(String, String)>),
+    Tombstones(Vec<(String, Tombstone)>),
+    List(ListPiece),
+}
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub struct Sources {
+    /// The source of each row that has one, by [`SourceRow::key`].
+    marks: Sharded<CompactString, CompactString>,
+    tombstones: Sharded<CompactString, Arc<Tombstone>>,
+    /// The size of all tombstones.
+    bytes: usize,
+    /// The recipient lists of the domains that have a tombstone.
+    lists: RecipientLists,
+}
+
+impl Sources {
+    /// The source of a row. A removed domain keeps its source until somebody adds the name again.
+    pub fn of(&self, row: &SourceRow) -> Option<&str> {
+        self.marks.get(row.key().as_str()).map(|mark| mark.value.as_str())
+    }
+
+    /// The customer with this ID that a source has removed lately.
+    pub fn removed_customer(&self, id: &str, by: Option<&str>) -> Option<&Customer> {
+        match self.removed(&SourceRow::Customer(id.to_owned()))? {
+            Removed::Customer { row, source, .. } => (source.as_deref() == by).then_some(row),
+            Removed::Domain(_) => None,
+        }
+    }
+
+    /// The domain with this name that `apply` has taken from its customer lately, with its list.
+    pub fn removed_domain(&self, name: &str) -> Option<(&Domain, Option<&RecipientList>)> {
+        match self.removed(&SourceRow::Domain(name.to_owned()))? {
+            Removed::Domain(row) => Some((row, self.lists.get(name))),
+            Removed::Customer { .. } => None,
+        }
+    }
+
+    fn removed(&self, row: &SourceRow) -> Option<&Removed> {
+        self.tombstones.get(row.key().as_str()).map(|tombstone| &tombstone.value.values)
+    }
+
+    pub(super) fn unmark(&mut self, row: &SourceRow) {
+        self.marks.remove(row.key().as_str());
+    }
+
+    fn put_tombstone(&mut self, key: CompactString, tombstone: Tombstone) {
+        self.bytes += tombstone.bytes();
+        self.tombstones.put(key, 0, Arc::new(tombstone));
+    }
+
+    fn remove_tombstone(&mut self, key: &str) {
+        self.bytes -= self.tombstones.remove(key).map_or(0, |old| old.value.bytes());
+        self.lists.remove(key);
+    }
+
+    /// Delete old tombstones, and the sources of names that the fleet has forgotten.
+    pub(super) fn sweep(&mut self, domains: &Domains, now: UnixTime) {
+        for row in self.tombstones.clone().sorted() {
+            if row.value.at + RETENTION <= now {
+                self.remove_tombstone(&row.key);
+            }
+        }
+        for key in self.marks.clone().sorted().into_iter().map(|row| row.key.as_str()) {
+            if !key.starts_with('@') && domains.get(key).is_none() && !domains.was_owned(key) {
+                self.marks.remove(key);
+            }
+        }
+    }
+
+    pub(super) fn parts(&self) -> impl Iterator<Item = SourcesPart> {
+        let marks = self.marks.sorted().into_iter();
+        let marks = marks.map(|row| (row.key.to_string(), row.value.to_string()));
+        let tombstones = self.tombstones.sorted().into_iter();
+        let tombstones = tombstones.map(|row| (row.key.to_string(), Tombstone::clone(&row.value)));
+        in_pieces(marks)
+            .map(SourcesPart::Marks)
+            .chain(in_pieces(tombstones).map(SourcesPart::Tombstones))
+            .chain(self.lists.pieces().map(SourcesPart::List))
+    }
+
+    pub(super) fn restore(&mut self, part: SourcesPart) {
+        match part {
+            SourcesPart::Marks(rows) => {
+                for (key, source) in rows {
+                    self.marks.put(key.into(), 0, source.into());
+                }
+            }
+            SourcesPart::Tombstones(rows) => {
+                rows.into_iter().for_each(|(key, row)| self.put_tombstone(key.into(), row));
+            }
+            SourcesPart::List(piece) => self.lists.restore(piece),
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The guard of `apply`: how much of the mail that flows today would a new state reject? Pure.
+//!
+//! The guard does not look at what has changed. It replays recent messages, and mail to the
+//! addresses that have worked, against the old state and the new one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use mxfleet_base::smtp::Address;
+use mxfleet_cluster::{Domain, SourceRow, State, UnixTime, Verify, address_of_key, some_of};
+use mxfleet_inbound::policy::{PastMail, Refused};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The part of the mail that a run may reject, in percent: accounts are closed every day.
+const RUN_PERCENT_MAX: u64 = 10;
+/// A smaller number is much only if it is the majority, so that a small fleet can lose a customer.
+const SEVERAL: u64 = 5;
+/// Known addresses that are replayed for each domain. A server that accepts all junk has so many
+/// that they would hide the loss of all others.
+const ADDRESSES_MAX: usize = 200;
+
+/// What a run would reject, as far as it needs consent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Harm {
+    /// Set if the run as a whole would reject much.
+    pub whole: Option<(Measure, Share)>,
+    /// With `whole`, all domains that lose mail. Otherwise the domains that stay in service, but
+    /// lose most of their working addresses.
+    pub domains: Vec<HarmedDomain>,
+}
+
+/// What is counted.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error,
+)]
+pub enum Measure {
+    #[error("working addresses")]
+    Addresses,
+    #[error("recent messages")]
+    Messages,
+    #[error("domains that receive mail")]
+    ActiveDomains,
+    /// Only where too little mail has flowed to measure anything else, as at a backup MX.
+    #[error("domains")]
+    Domains,
+}
+
+/// The rejected part of something.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Share {
+    lost: u64,
+    total: u64,
+}
+
+impl Share {
+    fn of(is_lost: bool) -> Self {
+        Self { lost: is_lost.into(), total: 1 }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self { lost: self.lost + other.lost, total: self.total + other.total }
+    }
+
+    fn is_majority(self) -> bool {
+        2 * self.lost > self.total
+    }
+
+    fn is_most(self) -> bool {
+        self.lost >= SEVERAL && self.is_majority()
+    }
+
+    fn is_much(self) -> bool {
+        self.is_majority()
+            || (self.lost >= SEVERAL && 100 * self.lost > RUN_PERCENT_MAX * self.total)
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {}", self.lost, self.total)
+    }
+}
+
+/// A domain that would lose mail. The mail of its aliases counts as its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HarmedDomain {
+    pub name: String,
+    pub aliases: Vec<String>,
+    /// The ID of its customer.
+    pub customer: String,
+    /// What would be rejected and why, for people.
+    pub text: String,
+}
+
+/// A run of `apply`, and how to judge it.
+pub(super) struct Run<'a> {
+    pub(super) before: &'a State,
+    pub(super) after: &'a State,
+    pub(super) source: Option<&'a str>,
+    /// The domains whose mail the operator has agreed to reject. They are left out of all counts.
+    pub(super) forced: &'a BTreeSet<String>,
+    pub(super) replay: &'a dyn Fn(&State, &PastMail) -> Option<Refused>,
+    pub(super) now: UnixTime,
+}
+
+/// The result of the replay for one domain.
+struct Tally<'a> {
+    domain: &'a Domain,
+    addresses: Share,
+    messages: Share,
+    /// The recipients of the rejected mail.
+    rejected: BTreeMap<String, Refused>,
+    /// The domain would accept no recipient at all.
+    is_closed: bool,
+}
+
+impl<'a> Run<'a> {
+    /// `recent`: the last messages that the fleet has delivered.
+    pub(super) fn harm(&self, recent: &[PastMail]) -> Harm {
+        let mut by_domain = BTreeMap::<&str, Vec<&PastMail>>::new();
+        for mail in recent {
+            let row =
+                self.before.row_of(mail.to.domain()).filter(|row| !self.forced.contains(&row.name));
+            if let Some(row) = row {
+                by_domain.entry(&self.before.domains().target(row).name).or_default().push(mail);
+            }
+        }
+        let domains = open_domains(self.before).filter(|row| !self.forced.contains(&row.name));
+        let tally =
+            |row: &'a Domain| self.tally(row, &by_domain.remove(&*row.name).unwrap_or_default());
+        let all: Vec<Tally<'_>> = domains.map(tally).collect();
+        // A small source must not vanish in a large fleet, and settings concern all sources.
+        let own: Vec<_> =
+            all.iter().filter(|tally| self.is_own(self.before, tally.domain)).collect();
+        let whole =
+            much(&own).or_else(|| much(&Vec::from_iter(&all))).or_else(|| self.closed(&own));
+        let is_harmed = |tally: &&Tally<'_>| match whole {
+            Some((Measure::Domains, _)) => tally.is_closed,
+            Some(_) => !tally.rejected.is_empty(),
+            None => {
+                tally.addresses.is_most()
+                    && tally.rejected.values().any(|why| *why == Refused::Recipient)
+            }
+        };
+        Harm { whole, domains: all.iter().filter(is_harmed).map(|it| self.describe(it)).collect() }
+    }
+
+    fn tally(&self, domain: &'a Domain, recent: &[&PastMail]) -> Tally<'a> {
+        let known = self.before.recipients().known_sample(&domain.name, self.now, ADDRESSES_MAX);
+        let known = known.iter().map(|key| address_of_key(key).into_owned());
+        let working: BTreeSet<String> =
+            known.chain(recent.iter().map(|mail| mail.to.canonical())).collect();
+        let working = working.iter().filter_map(|text| Address::parse(text, true).ok());
+        let mut rejected = BTreeMap::new();
+        let mut count = |share: Share, mail: &PastMail| {
+            if (self.replay)(self.before, mail).is_some() {
+                return share;
+            }
+            let refused = (self.replay)(self.after, mail);
+            rejected.extend(refused.map(|why| (mail.to.canonical(), why)));
+            share.plus(Share::of(refused.is_some()))
+        };
+        let empty = working.map(|to| PastMail { to, from: None, client: None, bytes: 0 });
+        let addresses = empty.fold(Share::default(), |share, mail| count(share, &mail));
+        let messages = recent.iter().copied().fold(Share::default(), count);
+        let is_closed = self.after.row_of(&domain.name).is_none_or(|row| !is_open(self.after, row));
+        Tally { domain, addresses, messages, rejected, is_closed }
+    }
+
+    /// Whether a source with next to no mail so far would close most of its domains, or all.
+    fn closed(&self, own: &[&Tally<'_>]) -> Option<(Measure, Share)> {
+        let share = sum(own, |tally| Share::of(tally.is_closed));
+        let is_emptied =
+            share.lost > 0 && !open_domains(self.after).any(|row| self.is_own(self.after, row));
+        let is_idle = sum(own, |tally| tally.addresses).total < SEVERAL;
+        (is_idle && (share.is_most() || is_emptied)).then_some((Measure::Domains, share))
+    }
+
+    fn is_own(&self, state: &State, domain: &Domain) -> bool {
+        state.sources().of(&SourceRow::Domain(domain.name.clone())) == self.source
+    }
+
+    fn describe(&self, Tally { domain, rejected, .. }: &Tally<'_>) -> HarmedDomain {
+        let addresses = some_of(&rejected.keys().map(String::as_str).collect::<Vec<_>>());
+        let text = match rejected.values().next() {
+            Some(why) => format!("mail to {addresses} would be rejected: {why}"),
+            None => "all its mail would be rejected".to_owned(),
+        };
+        let aliases = self.before.domains().aliases_of(&domain.name).into_iter().map(str::to_owned);
+        HarmedDomain {
+            name: domain.name.clone(),
+            aliases: aliases.collect(),
+            customer: domain.customer.clone(),
+            text,
+        }
+    }
+}
+
+/// The first measure by which these domains would lose much.
+fn much(tallies: &[&Tally<'_>]) -> Option<(Measure, Share)> {
+    let active = |tally: &Tally<'_>| match tally.addresses.total {
+        0 => Share::default(),
+        _ => Share::of(tally.addresses.is_majority()),
+    };
+    let shares = [
+        (Measure::Addresses, sum(tallies, |tally| tally.addresses)),
+        (Measure::Messages, sum(tallies, |tally| tally.messages)),
+        (Measure::ActiveDomains, sum(tallies, active)),
+    ];
+    shares.into_iter().find(|(_, share)| share.is_much())
+}
+
+fn sum(tallies: &[&Tally<'_>], share: impl Fn(&Tally<'_>) -> Share) -> Share {
+    tallies.iter().map(|tally| share(tally)).fold(Share::default(), Share::plus)
+}
+
+/// The domains that accept some recipient, without aliases.
+fn open_domains(state: &State) -> impl Iterator<Item = &Domain> {
+    state.domains().iter().filter(|row| row.alias_of().is_none() && is_open(state, row))
+}
+
+fn is_open(state: &State, domain: &Domain) -> bool {
+    domain.options.verify == Verify::Callout
+        || state.recipients().list(&domain.name).is_none_or(|list| list.iter().next().is_some())
+}

@@ -1,0 +1,141 @@
+//! Which rows a source may change, and how a row that it has pruned comes back. Pure.
+
+use mxfleet_cluster::{Claim, Domain, SourceCommand, SourceRow, State};
+
+use super::{Key, Mode, Row, Table};
+use crate::customers::{self, CustomerValues};
+use crate::domains::{DEFAULTS, DomainArgs, DomainValues};
+use crate::own::{Own, own};
+use crate::protocol::ApiError;
+use crate::steps::{Plan, ROW, Step, try_out};
+use crate::{Answer, domain_name};
+
+impl Key {
+    /// `None` for the tables whose rows have no source.
+    pub(super) fn source_row(&self) -> Option<SourceRow> {
+        match self.table {
+            Table::Customer => Some(SourceRow::Customer(self.name.clone())),
+            Table::Domain => Some(SourceRow::Domain(self.name.clone())),
+            Table::Setting | Table::Sender | Table::Notification => None,
+        }
+    }
+}
+
+impl Mode {
+    /// Whether a row has the source of this run. A run without a source has all other rows.
+    pub(super) fn owns(&self, state: &State, row: Option<&SourceRow>) -> bool {
+        row.and_then(|row| state.sources().of(row)) == self.source.as_deref()
+    }
+
+    /// Refuse a row that is beyond the rights of a restricted run.
+    pub(super) fn check_rights(&self, state: &State, row: &Row, key: &Key) -> Answer<()> {
+        if !self.restricted {
+            return Ok(());
+        }
+        let refuse =
+            |what: &str| Err(ApiError::forbidden(format!("--restricted does not allow {what}")));
+        let wanted = match row {
+            Row::Setting { .. } | Row::Sender { .. } | Row::Notification { .. } => {
+                return refuse("settings, templates, or sender rules for the whole fleet");
+            }
+            Row::Customer { values, .. } if values.names.is_some() => return refuse("names"),
+            Row::Domain { values, .. } if values.allow_overlap.is_some() => {
+                return refuse("allow_overlap");
+            }
+            Row::Domain { values, .. } => customer_of(state, values),
+            Row::Customer { .. } | Row::Absent(_) | Row::Skipped(_) => None,
+        };
+        let present = state.domains().get(&key.name).filter(|_| key.table == Table::Domain);
+        let mut customers = wanted.into_iter().chain(present.map(|row| &row.customer));
+        match customers.all(|id| self.owns(state, Some(&SourceRow::Customer(id.clone())))) {
+            true => Ok(()),
+            false => refuse("a domain of a customer that this source has not added"),
+        }
+    }
+
+    /// The step that gives a row to this run's source, after the `steps` that change it.
+    ///
+    /// # Errors
+    /// If the row has another source. It may be repeated as it is, so that an export can be applied
+    /// and sources can share a customer; but no source may name the domain of another one.
+    pub(super) fn mark(&self, state: &State, key: &Key, steps: &[Step]) -> Answer<Option<Step>> {
+        let Some(row) = key.source_row() else { return Ok(None) };
+        let (exists, is_claim) = match &row {
+            SourceRow::Customer(id) => (state.customers().get(id).is_some(), false),
+            SourceRow::Domain(name) => (state.domains().get(name).is_some(), self.source.is_some()),
+        };
+        let is_foreign = exists && !self.owns(state, Some(&row));
+        if (is_foreign && self.adopt) || (!exists && !steps.is_empty() && self.source.is_some()) {
+            return Ok(Some(Step::new(ROW, SourceCommand::Mark(row, self.source.clone()))));
+        }
+        if !is_foreign || (steps.is_empty() && !is_claim) {
+            return Ok(None);
+        }
+        let origin = match state.sources().of(&row) {
+            Some(source) => format!("belongs to the source {source}"),
+            None => "was added without a source".to_owned(),
+        };
+        Err(ApiError::conflict(format!("conflict: it {origin}; --adopt takes it over")))
+    }
+
+    /// The claim with which this run gives a name to a customer. A restricted source is trusted
+    /// like provisioning, except with names that it has had before.
+    pub(super) fn claim(&self, state: &State, name: &str, values: &DomainValues) -> Claim {
+        if values.allow_overlap == Own::given(true) {
+            Claim::Override
+        } else if self.restricted && !self.owns(state, Some(&SourceRow::Domain(name.to_owned()))) {
+            Claim::Order
+        } else {
+            Claim::Admin
+        }
+    }
+}
+
+/// The customer that a file names for a domain.
+pub(super) fn customer_of<'a>(state: &'a State, values: &'a DomainValues) -> Option<&'a String> {
+    let target = || state.domains().get(&domain_name(own(&values.alias_of)?).ok()?);
+    own(&values.customer).or_else(|| Some(&target()?.customer))
+}
+
+/// The steps for a customer that the fleet lacks. A customer that this source has pruned lately is
+/// restored, unless another name or only other contacts show that the ID has a new holder.
+pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mode: &Mode) -> Plan {
+    let is_same = state.sources().removed_customer(id, mode.source.as_deref()).is_some_and(|old| {
+        let is_known = |new: &String| old.contacts.iter().any(|it| it.eq_ignore_ascii_case(new));
+        values.name.as_ref().is_none_or(|name| *name == old.name)
+            && values
+                .contacts
+                .as_ref()
+                .is_none_or(|new| *new == old.contacts || new.iter().any(is_known))
+    });
+    if !is_same {
+        return customers::plan_new(id, values);
+    }
+    let (mut steps, mut restored) =
+        (vec![Step::new(ROW, SourceCommand::Restore(id.to_owned()))], state.clone());
+    try_out(&mut restored, &steps);
+    steps.extend(customers::plan_change(&restored, id, values)?);
+    Ok(steps)
+}
+
+/// If a domain returns to the owner that `apply` took it from, fill in the values that it had and
+/// the file lacks.
+pub(super) fn restore_values(state: &State, args: &mut DomainArgs) {
+    let Some((old, list)) = state.sources().removed_domain(&args.name) else { return };
+    let owner = customer_of(state, &args.values).map(|id| state.customers().owner(id));
+    let is_back = |row: &Domain| row.owner == old.owner;
+    if owner != Some(old.owner) || state.domains().get(&args.name).is_some_and(is_back) {
+        return;
+    }
+    let mut former = DomainValues::of(old).unlike(&DEFAULTS);
+    if args.values.route.is_some() || args.values.alias_of.is_some() {
+        (former.route, former.alias_of) = (None, None);
+    }
+    if let Some(list) = list.filter(|_| args.list.entries.is_none()) {
+        former.recipients = Own::given(list.iter().map(str::to_owned).collect::<Vec<_>>());
+    }
+    if matches!(old.claim, Claim::Override | Claim::TxtRecord) {
+        former.allow_overlap = Own::given(true);
+    }
+    args.values = std::mem::take(&mut args.values).or(former);
+}

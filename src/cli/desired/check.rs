@@ -1,0 +1,138 @@
+//! Tries the rows of a file on a draft of the state, and finds what differs and what is refused.
+
+use std::collections::HashSet;
+
+use anyhow::ensure;
+use mxfleet_admin::client::AdminClient;
+use mxfleet_admin::desired::{Begun, Checked, DesiredCall, Harm, Key, Mode, Row, Table, canonical};
+use mxfleet_admin::own::own;
+
+use super::super::output::StatusLine;
+use super::call;
+use super::file::{Placed, Read, Refusal};
+use super::report::Item;
+
+/// A call has this many rows at most, and ends after this many recipients and senders.
+const PART_ROWS: usize = 1000;
+const PART_ENTRIES: usize = 50_000;
+
+/// How a file is checked.
+pub(super) struct Check<'a> {
+    pub(super) client: &'a AdminClient,
+    pub(super) status: &'a StatusLine,
+    pub(super) mode: Mode,
+    /// The domains whose mail may be rejected.
+    pub(super) forced: Vec<String>,
+    /// The rows that stay as they are.
+    pub(super) skipped: HashSet<Key>,
+}
+
+/// The result of a check.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// The rows that differ, in the order of `items`.
+    pub(super) rows: Vec<Row>,
+    pub(super) items: Vec<Item>,
+    pub(super) problems: Vec<Refusal>,
+    /// Measured only if there are no problems.
+    pub(super) harm: Harm,
+    /// The number of rows that only `--prune` would remove.
+    pub(super) unmentioned: usize,
+}
+
+impl Check<'_> {
+    /// Check all rows. The problems of form move from the file to the result.
+    pub(super) fn run(&self, file: &mut Read) -> anyhow::Result<Plan> {
+        let Begun { draft, is_current, .. } = call(self.client, DesiredCall::Begin)?;
+        ensure!(
+            is_current,
+            "no quorum of the fleet can be reached, or this host is behind it; nothing was changed"
+        );
+        // A target may be in a later part than its alias.
+        file.rows.sort_by_key(|placed| is_alias(&placed.row));
+        let mut plan = Plan { problems: std::mem::take(&mut file.problems), ..Plan::default() };
+        self.rows(draft, &file.rows, &mut plan)?;
+        let skipped = self.skipped.iter().cloned().map(Row::Skipped);
+        self.rows(draft, &unplaced(skipped), &mut plan)?;
+        let mode = self.mode.clone();
+        let mut absent: Vec<Row> = call(self.client, DesiredCall::Unmentioned { draft, mode })?;
+        absent.retain(|row| file.has_senders || row.key().table != Table::Sender);
+        // After a problem, rows of the file may be missing.
+        if self.mode.prune && plan.problems.is_empty() {
+            self.rows(draft, &unplaced(absent.drain(..)), &mut plan)?;
+        }
+        if plan.problems.is_empty() && !plan.rows.is_empty() {
+            let (mode, forced) = (self.mode.clone(), self.forced.clone());
+            plan.harm = call(self.client, DesiredCall::Harm { draft, mode, forced })?;
+        }
+        let ended = call::<()>(self.client, DesiredCall::End { draft });
+        if plan.problems.is_empty() {
+            ended?;
+        }
+        plan.problems.sort_by_key(|problem| problem.line);
+        Ok(Plan { unmentioned: absent.len(), ..plan })
+    }
+
+    fn rows(&self, draft: u64, all: &[Placed], plan: &mut Plan) -> anyhow::Result<()> {
+        let is_wanted = |Placed { row, .. }: &&Placed| {
+            self.skipped.is_empty()
+                || matches!(row, Row::Skipped(_))
+                || !self.skipped.contains(&canonical(row))
+        };
+        let (all, mut done): (Vec<&Placed>, _) = (all.iter().filter(is_wanted).collect(), 0);
+        for part in parts(&all, |placed| &placed.row) {
+            let rows = part.iter().map(|placed| placed.row.clone()).collect();
+            let check = DesiredCall::Check { draft, rows, mode: self.mode.clone() };
+            let Checked { differences, problems } = call(self.client, check)?;
+            for difference in differences {
+                let Some(Placed { row, .. }) = part.get(difference.row) else { continue };
+                plan.rows.push(row.clone());
+                plan.items.push(Item::new(row.key(), difference)?);
+            }
+            for problem in problems {
+                let Some(placed) = part.get(problem.row) else { continue };
+                let (key, text) = (placed.row.key(), problem.text);
+                let (line, text) = match placed.fields.iter().find(|(f, _)| *f == problem.field) {
+                    Some((field, line)) => (*line, format!("{}: {field}: {text}", key.name)),
+                    None if matches!(key.table, Table::Setting | Table::Sender) => {
+                        (placed.line, text)
+                    }
+                    None => (placed.line, format!("{}: {text}", key.name)),
+                };
+                plan.problems.push(Refusal { line, text, row: Some(canonical(&placed.row)) });
+            }
+            done += part.len();
+            self.status.show(&format!("{done} of {} checked", all.len()));
+        }
+        Ok(())
+    }
+}
+
+fn unplaced(rows: impl Iterator<Item = Row>) -> Vec<Placed> {
+    rows.map(|row| Placed { row, line: 0, fields: Vec::new() }).collect()
+}
+
+/// The rows in parts for one call each.
+pub(super) fn parts<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T]> {
+    std::iter::from_fn(move || {
+        let mut sum = 0;
+        let fitting = all.iter().take(PART_ROWS).take_while(|each| {
+            let has_room = sum < PART_ENTRIES;
+            sum += entries(row(each));
+            has_room
+        });
+        let part;
+        (part, all) = all.split_at(fitting.count());
+        (!part.is_empty()).then_some(part)
+    })
+}
+
+fn is_alias(row: &Row) -> bool {
+    matches!(row, Row::Domain { values, .. } if own(&values.alias_of).is_some())
+}
+
+fn entries(row: &Row) -> usize {
+    let Row::Domain { values, lines, .. } = row else { return 0 };
+    let lists = [&values.recipients, &values.allowed_senders, &values.blocked_senders];
+    lists.into_iter().filter_map(own).chain(lines).map(Vec::len).sum()
+}

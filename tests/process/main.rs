@@ -27,9 +27,9 @@ mod delivery {
     mod backup_mx;
     mod bounces;
     mod classification;
-mod kept;
     mod delivery_log;
     mod encrypt;
+    mod kept;
     mod misbehaving_servers;
     mod mx_routes;
     mod other_forms;
@@ -57,7 +57,6 @@ mod mx {
 mod operations {
     mod admin_api;
     mod apply;
-mod sources;
     mod command_line;
     mod doctor;
     mod explain;
@@ -71,6 +70,7 @@ mod sources;
     mod reference;
     mod releases;
     mod shipped_files;
+    mod sources;
     mod stop;
     mod supervision;
 }

@@ -184,6 +184,15 @@ impl Postfix {
         await_listening(self.address);
     }
 
+    /// Restart it with only these mailboxes.
+    pub fn set_users(&self, addresses: &[String]) {
+        let table: String = addresses.iter().map(|address| format!("{address} box/\n")).collect();
+        self.await_empty_queue();
+        self.stop();
+        std::fs::write(self.folder.path().join("etc/users"), table).unwrap();
+        self.begin();
+    }
+
     /// Stop it at once.
     pub fn stop(&self) {
         output("postfix", &["-c", &self.etc(), "abort"]);

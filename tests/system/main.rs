@@ -39,6 +39,7 @@ mod delivery {
     mod backup_mx;
     mod bounces;
     mod delivery_log;
+    mod kept;
     mod mx_routes;
     mod original_client;
     mod outgoing;

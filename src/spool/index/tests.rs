@@ -91,3 +91,27 @@ fn holds_are_counted_once() {
     index.finish(id(1), 3);
     assert_eq!((index.stats().held, live(&index)), (0, vec![0, 0, 0]));
 }
+
+#[test]
+fn kept_mail_has_ended_and_stays_only_with_its_owner() {
+    let (dsn, reply) = (mxfleet_base::smtp::Enhanced(5, 1, 1), String::new());
+    let kept = EntryChange::Update(StatusUpdate::Final {
+        recipient: 0,
+        outcome: Outcome::Kept,
+        dsn,
+        reply,
+        at_us: 1,
+    });
+    for (hold, count) in [(Hold::Operator, 1), (Hold::Copy { owner: 2, held: false }, 0)] {
+        let (mut index, mut entry) = (index(), IndexEntry::new(at(1, 4096), 5, 1));
+        entry.fold(hold, &[]);
+        index.insert(id(1), entry, &[]);
+        index.change(id(1), &kept, at(2, 1)).unwrap();
+        assert_eq!(
+            index.change(id(1), &EntryChange::Removal(RemovalReason::Transferred), at(2, 2)),
+            None
+        );
+        assert_eq!(index.stats(), Stats { kept: count, segments: 3, ..Stats::default() });
+        assert_eq!((index.ends.take(), index.with_hold(|_| true)), (vec![id(1)], vec![]));
+    }
+}

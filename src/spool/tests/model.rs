@@ -24,13 +24,26 @@ struct Known {
     held: Vec<bool>,
 }
 
+fn is_released(state: &RecipientState) -> bool {
+    state.outcome.is_some_and(|outcome| outcome != Outcome::Kept)
+}
+
+fn release(recipient: u32) -> StatusUpdate {
+    let (outcome, reply) = (Outcome::Suppressed, String::new());
+    StatusUpdate::Final { recipient, outcome, dsn: Enhanced(5, 0, 0), reply, at_us: 9 }
+}
+
 impl Known {
+    fn is_open(&self) -> bool {
+        self.histories.iter().any(|h| h.last().is_some_and(|state| state.outcome.is_none()))
+    }
+
     fn may_have_ended(&self) -> bool {
-        self.histories.iter().all(|h| h.last().is_some_and(|state| state.outcome.is_some()))
+        self.histories.iter().all(|h| h.last().is_some_and(is_released))
     }
 
     fn has_ended(&self) -> bool {
-        self.histories.iter().all(|h| h.first().is_some_and(|state| state.outcome.is_some()))
+        self.histories.iter().all(|h| h.first().is_some_and(is_released))
     }
 
     /// All that happened is durable.
@@ -163,11 +176,15 @@ impl Life {
                     warned: number % 2 == 0,
                 }
             } else {
-                let outcome = [Outcome::Delivered, Outcome::Failed][usize::from(number % 2 == 0)];
+                let outcome =
+                    [Outcome::Delivered, Outcome::Failed, Outcome::Kept][self.random.below(3)];
                 StatusUpdate::Final { recipient, outcome, dsn: Enhanced(2, 0, 1), reply, at_us: 9 }
             };
             let history = &mut self.known.get_mut(&id).unwrap().histories[index];
             let mut state = history.last().unwrap().clone();
+            let is_release = state.outcome == Some(Outcome::Kept) && number % 2 == 0;
+            let update = if is_release { release(recipient) } else { update };
+            state.outcome.take_if(|_| is_release);
             state.apply(&update);
             history.push(state);
             updates.push(update);
@@ -178,7 +195,7 @@ impl Life {
     fn hold(&mut self) {
         let Some(id) = self.pick().filter(|_| self.random.below(4) == 0) else { return };
         let known = self.known.get_mut(&id).unwrap();
-        if known.may_have_ended() {
+        if !known.is_open() {
             return;
         }
         let held = self.random.below(2) == 0;
@@ -261,6 +278,9 @@ impl Life {
         let ids: BTreeSet<EntryId> = recovered_ids(recovered).into_iter().collect();
         let context = format!("seed {} {report:?}", self.seed);
         assert_eq!(ids, self.spool.ids().into_iter().collect(), "{context}");
+        let kept = self.spool.take_kept_changes().into_iter();
+        let kept = kept.filter(|id| self.spool.load_any(*id).unwrap().is_some());
+        let ids: BTreeSet<EntryId> = ids.into_iter().chain(kept).collect();
         for id in &ids {
             assert!(!self.refused.contains(id), "{context}: {id} came back");
         }
@@ -282,21 +302,21 @@ impl Life {
     async fn end(&mut self) {
         for (id, known) in &self.known {
             for recipient in 0..u32::try_from(known.recipients.len()).unwrap() {
-                self.spool.record(*id, vec![delivered(recipient)]);
+                self.spool.record(*id, vec![delivered(recipient), release(recipient)]);
             }
         }
         self.spool.flush().await.unwrap();
         housekeeping(&self.spool);
         let stats = self.spool.stats();
         assert_eq!((stats.messages, stats.recipients, stats.held, stats.bytes), (0, 0, 0, 0));
-        assert_eq!(stats.segments, 1, "seed {}", self.seed);
+        assert_eq!((stats.segments, stats.kept), (1, 0), "seed {}", self.seed);
         self.spool.close().await.unwrap();
         let (_, recovered) = open(&self.fs);
         assert_eq!(recovered_ids(recovered), [], "seed {}", self.seed);
     }
 
     async fn compare(&mut self, id: EntryId, context: &str) {
-        let message = self.spool.load(id).unwrap().unwrap();
+        let message = self.spool.load_any(id).unwrap().unwrap();
         let known = self.known.get_mut(&id).unwrap();
         assert_eq!(*message.envelope, envelope(&known.recipients), "{context}: {id}");
         assert_eq!(text_of(&message).await, known.text, "{context}: {id}");
@@ -305,6 +325,7 @@ impl Life {
             *history = vec![state.clone()];
         }
         assert!(known.held.contains(&message.hold.is_held()), "{context}: {id}");
+        assert_eq!(self.spool.owns(id), known.is_open(), "{context}: {id}");
         known.held = vec![message.hold.is_held()];
     }
 }

@@ -16,7 +16,7 @@ fn the_file_has_every_field_of_domains_and_customers() {
     let exported = node.admin(&["export"]);
     let observed = [
         "source",
-"recipient_list",
+        "recipient_list",
         "workarounds",
         "ownership",
         "mta_sts_check",

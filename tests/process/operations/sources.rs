@@ -96,7 +96,10 @@ fn refused_rows_stay_as_they_are_and_stop_no_others() {
     assert_eq!(rcpt(&node, "a@d21.test"), 550);
     let printed = sync(&node, &file, &["--keep-going"], 3);
     for name in ["d0.test: mail to b@", "d1.test: ", "d2.test: ", "d20: ", "d20.test: "] {
-        assert!(printed.lines().any(|it| it.starts_with("skipped") && it.contains(name)), "{printed}");
+        assert!(
+            printed.lines().any(|it| it.starts_with("skipped") && it.contains(name)),
+            "{printed}"
+        );
     }
     let to = ["f@d0.test", "f@d1.test", "f@d2.test", "a@d21.test", "new@d2.test"];
     assert_eq!(to.map(|to| rcpt(&node, to)), [250, 250, 250, 250, 550]);

@@ -107,6 +107,7 @@ mod operations {
     mod monitoring;
     mod operator_mail;
     mod operator_mistakes;
+    mod panel;
     mod queues;
     mod releases;
     mod shipped_files;

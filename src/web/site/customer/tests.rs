@@ -206,7 +206,7 @@ async fn the_page_of_a_domain_keeps_what_was_typed_and_takes_nothing_for_markup(
 
 #[test]
 fn failures_of_all_hosts_are_merged_with_the_newest_first() {
-    let page = failures::render(&replies()).into_string();
+    let page = failures::render(&replies(), true).into_string();
     assert_has(&page, &[">40<", "mx2 counted only failures since", "mx3 did not answer within 4"]);
     let at = |to: &str| page.find(to).unwrap();
     assert!(at("u30@acme.test") < at("u20@acme.test") && at("u20@acme.test") < at("u10@"));

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 const RUN_PERCENT_MAX: u64 = 10;
 /// A smaller number is much only if it is the majority, so that a small fleet can lose a customer.
 const SEVERAL: u64 = 5;
-/// Known addresses that are replayed for each domain. A server that accepts all junk has so many
-/// that they would hide the loss of all others.
+/// Known addresses that are replayed for each domain. Otherwise those of a server that accepts all
+/// junk would hide the loss of all others.
 const ADDRESSES_MAX: usize = 200;
 
 /// What a run would reject, as far as it needs consent.

@@ -100,10 +100,10 @@ pub enum QueueCall {
     )]
     Retry(Selection),
     /// Stop delivery of messages, to all their recipients, until you release them
-    #[command(mut_args(only_queued))]
+    #[command(mut_args(only_queued), mut_group("messages", |_| queued_messages()))]
     Hold(Selection),
     /// Resume delivery of held messages
-    #[command(mut_args(only_queued))]
+    #[command(mut_args(only_queued), mut_group("messages", |_| queued_messages()))]
     Release(Selection),
     /// Delete messages without notifying anyone
     Delete {
@@ -121,7 +121,7 @@ pub enum QueueCall {
         after_help = "As with every bounce, a sender is notified only if it passes SPF or DKIM. \
         Held messages stay in the queue, unless you name their IDs."
     )]
-    #[command(mut_args(only_queued))]
+    #[command(mut_args(only_queued), mut_group("messages", |_| queued_messages()))]
     Bounce {
         /// The messages
         #[command(flatten)]
@@ -132,6 +132,12 @@ pub enum QueueCall {
         #[serde(skip)]
         yes: bool,
     },
+}
+
+/// The options of which a change needs at least one.
+fn queued_messages() -> ArgGroup {
+    let options = ["ids", "domain", "from", "to", "client", "all"];
+    ArgGroup::new("messages").required(true).multiple(true).args(options)
 }
 
 /// Hides the options for kept mail in the help of a command that refuses them.
@@ -267,8 +273,7 @@ impl Conditions {
 
 /// Messages: by their IDs, by conditions, or all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[command(group = ArgGroup::new("messages").required(true).multiple(true)
-    .args(["ids", "domain", "from", "to", "client", "failed", "all"]))]
+#[command(group = queued_messages().arg("failed"))]
 pub struct Selection {
     /// Queue IDs
     #[arg(value_name = "ID", conflicts_with = "all", conflicts_with_all = CONDITIONS)]

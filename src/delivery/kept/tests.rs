@@ -1,3 +1,5 @@
+//! How customers share the budget of kept mail.
+
 use super::*;
 
 const KNOWN: bool = false;

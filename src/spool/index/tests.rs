@@ -1,3 +1,5 @@
+//! The index, and its accounts of live bytes.
+
 use super::*;
 use crate::segments::Segment;
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Customer, CustomerStatus};
-use crate::state::{CommandError, Outcome, RowKey, SourceRow, State, mta_sts, names};
+use crate::state::{CommandError, Outcome, RowKey, State, mta_sts, names};
 
 /// A change of a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,7 +119,7 @@ fn remove(state: &mut State, id: &str) -> Outcome {
         )));
     }
     state.customers.remove(id)?;
-    state.sources.unmark(&SourceRow::Customer(id.to_owned()));
+    state.sources.forget_customer(id);
     state.assignments.put(id, Vec::new());
     state.usages.forget(id);
     state.traffic.forget(id);

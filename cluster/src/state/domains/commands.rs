@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::options::version_needed;
 use super::ownership::end_period;
 use super::{Domain, DomainChange, ReturnPath};
-use crate::state::{CommandError, Outcome, SourceRow, State};
+use crate::state::{CommandError, Outcome, State};
 
 /// A change of domains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ fn add(state: &mut State, at: u64, row: &Domain) -> Outcome {
         let why = format!("{name} is the service's own domain");
         return Err(CommandError::conflict(why));
     }
-    put(state, at, row.clone()).inspect(|_| state.sources.unmark(&SourceRow::Domain(name.clone())))
+    put(state, at, row.clone()).inspect(|_| state.sources.forget_domain(name))
 }
 
 /// A domain that moves to another customer takes its aliases along.

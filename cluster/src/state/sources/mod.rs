@@ -111,7 +111,17 @@ impl Sources {
         self.tombstones.get(row.key().as_str()).map(|tombstone| &tombstone.value.values)
     }
 
-    pub(super) fn unmark(&mut self, row: &SourceRow) {
+    /// A customer was removed.
+    pub(super) fn forget_customer(&mut self, id: &str) {
+        self.unmark(&SourceRow::Customer(id.to_owned()));
+    }
+
+    /// A domain was added, so the source that had its name before no longer counts.
+    pub(super) fn forget_domain(&mut self, name: &str) {
+        self.unmark(&SourceRow::Domain(name.to_owned()));
+    }
+
+    fn unmark(&mut self, row: &SourceRow) {
         self.marks.remove(row.key().as_str());
     }
 

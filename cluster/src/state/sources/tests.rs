@@ -1,3 +1,5 @@
+//! The tombstones of pruned rows.
+
 use super::*;
 use crate::state::{Command, CustomerCommand, CustomerStatus, DomainCommand, Edit, Route, State};
 

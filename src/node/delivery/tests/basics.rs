@@ -75,8 +75,8 @@ async fn recipients_of_one_message_get_the_answers_that_are_theirs() {
         1
     );
     let entry = world.deliveries.show(id).await.unwrap();
-    use RecipientStatus::{Delivered, Suppressed};
-    assert_eq!([0, 1, 3].map(|at| entry.recipients[at].state), [Delivered, Suppressed, Delivered]);
+    use RecipientStatus::{Delivered, Kept};
+    assert_eq!([0, 1, 3].map(|at| entry.recipients[at].state), [Delivered, Kept, Delivered]);
     assert!(entry.recipients[2].attempts >= 1, "{entry:?}");
     server.behave(|manners| _ = manners.rcpt.remove("busy"));
     world.empty().await;

@@ -314,7 +314,7 @@ async fn the_copy_for_another_host_has_what_only_a_crashed_host_knew() {
     world.stop().await;
     let copy = world.deliveries.take(id).await.unwrap().unwrap();
     let outcomes: Vec<_> = copy.states.iter().map(|state| state.outcome).collect();
-    assert_eq!(outcomes, [Some(Outcome::Failed), Some(Outcome::Suppressed), None, None]);
+    assert_eq!(outcomes, [Some(Outcome::Failed), Some(Outcome::Kept), None, None]);
     for state in &copy.states[..2] {
         assert_eq!(state.last_reply.as_deref(), Some(reply));
     }

@@ -65,6 +65,8 @@ pub(super) struct EntryItem {
     pub(super) destinations: Vec<(Destination, Vec<u32>)>,
     /// Set on mail that the relay wrote in response to another message.
     pub(super) generated: Option<Generated>,
+    /// As in the envelope. Generated mail is never kept, so at most one of the two is set.
+    pub(super) requeued_from: Option<Box<(String, Vec<u32>)>>,
 }
 
 impl EntryItem {
@@ -116,6 +118,7 @@ fn read_entry(header: &RecordHeader, meta: &[u8]) -> Option<EntryItem> {
         parts: meta.parts,
         destinations: envelope.by_destination(|_| true),
         generated: envelope.generated,
+        requeued_from: envelope.requeued_from,
     })
 }
 
@@ -124,11 +127,14 @@ const TAG_UPDATE: u8 = 2;
 const TAG_REMOVAL: u8 = 3;
 /// An entry with [`Generated`].
 const TAG_GENERATED: u8 = 4;
+/// An entry with `requeued_from`.
+const TAG_REQUEUED: u8 = 5;
 
 impl Item {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.push(match self.what {
             What::IndexEntry(EntryItem { generated: Some(_), .. }) => TAG_GENERATED,
+            What::IndexEntry(EntryItem { requeued_from: Some(_), .. }) => TAG_REQUEUED,
             What::IndexEntry(_) => TAG_ENTRY,
             What::Update { .. } => TAG_UPDATE,
             What::Removal { .. } => TAG_REMOVAL,
@@ -158,6 +164,11 @@ impl Item {
                 let entry = EntryItem::decode(input)?;
                 let generated = serde_json::from_slice(input.counted()?).ok()?;
                 What::IndexEntry(EntryItem { generated: Some(generated), ..entry })
+            }
+            TAG_REQUEUED => {
+                let entry = EntryItem::decode(input)?;
+                let requeued_from = serde_json::from_slice(input.counted()?).ok()?;
+                What::IndexEntry(EntryItem { requeued_from, ..entry })
             }
             TAG_UPDATE => {
                 let (home, ends) = (input.u32()?, input.u8()? != 0);
@@ -230,6 +241,8 @@ impl EntryItem {
         if let Some(generated) = &self.generated {
             // Numbers and strings can always be serialized.
             put_counted(out, &serde_json::to_vec(generated).unwrap_or_default());
+        } else if let Some(original) = &self.requeued_from {
+            put_counted(out, &serde_json::to_vec(original).unwrap_or_default());
         }
     }
 

@@ -162,6 +162,7 @@ impl Spool {
         writer.reopen();
         let handle = Handle { shared, threads: Mutex::default() };
         let spool = Self { handle: Arc::new(handle) };
+        spool.release_originals(found.requeued);
         housekeeping::publish(&spool.handle.shared);
         Ok((spool, entries, writer))
     }

@@ -23,6 +23,7 @@ use super::format::{Cut, HeaderError, Kind, Location, SEGMENT_HEADER_BYTES, Segm
 use super::fs::{SpoolFile, SpoolFs};
 use super::index::{Index, IndexEntry};
 use super::item::{self, EntryItem, Item, What};
+use super::kept::Requeued;
 use super::quarantine;
 use super::scan::{Bad, Depth, Scan, ScannedPart, Tail};
 use super::segments::Segment;
@@ -60,6 +61,7 @@ pub(super) struct Replayed {
     pub(super) cuts: Vec<Cut>,
     /// The hosts that have written the segments.
     pub(super) writers: BTreeSet<HostId>,
+    pub(super) requeued: Requeued,
 }
 
 /// Recover the spool in `dir`, which must be locked.
@@ -74,6 +76,7 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path) -> Result<Replayed, OpenErro
         cuts: Vec::new(),
         damaged: HashMap::new(),
         headless: BTreeSet::new(),
+        requeued: Requeued::new(),
     };
     let numbers = recovery.tidy_up()?;
     let headers = recovery.headers(&numbers)?;
@@ -124,6 +127,7 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path) -> Result<Replayed, OpenErro
         id_floor: recovery.id_floor,
         next_segment,
         cuts: recovery.cuts,
+        requeued: recovery.requeued,
         writers: headers.values().map(|(header, _)| header.node).collect(),
     })
 }
@@ -140,6 +144,7 @@ struct Recovery<'a> {
     damaged: HashMap<EntryId, (u32, Bad)>,
     /// Segments moved to the quarantine because of a damaged header.
     headless: BTreeSet<u32>,
+    requeued: Requeued,
 }
 
 impl Recovery<'_> {
@@ -378,6 +383,7 @@ impl Recovery<'_> {
                 What::IndexEntry(entry) => {
                     self.damaged.remove(&id);
                     self.index.insert(id, indexed(&entry, here), &entry.parts);
+                    self.requeued.extend(entry.requeued_from.map(|original| (id, *original)));
                 }
                 What::Update { home, ends, update } => {
                     let applied = self.index.apply(id, update, here);

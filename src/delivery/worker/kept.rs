@@ -131,12 +131,6 @@ impl Engine {
                 *outcome = Outcome::Kept;
             }
         }
-        // A crash may have come between storing this message and releasing its original.
-        if let Some((original, recipients)) = envelope.requeued_from.as_deref()
-            && let Ok(original) = original.parse()
-        {
-            recipients.iter().for_each(|index| self.parts.spool.release_kept(original, *index));
-        }
         self.parts.spool.record(id, updates);
     }
 

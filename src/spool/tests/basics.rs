@@ -252,3 +252,26 @@ async fn ids_increase_even_if_the_clock_is_set_back() {
         spool.close().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn after_a_crash_a_requeued_message_is_no_longer_kept() {
+    let fs = SimFs::new();
+    let (spool, _) = open(&fs);
+    let id = put(&spool, &["a@one.test", "b@one.test"], b"text").await.unwrap().id;
+    let (outcome, dsn) = (crate::Outcome::Kept, mxfleet_base::smtp::Enhanced(5, 1, 1));
+    let kept = |recipient| crate::StatusUpdate::Final {
+        recipient,
+        outcome,
+        dsn,
+        reply: String::new(),
+        at_us: 1,
+    };
+    spool.record(id, vec![kept(0), kept(1)]);
+    let mut again = envelope(&["b@one.test"]);
+    again.requeued_from = Some(Box::new((id.to_string(), vec![1])));
+    spool.begin(0).unwrap().commit(again).await.unwrap();
+    let (spool, _) = open(&fs.crash(1));
+    spool.flush().await.unwrap();
+    let states = spool.load_any(id).unwrap().unwrap().states;
+    assert_eq!([0, 1].map(|at| states[at].outcome == Some(outcome)), [true, false]);
+}

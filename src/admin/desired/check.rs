@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mxfleet_cluster::settings::{find, without_secrets};
 use mxfleet_cluster::{
     CustomerCommand, Domain, DomainCommand, NotificationCommand, SenderCommand, SenderRule,
-    SettingCommand, SourceCommand, SourceRow, State, UnixTime, sender_pattern, some_of,
+    SettingCommand, SourceCommand, SourceRow, State, UnixTime, sender_pattern,
 };
 use mxfleet_delivery::route::{FleetIdentity, HostIdentity};
 use serde::Serialize;
@@ -160,16 +160,17 @@ impl Draft {
     }
 
     /// What the file does not mention must stay, so it must name each alias that moves.
-    pub(super) fn check_moved(&self) -> Result<(), ApiError> {
-        let aliases: Vec<&str> = self.moved.keys().map(String::as_str).collect();
-        if aliases.is_empty() {
-            return Ok(());
-        }
-        Err(ApiError::conflict(format!(
-            "nothing was changed: a domain can move to another customer only with its aliases; \
-             add {} to the file",
-            some_of(&aliases)
-        )))
+    /// Returns the domains that would take other aliases along, each with the reason.
+    pub(super) fn check_moved(&self) -> Vec<(Key, String)> {
+        let problem = |alias: &String| {
+            let name = self.state.domains().get(alias)?.alias_of()?.to_owned();
+            let text = format!(
+                "{name}: a domain can move to another customer only with its aliases; add {alias} to \
+                 the file, or remove it"
+            );
+            Some((Key { table: Table::Domain, name }, text))
+        };
+        self.moved.keys().filter_map(problem).collect()
     }
 
     fn plan(&self, row: &Row, name: &str, mode: &Mode) -> Plan {

@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 const RUN_PERCENT_MAX: u64 = 10;
 /// A smaller number is much only if it is the majority, so that a small fleet can lose a customer.
 const SEVERAL: u64 = 5;
+/// If fewer of a source's domains have had mail, in percent, that mail shows nothing about the rest.
+const ACTIVE_PERCENT_MIN: u64 = 5;
 /// Known addresses that are replayed for each domain. Otherwise those of a server that accepts all
 /// junk would hide the loss of all others.
 const ADDRESSES_MAX: usize = 200;
@@ -25,6 +27,8 @@ const ADDRESSES_MAX: usize = 200;
 pub struct Harm {
     /// Set if the run as a whole would reject much.
     pub whole: Option<(Measure, Share)>,
+    /// With `whole`: the one customer without whose loss the run would be acceptable, if any.
+    pub outlier: Option<String>,
     /// With `whole`, all domains that lose mail. Otherwise the domains that stay in service, but
     /// lose most of their working addresses.
     pub domains: Vec<HarmedDomain>,
@@ -44,6 +48,9 @@ pub enum Measure {
     /// Only where too little mail has flowed to measure anything else, as at a backup MX.
     #[error("domains")]
     Domains,
+    /// A new owner does not get the mail of the former one.
+    #[error("domains' queued mail, by giving them to other customers")]
+    Owners,
 }
 
 /// The rejected part of something.
@@ -113,6 +120,19 @@ struct Tally<'a> {
     rejected: BTreeMap<String, Refused>,
     /// The domain would accept no recipient at all.
     is_closed: bool,
+    /// The domain would have another owner.
+    is_moved: bool,
+}
+
+impl Tally<'_> {
+    /// The domain counts if it has working addresses, and is lost with the majority of them.
+    fn as_active(&self) -> Share {
+        if self.addresses.total == 0 {
+            Share::default()
+        } else {
+            Share::of(self.addresses.is_majority())
+        }
+    }
 }
 
 impl<'a> Run<'a> {
@@ -130,20 +150,38 @@ impl<'a> Run<'a> {
         let tally =
             |row: &'a Domain| self.tally(row, &by_domain.remove(&*row.name).unwrap_or_default());
         let all: Vec<Tally<'_>> = domains.map(tally).collect();
-        // A small source must not vanish in a large fleet, and settings concern all sources.
-        let own: Vec<_> =
-            all.iter().filter(|tally| self.is_own(self.before, tally.domain)).collect();
-        let whole =
-            much(&own).or_else(|| much(&Vec::from_iter(&all))).or_else(|| self.closed(&own));
+        let whole = self.whole(&Vec::from_iter(&all));
+        let worst = all.iter().max_by_key(|tally| tally.addresses.lost + tally.messages.lost);
+        let worst = worst.filter(|tally| whole.is_some() && !tally.rejected.is_empty());
+        let outlier = worst.map(|tally| tally.domain.customer.clone()).filter(|id| {
+            self.whole(&Vec::from_iter(all.iter().filter(|it| it.domain.customer != *id))).is_none()
+        });
         let is_harmed = |tally: &&Tally<'_>| match whole {
             Some((Measure::Domains, _)) => tally.is_closed,
+            Some((Measure::Owners, _)) => tally.is_moved,
             Some(_) => !tally.rejected.is_empty(),
             None => {
                 tally.addresses.is_most()
                     && tally.rejected.values().any(|why| *why == Refused::Recipient)
             }
         };
-        Harm { whole, domains: all.iter().filter(is_harmed).map(|it| self.describe(it)).collect() }
+        Harm {
+            whole,
+            outlier,
+            domains: all.iter().filter(is_harmed).map(|it| self.describe(it)).collect(),
+        }
+    }
+
+    /// The first measure by which the run would do too much harm to these domains.
+    fn whole(&self, all: &[&Tally<'_>]) -> Option<(Measure, Share)> {
+        // A small source must not vanish in a large fleet, and settings concern all sources.
+        let own: Vec<_> =
+            all.iter().copied().filter(|it| self.is_own(self.before, it.domain)).collect();
+        let moved = sum(&own, |tally| Share::of(tally.is_moved));
+        much(&own)
+            .or_else(|| much(all))
+            .or_else(|| self.closed(&own))
+            .or(moved.is_most().then_some((Measure::Owners, moved)))
     }
 
     fn tally(&self, domain: &'a Domain, recent: &[&PastMail]) -> Tally<'a> {
@@ -164,8 +202,10 @@ impl<'a> Run<'a> {
         let empty = working.map(|to| PastMail { to, from: None, client: None, bytes: 0 });
         let addresses = empty.fold(Share::default(), |share, mail| count(share, &mail));
         let messages = recent.iter().copied().fold(Share::default(), count);
-        let is_closed = self.after.row_of(&domain.name).is_none_or(|row| !is_open(self.after, row));
-        Tally { domain, addresses, messages, rejected, is_closed }
+        let after = self.after.row_of(&domain.name);
+        let is_closed = after.is_none_or(|row| !is_open(self.after, row));
+        let is_moved = after.is_some_and(|row| row.owner != domain.owner);
+        Tally { domain, addresses, messages, rejected, is_closed, is_moved }
     }
 
     /// Whether a source with next to no mail so far would close most of its domains, or all.
@@ -173,7 +213,8 @@ impl<'a> Run<'a> {
         let share = sum(own, |tally| Share::of(tally.is_closed));
         let is_emptied =
             share.lost > 0 && !open_domains(self.after).any(|row| self.is_own(self.after, row));
-        let is_idle = sum(own, |tally| tally.addresses).total < SEVERAL;
+        let is_idle = sum(own, |tally| tally.addresses).total < SEVERAL
+            || 100 * sum(own, |tally| tally.as_active()).total < ACTIVE_PERCENT_MIN * share.total;
         (is_idle && (share.is_most() || is_emptied)).then_some((Measure::Domains, share))
     }
 
@@ -181,10 +222,11 @@ impl<'a> Run<'a> {
         state.sources().of(&SourceRow::Domain(domain.name.clone())) == self.source
     }
 
-    fn describe(&self, Tally { domain, rejected, .. }: &Tally<'_>) -> HarmedDomain {
+    fn describe(&self, Tally { domain, rejected, is_moved, .. }: &Tally<'_>) -> HarmedDomain {
         let addresses = some_of(&rejected.keys().map(String::as_str).collect::<Vec<_>>());
         let text = match rejected.values().next() {
             Some(why) => format!("mail to {addresses} would be rejected: {why}"),
+            None if *is_moved => "it would go to another customer".to_owned(),
             None => "all its mail would be rejected".to_owned(),
         };
         let aliases = self.before.domains().aliases_of(&domain.name).into_iter().map(str::to_owned);
@@ -199,14 +241,10 @@ impl<'a> Run<'a> {
 
 /// The first measure by which these domains would lose much.
 fn much(tallies: &[&Tally<'_>]) -> Option<(Measure, Share)> {
-    let active = |tally: &Tally<'_>| match tally.addresses.total {
-        0 => Share::default(),
-        _ => Share::of(tally.addresses.is_majority()),
-    };
     let shares = [
         (Measure::Addresses, sum(tallies, |tally| tally.addresses)),
         (Measure::Messages, sum(tallies, |tally| tally.messages)),
-        (Measure::ActiveDomains, sum(tallies, active)),
+        (Measure::ActiveDomains, sum(tallies, |tally| tally.as_active())),
     ];
     shares.into_iter().find(|(_, share)| share.is_much())
 }

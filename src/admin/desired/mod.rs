@@ -50,7 +50,7 @@ pub enum DesiredCall {
     Unmentioned { draft: u64, mode: Mode },
     /// What the draft would reject of the mail that flows today, apart from the `forced` domains.
     Harm { draft: u64, mode: Mode, forced: Vec<String> },
-    /// Delete a draft.
+    /// Delete a draft. The answer has the rows that are refused in view of the whole file, and why.
     End { draft: u64 },
     /// Let rows take effect.
     Apply { rows: Vec<Row>, mode: Mode },
@@ -198,10 +198,10 @@ answers! {
     Unmentioned { draft, mode } => Vec<Row> =
         admin.drafts.work_on(draft, move |draft| draft.unmentioned(&mode)).await?;
     Harm { draft, mode, forced } => Harm = measure(admin, draft, mode, &forced).await?;
-    End { draft } => () = {
+    End { draft } => Vec<(Key, String)> = {
         let moved = admin.drafts.work_on(draft, |draft| draft.check_moved()).await?;
         admin.drafts.remove(draft).await?;
-        moved?
+        moved
     };
     Apply { rows, mode } => Changed =
         apply(admin, rows, mode, &options.actor).await?;

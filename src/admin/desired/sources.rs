@@ -38,7 +38,12 @@ impl Mode {
             Row::Setting { .. } | Row::Sender { .. } | Row::Notification { .. } => {
                 return refuse("settings, templates, or sender rules for the whole fleet");
             }
-            Row::Customer { values, .. } if values.names.is_some() => return refuse("names"),
+            Row::Customer { values, .. } if values.names.is_some() || values.status.is_some() => {
+                return refuse("names or status");
+            }
+            Row::Customer { id, .. } if self.is_reserved(state, id) => {
+                return refuse("an ID that another source has pruned this week");
+            }
             Row::Domain { values, .. } if values.allow_overlap.is_some() => {
                 return refuse("allow_overlap");
             }
@@ -51,6 +56,13 @@ impl Mode {
             true => Ok(()),
             false => refuse("a domain of a customer that this source has not added"),
         }
+    }
+
+    /// Whether another source can still restore a customer with this ID.
+    fn is_reserved(&self, state: &State, id: &str) -> bool {
+        let removed = state.sources().removed_customer(id);
+        state.customers().get(id).is_none()
+            && removed.is_some_and(|(_, by)| by != self.source.as_deref())
     }
 
     /// The step that gives a row to this run's source, after the `steps` that change it.
@@ -100,9 +112,10 @@ pub(super) fn customer_of<'a>(state: &'a State, values: &'a DomainValues) -> Opt
 /// The steps for a customer that the fleet lacks. A customer that this source has pruned lately is
 /// restored, unless another name or only other contacts show that the ID has a new holder.
 pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mode: &Mode) -> Plan {
-    let is_same = state.sources().removed_customer(id, mode.source.as_deref()).is_some_and(|old| {
+    let is_same = state.sources().removed_customer(id).is_some_and(|(old, by)| {
         let is_known = |new: &String| old.contacts.iter().any(|it| it.eq_ignore_ascii_case(new));
-        values.name.as_ref().is_none_or(|name| *name == old.name)
+        by == mode.source.as_deref()
+            && values.name.as_ref().is_none_or(|name| *name == old.name)
             && values
                 .contacts
                 .as_ref()

@@ -21,8 +21,9 @@ use super::{call, guard};
 
 /// The last line of a restricted file. A connection that breaks looks like the end of the file.
 const END: &str = "# end";
-/// The size of a restricted file: about 100,000 domains with a million addresses.
-const RESTRICTED_BYTES_MAX: u64 = 32 << 20;
+/// The size of a restricted file: about 25,000 domains with ten addresses each. Parsing a hostile
+/// file takes a hundred times its size in memory.
+const RESTRICTED_BYTES_MAX: u64 = 8 << 20;
 /// Up to this many changes are printed one by one.
 const ITEMIZED_MAX: usize = 100;
 

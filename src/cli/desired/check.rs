@@ -65,9 +65,13 @@ impl Check<'_> {
             let (mode, forced) = (self.mode.clone(), self.forced.clone());
             plan.harm = call(self.client, DesiredCall::Harm { draft, mode, forced })?;
         }
-        let ended = call::<()>(self.client, DesiredCall::End { draft });
+        let refused: Vec<(Key, String)> = call(self.client, DesiredCall::End { draft })?;
         if plan.problems.is_empty() {
-            ended?;
+            plan.problems.extend(refused.into_iter().map(|(key, text)| Refusal {
+                line: 0,
+                text,
+                row: Some(key),
+            }));
         }
         plan.problems.sort_by_key(|problem| problem.line);
         Ok(Plan { unmentioned: absent.len(), ..plan })

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::desired::{Begun, DesiredCall, Row, Table};
+use mxfleet_admin::desired::{Begun, DesiredCall, Key, Row, Table};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -28,7 +28,7 @@ pub(crate) fn export(client: &AdminClient) -> anyhow::Result<()> {
         }
         rows.extend(page);
     }
-    call::<()>(client, DesiredCall::End { draft })?;
+    call::<Vec<(Key, String)>>(client, DesiredCall::End { draft })?;
     write_out(&text(&rows)?)?;
     if !is_current {
         eprintln!("warning: this host is not in contact with the fleet, and may lack changes");

@@ -37,13 +37,14 @@ pub(super) fn settle(
         } else if plan.harm.domains.is_empty() || check.forced.contains(&code(&plan)) {
             return Ok((plan, refusals));
         } else {
-            let Harm { whole, domains } = &plan.harm;
-            // One customer must not stop the others, but harm to several shows a broken source.
-            let is_confined =
-                whole.is_none() || domains.is_sorted_by(|one, next| one.customer == next.customer);
-            check.skipped.extend(domains.iter().flat_map(rows_of));
-            ensure!(keep_going && is_confined && check.skipped.len() > skipped, explain(&plan));
-            refusals.extend(domains.iter().map(skip));
+            let Harm { whole, outlier, domains } = &plan.harm;
+            // One customer must not stop the others, but much harm to several shows a broken source.
+            let refused = domains
+                .iter()
+                .filter(|it| whole.is_none() || outlier.as_ref() == Some(&it.customer));
+            check.skipped.extend(refused.clone().flat_map(rows_of));
+            ensure!(keep_going && check.skipped.len() > skipped, explain(&plan));
+            refusals.extend(refused.map(skip));
             // That customer may only be the one with mail among many that the file has lost.
             check.mode.prune &= whole.is_none();
         }
@@ -74,7 +75,7 @@ fn skip(HarmedDomain { name, text, .. }: &HarmedDomain) -> Refusal {
 }
 
 fn explain(plan: &Plan) -> String {
-    let Harm { whole, domains } = &plan.harm;
+    let Harm { whole, domains, .. } = &plan.harm;
     let mut text = match whole {
         Some((measure, share)) => {
             format!("nothing was changed: this would reject {share} {measure}:")

@@ -60,6 +60,10 @@ fn any_change_that_would_reject_much_mail_is_refused() {
         (file.replace(", 'f'", ""), "mail to f@d10.test would be rejected: no such recipient"),
         (file.replace("contacts", "status = 'suspended'\ncontacts"), "is suspended"),
         (file.replace("route", "message_size_max = '100KiB'\nroute"), "too large"),
+        (
+            file.replace("customers.d", "customers.e").replace("customer = 'd", "customer = 'e"),
+            "to other customers",
+        ),
         (format!("{file}[senders]\nblocked = ['partner.test']\n"), "60 of 60 recent messages"),
     ] {
         let printed = sync(&node, &bad, &["--keep-going"], 1);
@@ -108,8 +112,26 @@ fn refused_rows_stay_as_they_are_and_stop_no_others() {
 #[test]
 fn a_short_file_prunes_nothing_even_if_only_one_account_had_mail() {
     let (node, sink, _) = hoster(19..20);
-    sync(&node, &accounts(0..2, &sink.route()), &["--keep-going"], 3);
-    assert_eq!(["a@d5.test", "a@d19.test"].map(|to| rcpt(&node, to)), [250; 2]);
+    sync(&node, &accounts(0..2, &sink.route()), &["--keep-going"], 1);
+    sync(&node, &accounts(0..15, &sink.route()), &["--keep-going"], 3);
+    assert_eq!(["a@d16.test", "a@d19.test"].map(|to| rcpt(&node, to)), [250; 2]);
+}
+
+#[test]
+fn the_mail_of_a_few_pilot_domains_shows_nothing_about_the_others() {
+    let (node, sink, _) = hoster(0..2);
+    sync(&node, &accounts(0..50, &sink.route()), &[], 0);
+    assert!(sync(&node, &accounts(0..4, &sink.route()), &[], 1).contains("46 of 50 domains"));
+}
+
+#[test]
+fn a_large_loss_of_one_customer_does_not_stop_a_small_one_of_another() {
+    let (node, _sink, file) = hoster(0..4);
+    node.admin(&["domain", "add", "alias.test", "--alias-of", "d9.test"]);
+    let file = file.replacen(USERS, "['a']", 1).replacen("'f'", "'new'", 1);
+    let printed = sync(&node, &file.replace("= 'd9'", "= 'd8'"), &["--keep-going"], 3);
+    assert!(printed.contains("add alias.test to the file"), "{printed}");
+    assert_eq!(["f@d0.test", "new@d1.test"].map(|to| rcpt(&node, to)), [250; 2]);
 }
 
 #[test]
@@ -123,9 +145,12 @@ fn a_source_changes_only_its_own_rows() {
     node.admin(&["domain", "add", "hand.test", "--customer", "d1", "--route", "mx"]);
     assert!(sync(&node, &accounts(0..8, "mx"), &[], 1).contains("belongs to the source git"));
     assert_eq!(outcome(&apply(&node, &node.admin(&["export"]), &["--dry-run", "--prune"])).0, 0);
+    apply(&node, &accounts(7..9, "mx"), &["--source", "git"]);
+    assert_eq!(other(&["--source", "git", "--prune", "--yes"]), 0);
     let new = "[domains.'new.test']\nroute = 'mx'\ncustomer = ";
     for beyond in [
         "[settings]\n'queue.lifetime' = '9d'".to_owned(),
+        "[customers.d8]".to_owned(),
         "[senders]\nallowed = ['spam.test']".to_owned(),
         "[customers.d7]\ncontacts = ['thief@else.test']".to_owned(),
         "[domains.'d7.test']\ncustomer = 'd0'".to_owned(),

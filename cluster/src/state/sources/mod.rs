@@ -91,10 +91,10 @@ impl Sources {
         self.marks.get(row.key().as_str()).map(|mark| mark.value.as_str())
     }
 
-    /// The customer with this ID that a source has removed lately.
-    pub fn removed_customer(&self, id: &str, by: Option<&str>) -> Option<&Customer> {
+    /// The customer with this ID that `apply` has removed lately, and its source.
+    pub fn removed_customer(&self, id: &str) -> Option<(&Customer, Option<&str>)> {
         match self.removed(&SourceRow::Customer(id.to_owned()))? {
-            Removed::Customer { row, source, .. } => (source.as_deref() == by).then_some(row),
+            Removed::Customer { row, source, .. } => Some((row, source.as_deref())),
             Removed::Domain(_) => None,
         }
     }

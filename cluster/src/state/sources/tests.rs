@@ -40,8 +40,7 @@ fn a_pruned_account_can_be_restored_once_after_a_snapshot() {
     before.parts().for_each(|part| state.restore(part));
     assert_eq!(state.sources.bytes, before.sources.bytes);
     assert!(state.sources.removed_domain("acme.test").unwrap().1.unwrap().has("jane"));
-    let by = |source| state.sources.removed_customer("acme", source).is_some();
-    assert_eq!([Some("panel"), Some("other"), None].map(by), [true, false, false]);
+    assert_eq!(state.sources.removed_customer("acme").unwrap().1, Some("panel"));
     let restore = SourceCommand::Restore("acme".into()).into();
     state.try_out(&restore).unwrap();
     assert_eq!(state.customers().owner("acme"), owner);

@@ -73,8 +73,8 @@ impl HostQueue {
         (self.kept > 0).then(|| {
             format!(
                 "the drain leaves behind the mail that {host} has kept after failures (messages: {}); \
-                 until {host} is retired, `mxfleet queue retry --failed --host {host}` queues it again",
-                self.kept
+                 if any of it is needed, run `mxfleet host resume {host}` and `mxfleet queue retry --failed`",
+self.kept
             )
         })
     }

@@ -123,7 +123,7 @@ impl KeptForm {
             table = table.actions(|row| {
                 form(html! {
                     button .quiet .small name="id" value=(row.id) {
-                        "Deliver again" span .unseen { " to " (row.to) }
+                        "Deliver again" span .unseen { " message " (row.id) }
                     }
                 })
             });

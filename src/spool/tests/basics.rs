@@ -258,7 +258,7 @@ async fn after_a_crash_a_requeued_message_is_no_longer_kept() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
     let id = put(&spool, &["a@one.test", "b@one.test"], b"text").await.unwrap().id;
-    let (outcome, dsn) = (crate::Outcome::Kept, mxfleet_base::smtp::Enhanced(5, 1, 1));
+    let (outcome, dsn) = (Outcome::Kept, mxfleet_base::smtp::Enhanced(5, 1, 1));
     let kept = |recipient| crate::StatusUpdate::Final {
         recipient,
         outcome,

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use super::form::Field;
 use super::layout::{Level, query_value, time as moment};
 use super::mail::sender;
-use super::parts::{alert, counted, incomplete, number};
+use super::parts::{alert, card, counted, incomplete, number};
 use super::table::Table;
 
 /// The fields that select kept mail, in a search or in a form that delivers it.
@@ -82,7 +82,10 @@ impl KeptForm {
                 button .quiet { "Search" }
             }
             @match found {
-                Ok(found) => { (incomplete(&found.problems)) (self.list(place, &path, &found.result)) }
+                Ok(found) => {
+                    (incomplete(&found.problems))
+                    (card("Kept mail", &self.list(place, &path, &found.result)))
+                }
                 Err(error) => (alert(Level::Issue, &html! { (error.error) })),
             }
         }
@@ -109,7 +112,7 @@ impl KeptForm {
                 }
             }
         };
-        let mut table = Table::<KeptRow>::new("Kept mail", "No kept mail was found.")
+        let mut table = Table::<KeptRow>::new("Kept messages", "No kept mail was found.")
             .column("Recipient", |row| {
                 html! {
                     a href={ (place.mail) "/" (row.id) } { (row.to) }

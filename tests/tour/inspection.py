@@ -100,7 +100,7 @@ class Inspector:
                 self.fault(f"{name} {screens}: {fault}")
 
     def visit(self, name, url):
-        self.browser.go(url)
+        self.within_quota(lambda: self.browser.go(url))
         self.inspect(name)
 
     def crawl(self, *urls):

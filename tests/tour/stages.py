@@ -94,7 +94,7 @@ class Tour:
                           ("site-dead", f"{lab.site}/help/mx?domain={DEAD}"),
                           ("site-customer-dead", f"{agency}/domains/{DEAD}"),
                           ("site-customer-dead-test", f"{agency}/tools/mx?domain={DEAD}")]:
-            self.browser.go(url)
+            inspector.within_quota(lambda: self.browser.go(url))
             flows.expect(self.browser, "No MX record leads to a server")
             inspector.inspect(name)
         flows.read_hostile_text(self.browser, self.world, inspector)

@@ -369,7 +369,10 @@ fn changes_a_domain(browser: &Browser, url: &str) {
     assert_eq!(browser.text("h1"), format!("Mail for {HOSTILE}"));
     browser.click("table a[href$='/domains/acme.test']");
     browser.click("button[value='gone-1@acme.test']");
-    assert!(browser.address().ends_with("/domains/acme.test?done=unblocked"));
+    let offer = browser.text("main");
+    assert!(offer.contains("can receive mail again") && offer.contains("Deliver again"), "{offer}");
+    assert!(offer.contains("gone-1@") && !offer.contains("gone-2@"), "{offer}");
+    browser.go(&format!("{url}/domains/acme.test"));
     assert_eq!(browser.count("button[name=address]"), 2);
     browser.fill("#sender", "not a sender");
     browser.click("form:has(#sender) button");

@@ -45,7 +45,7 @@ fn a_support_person_with_only_a_browser_answers_callers() {
         assert!(browser.text("main").contains("250"), "{}", browser.text("main"));
         inspect(&browser);
         picture(&browser, *screen, "console-mail");
-        browser.click("main a[href^='/mail/']");
+        browser.click("main table a[href^='/mail/']");
         let history = browser.text("main");
         assert!(history.contains("mx2 delivered it to") && history.contains("replied: 250"));
         inspect(&browser);
@@ -80,6 +80,9 @@ fn a_support_person_with_only_a_browser_answers_callers() {
     browser.go(&format!("http://{}/recipients?address=newhire@acme.test", one.console()));
     browser.click("button[value=unblock]");
     assert!(browser.text("main").contains("Mail to this recipient is accepted"));
+    browser.click("a[href^='/mail/failures?to=newhire']");
+    browser.click("button[name=id]");
+    assert!(browser.text("main").contains("Queued again: 1 message."));
     let audit = one.admin(&["cluster", "audit"]);
     assert!(audit.contains("sue at mx1 (console)"), "{audit}");
 

@@ -134,7 +134,7 @@ impl KeptForm {
         html! {
             @if place.may_deliver && kept.messages > 1 {
                 div .actions {
-                    (form(html! { button { "Deliver again: all " (counted(kept.messages, "message")) } }))
+                    (form(html! { button { "Deliver again: all " (number(kept.messages)) } }))
                 }
             }
             (table.all(&kept.first))

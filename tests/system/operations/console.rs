@@ -78,15 +78,19 @@ fn a_support_person_with_only_a_browser_answers_callers() {
     let browser = Browser::open(SCREENS[1]);
     browser.go(&format!("http://{}{}", one.console(), link()));
     browser.go(&format!("http://{}/recipients?address=newhire@acme.test", one.console()));
-    browser.click("button[value=unblock]");
-    assert!(browser.text("main").contains("Mail to this recipient is accepted"));
-    browser.click("a[href^='/mail/failures?to=newhire']");
-    browser.click("button[name=id]");
-    assert!(browser.text("main").contains("Queued again: 1 message."));
+    frees_the_recipient_and_its_mail(&browser);
     let audit = one.admin(&["cluster", "audit"]);
     assert!(audit.contains("sue at mx1 (console)"), "{audit}");
 
     one.admin(&["operator", "remove", "sue"]);
     browser.go(&format!("http://{}/queue", one.console()));
     assert!(browser.text("main").contains("Please log in"));
+}
+
+fn frees_the_recipient_and_its_mail(browser: &Browser) {
+    browser.click("button[value=unblock]");
+    assert!(browser.text("main").contains("Mail to this recipient is accepted"));
+    browser.click("a[href^='/mail/failures?to=newhire']");
+    browser.click("button[name=id]");
+    assert!(browser.text("main").contains("Queued again: 1 message."));
 }

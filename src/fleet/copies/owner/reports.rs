@@ -30,7 +30,12 @@ impl Owner {
     /// These messages were being delivered since the last call, or are next.
     pub(crate) fn delivering(&mut self, ids: impl IntoIterator<Item = EntryId>, now: Instant) {
         ids.into_iter().for_each(|id| self.activate(id, now));
-        let settled = self.active.extract_if(|_, last| now - *last >= SETTLED_AFTER);
+        // A delivery that waits for a distant holder would have to declare its intent anew.
+        let is_awaited = |id: &EntryId| {
+            self.peers.values().any(|peer| !peer.is_silent && peer.unannounced.contains(id))
+        };
+        let settled =
+            self.active.extract_if(|id, last| now - *last >= SETTLED_AFTER && !is_awaited(id));
         let settled: Vec<EntryId> = settled.map(|(id, _)| id).collect();
         self.outdate(&settled);
     }

@@ -309,3 +309,13 @@ fn a_disputed_message_waits_until_it_is_settled_or_retried_or_its_time_is_over()
     owner.ran_for(limit);
     assert_eq!((owner.disputed(limit), owner.resume()), (None, vec![id(3)]));
 }
+
+#[test]
+fn an_intent_stays_valid_until_a_distant_holder_has_answered() {
+    let mut owner = owner();
+    assert_eq!(declare(&mut owner, 1, false), Step::Await);
+    let round_trip = 2 * reports::SETTLED_AFTER;
+    owner.delivering([], Instant::now() + round_trip);
+    owner.intents_received(2, &[id(1)], &[], round_trip);
+    assert_eq!(declare(&mut owner, 1, false), SEND);
+}

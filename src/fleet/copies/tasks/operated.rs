@@ -50,7 +50,12 @@ impl Copies {
         silent.extend(join_all(hosts.into_iter().map(inform)).await.into_iter().flatten());
         // This reaches silent holders later, and corrects a report that was on its way.
         cx.owner(|owner| owner.outdate(ids));
-        ids.iter().filter(|id| silent.iter().any(|host| may_have(*host, **id))).count() as u64
+        // Another host may own a message that is not verified.
+        let is_unconfirmed = |id: &&EntryId| {
+            silent.iter().any(|host| may_have(*host, **id))
+                || cx.owner(|owner| owner.unverified().contains(id))
+        };
+        ids.iter().filter(is_unconfirmed).count() as u64
     }
 }
 

@@ -77,8 +77,13 @@ impl IncidentReporter {
         checks.collect();
         checks.doubted.retain(|domain| open.iter().any(|incident| incident.domain == domain));
         // A connection shows nothing about later steps of the dialog.
-        let is_checked =
-            |one: &&Incident<'_>| one.kind.is_unreachable() || checks.doubted.contains(one.domain);
+        let reported = incidents.reported(host);
+        let is_checked = |one: &&Incident<'_>| {
+            let own = reported.get(one.domain).and_then(|report| report.own);
+            one.kind.is_unreachable()
+                || checks.doubted.contains(one.domain)
+                || matches!(own, Some((_, Finding::Fails(own))) if own.kind.is_unreachable())
+        };
         let is_unknown = |incident: &&Incident<'_>| match findings.get(incident.domain) {
             None => true,
             Some(Finding::Works { at } | Finding::Greets { at }) => *at <= incident.since,

@@ -75,6 +75,8 @@ pub use recover::RecoveryReport;
 pub use recovered::Recovered;
 pub use replica::{Replica, TextStream};
 pub use shared::{read_file, write_file};
+#[cfg(feature = "testing")]
+pub use simulated::DurableEntry;
 pub use state::{
     MessageCopy, Outcome, Queued, RecipientState, RecoveredDestination, RecoveredEntry, Stats,
     StatusUpdate,

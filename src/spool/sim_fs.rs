@@ -95,13 +95,23 @@ impl SimFs {
     /// The machine loses power: this file system stops, and the answer is what is on the disk
     /// afterwards. `seed` decides which unsynced changes are.
     pub fn crash(&self, seed: u64) -> Self {
-        let mut disk = self.0.lock();
-        disk.stopped = true;
+        self.0.lock().stopped = true;
         let mut random = Random(seed);
+        self.remains(|bound| random.below(bound))
+    }
+
+    /// Another file system with only the content that is synced.
+    pub fn synced(&self) -> Self {
+        self.remains(|_| 0)
+    }
+
+    /// What a power loss leaves. `below` chooses a number below its argument; 0 keeps nothing.
+    fn remains(&self, mut below: impl FnMut(usize) -> usize) -> Self {
+        let disk = self.0.lock();
         let mut after = Disk { next_file: disk.next_file, ..Disk::default() };
         after.durable_names.clone_from(&disk.durable_names);
         // Names change in order, as a journal keeps them.
-        let kept = random.below(disk.renames.len() + 1);
+        let kept = below(disk.renames.len() + 1);
         for (path, file) in &disk.renames[..kept] {
             rename(&mut after.durable_names, path, *file);
         }
@@ -109,16 +119,16 @@ impl SimFs {
         for file in after.names.values() {
             let Some(before) = disk.files.get(file) else { continue };
             let mut content = before.durable.clone();
-            let mood = random.below(3);
+            let mood = below(3);
             for change in &before.unsynced {
                 match (mood, change) {
                     (0, _) => {}
                     (1, change) => change.apply(&mut content),
-                    (_, Change::Write(offset, bytes)) if random.below(2) == 0 => {
-                        let torn = bytes[..random.below(bytes.len() + 1)].to_vec();
+                    (_, Change::Write(offset, bytes)) if below(2) == 0 => {
+                        let torn = bytes[..below(bytes.len() + 1)].to_vec();
                         Change::Write(*offset, torn).apply(&mut content);
                     }
-                    (_, change) if random.below(2) == 0 => change.apply(&mut content),
+                    (_, change) if below(2) == 0 => change.apply(&mut content),
                     _ => {}
                 }
             }

@@ -1,6 +1,7 @@
 //! The spool of a simulated machine. Its writer is a task, and it has no housekeeping:
 //! `tests/model.rs` covers compaction.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,10 +9,36 @@ use mxfleet_cluster::simulation::Machine;
 use tokio::time::timeout_at;
 
 use super::queue::CommitRate;
+use super::recover::recover;
+use super::sim_fs::SimFs;
 use super::writer::Writer;
-use super::{OpenError, Recovered, Spool, SpoolConfig, SpoolFs};
+use super::{EntryId, Hold, OpenError, Recovered, Spool, SpoolConfig, SpoolFs};
+
+/// A message or a copy that would be in a spool after a power loss.
+#[derive(Debug, Clone)]
+pub struct DurableEntry {
+    /// The queue ID.
+    pub id: EntryId,
+    /// This host has to deliver it.
+    pub is_owned: bool,
+    /// An operator holds it.
+    pub is_held: bool,
+    /// For each recipient, whether it has no outcome yet.
+    pub is_open: Vec<bool>,
+}
 
 impl Spool {
+    /// Recover what is synced of the spool in `dir`, without changing it. Fails like [`Spool::open`].
+    pub fn durable_entries(fs: &SimFs, dir: &Path) -> Result<Vec<DurableEntry>, OpenError> {
+        let index = recover(&fs.synced(), dir)?.index;
+        let durable = |(id, hold): (EntryId, Hold)| {
+            let is_open =
+                index.get(id)?.slots().iter().map(|slot| slot.outcome.is_none()).collect();
+            Some(DurableEntry { id, is_owned: hold.is_ours(), is_held: hold.is_held(), is_open })
+        };
+        Ok(index.with_hold(|_| true).into_iter().filter_map(durable).collect())
+    }
+
     /// Like [`Spool::open`], without threads.
     pub fn open_simulated(
         config: SpoolConfig,

@@ -111,7 +111,7 @@ impl World {
     /// Its copies, after a review.
     pub fn copies(&self) -> Copies {
         let (cluster, spool, trace) =
-            (self.cluster.clone(), self.spool.clone(), Some(self.trace.clone()));
+            (self.cluster.clone(), self.spool.clone(), Arc::new(self.trace.clone()));
         let (dir, ended_bytes_max) = (self.dir.path().join("copies"), 1 << 20);
         let boot_id = "test".to_owned();
         let parts = Parts { cluster, spool, node: 1, dir, trace, boot_id, ended_bytes_max };

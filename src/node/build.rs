@@ -107,7 +107,7 @@ impl Node {
             spool: spool.clone(),
             node: node_id,
             dir: config.node.data_dir.join("copies"),
-            trace: Some(trace.clone()),
+            trace: Arc::new(trace.clone()),
             boot_id: std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned(),
             ended_bytes_max: limits.ended_bytes_max,
         };

@@ -10,7 +10,13 @@ use parking_lot::Mutex;
 static RANDOM: Mutex<Random> = Mutex::new(Random(0));
 
 pub(crate) static PROFILE: LazyLock<Profile> = LazyLock::new(|| {
-    one_of(&[Profile::Mixed, Profile::Mixed, Profile::Maintenance, Profile::Crashes])
+    one_of(&[
+        Profile::Mixed,
+        Profile::Mixed,
+        Profile::Maintenance,
+        Profile::Crashes,
+        Profile::Outages,
+    ])
 });
 
 /// What a run concentrates on. Faults that need several coincidences are too rare in an even mix
@@ -23,6 +29,8 @@ pub(crate) enum Profile {
     Maintenance,
     /// Processes end in quick succession, and servers greet late, so that attempts are under way.
     Crashes,
+    /// One host is gone for long enough that the others must do its work.
+    Outages,
 }
 
 pub(crate) fn seed(seed: u64) {

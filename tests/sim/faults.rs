@@ -1,5 +1,6 @@
 //! The faults of hosts. A run has one or two episodes, and each has a few faults that overlap.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
@@ -9,11 +10,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::chance::{PROFILE, Profile, number, one_of, percent, wait};
 use crate::host::{Disk, HOSTS, Host};
+use crate::injected::{self, Effect};
 use crate::network::{Link, OUTSIDE, disturb};
-use crate::{fleet, history, network, oracle};
+use crate::oracle::REPAIR;
+use crate::settings::{SETTINGS, Timers};
+use crate::{fleet, history, oracle, servers, traffic};
 
-/// A fleet that has recovered must have replaced all missing copies after this time.
-const REPAIR: Duration = Duration::from_secs(15);
+/// The longest `spool.isolation_wait` that a fault outlasts.
+const ISOLATION_MAX: Duration = Duration::from_mins(10);
 /// Without a transfer in this time, none is interrupted.
 const TRANSFER_WAIT: Duration = Duration::from_secs(20);
 
@@ -26,6 +30,10 @@ pub(crate) enum Fault {
     SecondRestart,
     /// The next host that transfers a message restarts between the steps.
     InterruptedTransfer,
+    /// A power loss that lasts until the others must have taken over all mail.
+    Outage,
+    /// The host reaches the servers, but no other host, for as long.
+    Isolation,
     LostDisk,
     RevertedDisk,
     FullDisk,
@@ -43,7 +51,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Whether no host fails, so that it must cause no duplicate, not even a marked one.
+    /// Whether no host fails.
     fn is_gentle(self) -> bool {
         matches!(
             self,
@@ -65,7 +73,8 @@ impl Fault {
 fn kinds() -> Vec<Fault> {
     use Fault::*;
     match *PROFILE {
-        Profile::Mixed => Fault::iter().collect(),
+        Profile::Mixed => Fault::iter().filter(|one| ![Outage, Isolation].contains(one)).collect(),
+        Profile::Outages => vec![Restart, Crash, PowerLoss, FullDisk, SlowDisk, WrongClock],
         Profile::Maintenance => {
             Fault::iter().filter(|one| one.is_gentle()).chain([InterruptedTransfer]).collect()
         }
@@ -77,19 +86,40 @@ fn kinds() -> Vec<Fault> {
 
 pub(crate) async fn episodes() {
     history::note(None, format!("the profile is {:?}", *PROFILE));
-    for episode in 0..one_of(&[1, 1, 2]) {
-        if episode > 0 {
-            sleep(REPAIR).await;
-            oracle::expect_copies();
-        }
+    // All faults end long before the first message can expire.
+    let is_short = SETTINGS.timers == Timers::ShortLifetime || *PROFILE == Profile::Outages;
+    for _ in 0..if is_short { 1 } else { one_of(&[1, 1, 2]) } {
         let mut kinds = kinds();
         let draw = |_| {
             let fault = one_of(&kinds);
             kinds.retain(|other| !(fault.is_final() && other.is_final()));
-            inject(fault, Host::any())
+            fault
         };
-        join_all((0..number(2..6)).map(draw)).await;
-        fleet::await_recovery().await;
+        let faults: Vec<Fault> = match *PROFILE {
+            Profile::Outages => {
+                let long = one_of(&[Fault::Outage, Fault::Isolation, Fault::Isolation]);
+                (0..number(0..2)).map(draw).chain([long]).collect()
+            }
+            Profile::Mixed | Profile::Maintenance | Profile::Crashes => {
+                (0..number(2..6)).map(draw).collect()
+            }
+        };
+        let faults = async {
+            join_all(faults.into_iter().map(|fault| inject(fault, Host::any()))).await;
+            fleet::await_recovery().await;
+        };
+        tokio::select! {
+            () = faults => {}
+            () = traffic::send() => {}
+        () = traffic::operate() => {}
+        () = servers::misbehave() => {}
+        }
+        servers::repair();
+        // The fleet must repair everything without the help of new mail.
+        while injected::recent(REPAIR).next().is_some() {
+            wait(500..501).await;
+        }
+        oracle::check_disks();
     }
 }
 
@@ -100,52 +130,52 @@ async fn inject(fault: Fault, mut host: &'static Host) {
         let Ok(((), sender, _)) = timeout(TRANSFER_WAIT, transfers).await else { return };
         host = &HOSTS[sender];
     }
-    if !fault.is_gentle() {
-        oracle::allow_duplicates();
-    }
     let note = |what| history::note(None, format!("{fault:?} of {} {what}", host.name));
     note("begins");
     let others = || host.others().into_iter().map(|other| other.ip);
-    let held = |to| Link::Held(host.ip, to);
     match fault {
-        Fault::Restart | Fault::InterruptedTransfer | Fault::Crash | Fault::PowerLoss => {
-            restart(host, &[fault]).await
-        }
+        Fault::Restart
+        | Fault::InterruptedTransfer
+        | Fault::Crash
+        | Fault::PowerLoss
+        | Fault::Outage => restart(host, &[fault]).await,
         Fault::SecondRestart => {
             let ends = [Fault::Crash, Fault::PowerLoss, Fault::Restart];
             restart(host, &[one_of(&ends[..2]), one_of(&ends)]).await;
         }
+        Fault::Isolation => partition(host, others(), both_ways, a_long_while()).await,
         Fault::LostDisk | Fault::Rejoin => replace(host, fault).await,
         Fault::RevertedDisk => revert(host).await,
         Fault::FullDisk => {
+            let _full = injected::begin(host, Effect::DiskFull);
             host.set_full(true);
             a_while().await;
             host.set_full(false);
         }
         Fault::StalledDisk => stall(host).await,
         Fault::SlowDisk => {
+            let _slow = injected::begin(host, Effect::DiskSlow);
             host.state.lock().disk_delay_ms = one_of(&[50, 300, 1500]);
             wait(5000..25_000).await;
             host.state.lock().disk_delay_ms = 0;
         }
-        Fault::SlowNetwork => {
-            for _ in 0..10 {
-                disturb(others().filter(|_| percent(50)).map(held).collect(), wait(50..2500)).await;
-                wait(50..1000).await;
-            }
-        }
+        Fault::SlowNetwork => slow_down(host).await,
         Fault::Partition => {
             let apart = others().filter(|_| percent(85)).chain(percent(30).then_some(OUTSIDE));
-            let links = apart.flat_map(|ip| [Link::Cut(host.ip, ip), Link::Cut(ip, host.ip)]);
-            disturb(links.collect(), a_while()).await;
+            partition(host, apart, both_ways, a_while()).await;
         }
         Fault::OneWayPartition => {
-            let cut = |ip| one_of(&[Link::Cut(host.ip, ip), Link::Cut(ip, host.ip)]);
-            disturb(others().map(cut).collect(), a_while()).await;
+            let one_way = |one, other| vec![one_of(&both_ways(one, other))];
+            partition(host, others(), one_way, a_while()).await;
         }
-        Fault::Pause => disturb(others().chain([OUTSIDE]).map(held).collect(), stall(host)).await,
+        Fault::Pause => {
+            let held = |one, other| vec![Link::Held(one, other)];
+            partition(host, others().chain([OUTSIDE]), held, stall(host)).await;
+        }
         Fault::WrongClock => {
-            let seconds = one_of(&[-1, 1]) * one_of(&[20, 7200, 40 * 86_400]);
+            let seconds: i64 = one_of(&[-1, 1]) * one_of(&[20, 7200, 40 * 86_400]);
+            let skew = Duration::from_secs(seconds.unsigned_abs());
+            let _wrong = injected::begin(host, Effect::WrongClock(skew));
             host.note(&format!("has a clock that is {seconds} seconds ahead"));
             host.state.lock().clock_offset_us = seconds * 1_000_000;
             a_while().await;
@@ -162,6 +192,18 @@ async fn a_while() {
     wait(one_of(&[20..3000, 3000..20_000, 20_000..35_000])).await;
 }
 
+/// Long enough for a takeover, and often for `spool.isolation_wait`. A backlog may become
+/// deliverable meanwhile.
+async fn a_long_while() {
+    let is_affordable = SETTINGS.isolation_wait <= ISOLATION_MAX;
+    let rest = if is_affordable { SETTINGS.isolation_wait } else { Duration::ZERO };
+    wait(3000..20_000).await;
+    if percent(60) {
+        servers::end_backlog();
+    }
+    sleep(SETTINGS.lost_after + REPAIR + rest).await;
+}
+
 /// Most faults of ordering need a crash within milliseconds after something has happened.
 async fn a_bad_moment(host: &Host) {
     if percent(70) && timeout(Duration::from_secs(3), host.activity.notified()).await.is_ok() {
@@ -169,13 +211,43 @@ async fn a_bad_moment(host: &Host) {
     }
 }
 
-async fn stall(host: &Host) {
+fn both_ways(one: IpAddr, other: IpAddr) -> Vec<Link> {
+    vec![Link::Cut(one, other), Link::Cut(other, one)]
+}
+
+/// Cut a host off from `peers` until `end` completes.
+async fn partition(
+    host: &'static Host,
+    peers: impl Iterator<Item = IpAddr>,
+    links: fn(IpAddr, IpAddr) -> Vec<Link>,
+    end: impl Future<Output = ()>,
+) {
+    let cut = |peer| (injected::begin(host, Effect::CutOff(peer)), links(host.ip, peer));
+    let (_cuts, links): (Vec<_>, Vec<_>) = peers.map(cut).unzip();
+    host.note(&format!("has these faults: {:?}", links.concat()));
+    disturb(links.concat(), end).await;
+}
+
+async fn slow_down(host: &'static Host) {
+    for _ in 0..10 {
+        let peers = host.others().into_iter().filter(|_| percent(50)).map(|other| other.ip);
+        let delay =
+            |peer| (injected::begin(host, Effect::Delayed(peer)), Link::Held(host.ip, peer));
+        let (delays, links): (Vec<_>, _) = peers.map(delay).unzip();
+        disturb(links, wait(50..2500)).await;
+        drop(delays);
+        wait(50..1000).await;
+    }
+}
+
+async fn stall(host: &'static Host) {
+    let _stalled = injected::begin(host, Effect::DiskStalled);
     host.state.lock().stalls += 1;
     a_while().await;
     host.state.lock().stalls -= 1;
 }
 
-async fn restart(host: &Host, ends: &[Fault]) {
+async fn restart(host: &'static Host, ends: &[Fault]) {
     let _turn = host.power.lock().await;
     for end in ends {
         if *end != Fault::InterruptedTransfer {
@@ -183,10 +255,12 @@ async fn restart(host: &Host, ends: &[Fault]) {
         }
         match end {
             Fault::Crash => host.kill(),
-            Fault::PowerLoss => host.cut_power(),
+            Fault::PowerLoss | Fault::Outage => host.cut_power(),
             _ => host.stop().await,
         }
-        if end.is_gentle() || percent(if *PROFILE == Profile::Crashes { 80 } else { 30 }) {
+        if *end == Fault::Outage {
+            a_long_while().await
+        } else if end.is_gentle() || percent(if *PROFILE == Profile::Crashes { 80 } else { 30 }) {
             wait(20..3000).await
         } else {
             a_while().await
@@ -196,47 +270,44 @@ async fn restart(host: &Host, ends: &[Fault]) {
     }
 }
 
+/// Give a host that is off a disk with nothing that was written `since` a time.
+fn erase(host: &'static Host, disk: Disk, since: Duration) {
+    oracle::check_disks();
+    let _erased = injected::begin(host, Effect::Erased(since));
+    host.set_disk(disk);
+    oracle::check_disks();
+}
+
 async fn revert(host: &'static Host) {
-    let turn = host.power.lock().await;
+    let _turn = host.power.lock().await;
     let (snapshot, taken) = (host.disk().snapshot(), history::now());
     host.note("has a snapshot taken of its disk");
-    let queued = oracle::stored_on(&snapshot);
-    let watch = tokio::spawn(async move {
-        while network::is_intact() && host.others().iter().all(|other| other.is_healthy()) {
-            wait(10..11).await;
-        }
-        oracle::lose_evidence(&queued);
-    });
     wait(100..15_000).await;
     host.cut_power();
     host.note("is reverted to that snapshot");
-    oracle::revert(host, taken);
-    host.state.lock().disk = snapshot;
+    erase(host, snapshot, taken);
     a_while().await;
     host.start();
-    drop(turn);
-    while !host.node().is_some_and(|node| node.copies.is_settled()) {
-        wait(100..200).await;
-    }
-    watch.abort();
+    wait(20..21).await;
 }
 
 async fn replace(host: &'static Host, fault: Fault) {
     let _turn = host.power.lock().await;
     a_bad_moment(host).await;
     host.cut_power();
-    let mut disk = Disk::default();
     if fault == Fault::Rejoin {
-        disk.files = host.disk().files
+        host.set_disk(Disk { files: host.disk().files, ..Disk::default() });
     } else {
-        oracle::lose_disk(host)
+        erase(host, Disk::default(), Duration::ZERO);
     }
     a_while().await;
-    fleet::replace(host, true, disk).await;
+    let _removed = injected::begin(host, Effect::Removed);
+    fleet::replace(host, true).await;
 }
 
 /// When the host is retired, it gets an empty disk.
 async fn drain(host: &'static Host) {
+    let _draining = injected::begin(host, Effect::Draining);
     let of = |state: &State| state.hosts().named(&host.name).map(|row| row.state.clone());
     let drain = HostCommand::Drain { name: host.name.clone(), deadline: None, moves: Vec::new() };
     fleet::change(drain, |state| of(state) != Some(HostState::InService)).await;
@@ -248,5 +319,6 @@ async fn drain(host: &'static Host) {
         .await;
     let _turn = host.power.lock().await;
     host.stop().await;
-    fleet::replace(host, false, Disk::default()).await;
+    host.set_disk(Disk::default());
+    fleet::replace(host, false).await;
 }

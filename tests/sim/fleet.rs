@@ -4,37 +4,28 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::settings::CopyRule;
 use mxfleet_cluster::{
     Cluster, ClusterCommand, Command, Customer, CustomerCommand, CustomerStatus, Domain,
     DomainCommand, MemberRole, SettingCommand, State,
 };
 
-use crate::chance::{one_of, wait};
+use crate::chance::wait;
 use crate::history::{self, Situation};
-use crate::host::{Disk, HOSTS, Host};
+use crate::host::{HOSTS, Host};
 use crate::node::cluster_config;
 use crate::oracle;
 use crate::servers::SERVERS;
+use crate::settings::SETTINGS;
 
 pub(crate) async fn create() {
     let first = &HOSTS[0];
     Cluster::init(&cluster_config(first), &first.name).unwrap();
     first.start();
-    for (name, value) in [
-        ("delivery.address_notice", "0s"),
-        ("service.notifications", "off"),
-        ("queue.retry_min", "3s"),
-        ("queue.retry_max", "10s"),
-        ("queue.lifetime", "1h"),
-        ("incident.after", "6s"),
-        ("host.lost_after", "10s"),
-        ("spool.isolation_wait", one_of(&["1h", "1h", "15s"])),
-        ("spool.copies", one_of(&["prefer", "prefer", "require"])),
-    ] {
-        if name.starts_with("spool.") {
-            history::note(None, format!("{name} is {value}"));
-        }
-        let set = SettingCommand::Set { name: name.to_owned(), value: Some(value.to_owned()) };
+    history::note(None, format!("{:?}", *SETTINGS));
+    history::count(format!("timers: {:?}", SETTINGS.timers));
+    for (name, value) in SETTINGS.values() {
+        let set = SettingCommand::Set { name: name.to_owned(), value: Some(value) };
         assert!(try_change(set.into()).await, "{name}");
     }
     for server in SERVERS.iter() {
@@ -42,7 +33,9 @@ pub(crate) async fn create() {
             (server.customer.to_owned(), String::new(), CustomerStatus::Active);
         let customer = CustomerCommand::Add(Customer { id, name, contacts: Vec::new(), status });
         let route = server.address.to_string().parse().unwrap();
-        let domain = DomainCommand::Add(Domain::new(&server.domain(), server.customer, route));
+        let mut domain = Domain::new(&server.domain(), server.customer, route);
+        domain.options.copies = server.requires_copies.then_some(CopyRule::Require);
+        let domain = DomainCommand::Add(domain);
         assert!(try_change(customer.into()).await && try_change(domain.into()).await);
     }
     for host in first.others() {
@@ -94,9 +87,8 @@ async fn remove(host: &Host, force: bool) {
     change(remove, |state| state.hosts().named(&host.name).is_none()).await;
 }
 
-/// Remove a host that is off, and let it join again with this disk.
-pub(crate) async fn replace(host: &'static Host, force: bool, disk: Disk) {
-    host.state.lock().disk = disk;
+/// Remove a host that is off, and let it join again.
+pub(crate) async fn replace(host: &'static Host, force: bool) {
     remove(host, force).await;
     host.note("is removed");
     wait(0..5000).await;
@@ -144,14 +136,14 @@ fn lost(state: &State) -> BTreeSet<u16> {
 
 /// Count the hosts that are declared lost, and those that return.
 pub(crate) async fn watch_losses() {
-    let mut before = BTreeSet::new();
+    let (mut before, mut applied) = (BTreeSet::new(), 0);
     loop {
         wait(50..51).await;
-        let Some(state) = state() else { continue };
+        let Some(state) = state().filter(|state| state.applied_index() > applied) else { continue };
+        applied = state.applied_index();
         let now = lost(&state);
-        for _ in now.difference(&before) {
-            history::reach(Situation::HostLost);
-            oracle::allow_duplicates();
+        for lost in now.difference(&before).filter_map(|id| state.hosts().get(*id)) {
+            oracle::declared_lost(HOSTS.iter().find(|host| host.name == lost.name).unwrap());
         }
         let returned = before.difference(&now).filter(|id| state.hosts().get(**id).is_some());
         returned.for_each(|_| history::reach(Situation::HostReturned));

@@ -15,6 +15,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
 use crate::faults::Fault;
+use crate::settings::Timers;
 
 /// A long run fails if one of these never occurs, because it would prove less than it seems to.
 #[derive(Debug, Clone, Copy, EnumIter)]
@@ -26,6 +27,7 @@ pub(crate) enum Situation {
     DeliveredByAnotherHost,
     DeliveredTwice,
     Rejected,
+    Expired,
     Held,
     Deleted,
     HostLost,
@@ -71,6 +73,7 @@ impl Display for Event {
 pub(crate) fn start(is_printed: bool) {
     let situations = Situation::iter().map(|one| format!("{one:?}"));
     let names = situations.chain(Fault::iter().map(|one| format!("fault: {one:?}")));
+    let names = names.chain(Timers::iter().map(|one| format!("timers: {one:?}")));
     HISTORY.lock().counts = names.map(|name| (name, 0)).collect();
     HISTORY.lock().is_printed = is_printed;
     let ours = Targets::new()
@@ -146,6 +149,9 @@ struct Logs;
 
 impl<S: tracing::Subscriber> Layer<S> for Logs {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        if machine().is_none() {
+            return; // the oracle reads a disk
+        }
         let mut line = "logs:".to_owned();
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
             "message" => write!(line, " {value:?}").unwrap(),

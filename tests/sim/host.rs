@@ -9,16 +9,20 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::system::clock::micros;
 use mxfleet_cluster::simulation::{Machine, SimDisk, Stream};
 use mxfleet_spool::sim_fs::SimFs;
+use mxfleet_spool::{DurableEntry, Spool};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::chance::{number, one_of, wait};
+use crate::injected::{self, Effect, Lasting};
 use crate::node::Node;
 use crate::{history, network, run};
 
 /// The date at the start of every run.
 const EPOCH_US: u64 = 1_800_000_000_000_000;
+/// The folder of the spool on each disk.
+pub(crate) const SPOOL: &str = "/spool";
 
 pub(crate) static HOSTS: LazyLock<Vec<Host>> =
     LazyLock::new(|| (1..=one_of(&[3, 3, 3, 3, 4, 5])).map(Host::new).collect());
@@ -37,7 +41,7 @@ pub(crate) struct Host {
 
 #[derive(Default)]
 pub(crate) struct HostState {
-    pub(crate) disk: Disk,
+    disk: Disk,
     /// Changes when the machine loses power.
     pub(crate) boot: u64,
     pub(crate) clock_offset_us: i64,
@@ -50,7 +54,10 @@ pub(crate) struct HostState {
     pub(crate) stop: CancellationToken,
     pub(crate) has_stopped: bool,
     pub(crate) node: Weak<Node>,
-    is_full: bool,
+    pub(crate) is_full: bool,
+    downtime: Option<Lasting>,
+    /// The entries of the spool, and the number of syncs of the disk when they were read.
+    durable: Option<(u64, Vec<DurableEntry>)>,
     switch: Option<Switch>,
 }
 
@@ -81,6 +88,17 @@ impl Disk {
     pub(crate) fn snapshot(&self) -> Self {
         let files = self.files.copy().crash(number(0..u64::MAX));
         Self { files, raft_log: self.raft_log.copy(), ..self.clone() }
+    }
+}
+
+/// The names of hosts, for the history.
+pub(crate) fn names(hosts: &[&Host]) -> String {
+    format!("[{}]", Vec::from_iter(hosts.iter().map(|host| host.name.as_str())).join(", "))
+}
+
+impl PartialEq for Host {
+    fn eq(&self, other: &Self) -> bool {
+        self.ip == other.ip
     }
 }
 
@@ -122,10 +140,19 @@ impl Host {
         self.state.lock().node.upgrade()
     }
 
-    /// Whether it answers calls in time.
-    pub(crate) fn is_healthy(&self) -> bool {
-        let HostState { node, stop, stalls, disk_delay_ms, .. } = &*self.state.lock();
-        node.strong_count() > 0 && !stop.is_cancelled() && *stalls == 0 && *disk_delay_ms < 1000
+    /// What its spool would have after a power loss.
+    pub(crate) fn durable_entries(&self) -> Vec<DurableEntry> {
+        let files = self.disk().files;
+        let known = self.state.lock().durable.take().filter(|(syncs, _)| *syncs == files.syncs());
+        let read = || (files.syncs(), Spool::durable_entries(&files, SPOOL.as_ref()).unwrap());
+        let durable = known.unwrap_or_else(read);
+        self.state.lock().durable.insert(durable).1.clone()
+    }
+
+    /// Give a host that is off another disk.
+    pub(crate) fn set_disk(&self, disk: Disk) {
+        let state = &mut *self.state.lock();
+        (state.disk, state.durable) = (disk, None);
     }
 
     /// Do work in its process; `None` if that does not run, or ends meanwhile.
@@ -144,34 +171,35 @@ impl Host {
     pub(crate) fn start(&self) {
         self.note("starts");
         let state = &mut *self.state.lock();
-        (state.is_on, state.has_stopped) = (true, false);
+        (state.is_on, state.has_stopped, state.downtime) = (true, false, None);
         (state.stop, state.switch) = (CancellationToken::new(), Some(Switch::On));
         state.limit_disk();
     }
 
     /// End the process as SIGTERM does.
-    pub(crate) async fn stop(&self) {
+    pub(crate) async fn stop(&'static self) {
+        let _stopping = injected::begin(self, Effect::Stopping);
         self.note("is asked to stop");
         self.state.lock().stop.cancel();
         while !self.state.lock().has_stopped {
             wait(10..11).await;
         }
         self.note("has stopped");
-        self.state.lock().end_process();
+        self.state.lock().end_process(injected::begin(self, Effect::Stopped));
     }
 
-    pub(crate) fn kill(&self) {
+    pub(crate) fn kill(&'static self) {
         self.note("is killed");
-        self.state.lock().end_process();
+        self.state.lock().end_process(injected::begin(self, Effect::Killed));
     }
 
-    pub(crate) fn cut_power(&self) {
+    pub(crate) fn cut_power(&'static self) {
         self.note("loses power");
         let state = &mut *self.state.lock();
         state.disk.files = state.disk.files.crash(number(0..u64::MAX));
         state.disk.raft_log = state.disk.raft_log.crash();
         state.boot += 1;
-        state.end_process();
+        state.end_process(injected::begin(self, Effect::PoweredOff));
     }
 
     pub(crate) fn set_full(&self, is_full: bool) {
@@ -183,7 +211,8 @@ impl Host {
 
 impl HostState {
     /// The process keeps handles to the old disk, so that its destructors change nothing.
-    fn end_process(&mut self) {
+    fn end_process(&mut self, downtime: Lasting) {
+        (self.downtime, self.durable) = (Some(downtime), None);
         (self.disk.files, self.disk.raft_log) = (self.disk.files.kill(), self.disk.raft_log.copy());
         (self.is_on, self.node, self.switch) = (false, Weak::new(), Some(Switch::Off));
     }

@@ -11,15 +11,18 @@ mod faults;
 mod fleet;
 mod history;
 mod host;
+mod injected;
 mod network;
 mod node;
 mod oracle;
 mod run;
 mod servers;
+mod settings;
 mod stand_ins;
+mod summary;
+mod trace;
 mod traffic;
 
-use std::collections::BTreeMap;
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -27,11 +30,11 @@ use std::thread;
 use clap::Parser;
 use parking_lot::Mutex;
 
+use crate::summary::Summary;
+
 /// The name under which `cargo test` selects the fixed seeds.
 const TEST: &str = "sim::fixed_seeds";
 const FIXED_SEEDS: u64 = 12;
-/// With this number of seeds, every named situation must occur.
-const SEEDS_FOR_COVERAGE: u64 = 200;
 
 /// Simulate fleets with faults. The exit code is 0 if no promise is broken.
 #[derive(Parser)]
@@ -43,6 +46,9 @@ struct Options {
     /// The number of seeds [default: 1 with --seed, otherwise those of `cargo test`]
     #[arg(long, value_name = "COUNT")]
     seeds: Option<u64>,
+    /// Begin no more seeds after this number of failures
+    #[arg(long, value_name = "COUNT")]
+    failures_max: Option<usize>,
     /// Run each seed twice, and compare the histories
     #[arg(long)]
     twice: bool,
@@ -66,7 +72,7 @@ fn main() -> ExitCode {
         println!("{TEST}: test");
         true
     } else {
-        run_all(1, FIXED_SEEDS, |seed| seed <= 2)
+        oracle::is_documented() && run_all(1, FIXED_SEEDS, None, |seed| seed <= 2)
     };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -77,30 +83,24 @@ fn simulate(options: &Options) -> bool {
         return run::seed(first, options.history);
     }
     let count = options.seeds.unwrap_or(options.seed.map_or(FIXED_SEEDS, |_| 1));
-    run_all(first, count, |_| options.twice)
+    run_all(first, count, options.failures_max, |_| options.twice)
 }
 
 /// Run seeds on all cores, and print the failures and the sums of the counts.
-fn run_all(first: u64, count: u64, is_repeated: impl Fn(u64) -> bool + Sync) -> bool {
-    let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
-    let counts = Mutex::new(BTreeMap::<String, u64>::new());
+fn run_all(
+    first: u64,
+    count: u64,
+    failures_max: Option<usize>,
+    is_repeated: impl Fn(u64) -> bool + Sync,
+) -> bool {
+    let (next, summary) = (AtomicU64::new(0), Mutex::new(Summary::default()));
+    let is_wanted =
+        |at: &u64| *at < count && failures_max.is_none_or(|max| summary.lock().failures() < max);
     let work = || {
         let offsets = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        for seed in offsets.take_while(|at| *at < count).map(|at| first.wrapping_add(at)) {
-            match run_one(seed, is_repeated(seed)) {
-                Ok(summary) => {
-                    for (count, name) in summary.lines().filter_map(|line| line.split_once('\t')) {
-                        *counts.lock().entry(name.into()).or_default() +=
-                            count.parse::<u64>().unwrap();
-                    }
-                }
-                Err(report) => {
-                    println!(
-                        "{report}\nSeed {seed} FAILED: tests/run sim --seed {seed} --history\n"
-                    );
-                    failed.lock().push(seed);
-                }
-            }
+        for seed in offsets.take_while(is_wanted).map(|at| first.wrapping_add(at)) {
+            let result = run_one(seed, is_repeated(seed));
+            summary.lock().add(seed, &result);
         }
     };
     thread::scope(|scope| {
@@ -108,13 +108,7 @@ fn run_all(first: u64, count: u64, is_repeated: impl Fn(u64) -> bool + Sync) -> 
             scope.spawn(work);
         }
     });
-    let (counts, failed) = (counts.into_inner(), failed.into_inner());
-    counts.iter().for_each(|(name, count)| println!("{count:9} {name}"));
-    let missing = counts.iter().filter(|(_, times)| **times == 0 && count >= SEEDS_FOR_COVERAGE);
-    let missing = missing.inspect(|(name, _)| println!("FAILED: this never occurred: {name}"));
-    let is_covered = missing.count() == 0;
-    println!("{count} seeds from {first} on; {} failed: {failed:?}", failed.len());
-    failed.is_empty() && is_covered
+    summary.into_inner().print()
 }
 
 /// The summary of a seed, which has a digest of its history, or the report of its failure.
@@ -124,7 +118,7 @@ fn run_one(seed: u64, is_repeated: bool) -> Result<String, String> {
     let printed = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
     match done.status.success() {
         true if is_repeated && run_one(seed, false)? != printed => {
-            Err("Two runs have different histories.".to_owned())
+            Err("BROKEN: two runs have different histories".to_owned())
         }
         true => Ok(printed),
         false => Err(printed),

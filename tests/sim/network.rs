@@ -27,7 +27,7 @@ static LATE: LazyLock<(u64, u64)> =
     LazyLock::new(|| one_of(&[(0, 1), (2, 300), (10, 300), (10, 900)]));
 static FAULTS: Mutex<Vec<Link>> = Mutex::new(Vec::new());
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Link {
     /// Packets from the first address to the second are lost.
     Cut(IpAddr, IpAddr),
@@ -46,10 +46,6 @@ pub(crate) async fn disturb(links: Vec<Link>, end: impl Future<Output = ()>) {
         faults.remove(position);
     }
     apply();
-}
-
-pub(crate) fn is_intact() -> bool {
-    FAULTS.lock().is_empty()
 }
 
 fn apply() {

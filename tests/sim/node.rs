@@ -4,9 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::queue_clock::QueueClock;
@@ -29,8 +27,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use turmoil::net::TcpListener;
 
-use crate::host::Host;
-use crate::stand_ins::{self, Log, NoReports};
+use crate::host::{Host, SPOOL};
+use crate::settings::SETTINGS;
+use crate::stand_ins::{self, NoReports};
+use crate::trace::Trace;
 
 const CLUSTER_PORT: u16 = 4190;
 
@@ -45,6 +45,7 @@ pub(crate) struct Node {
     /// A stop waits for these.
     pub(crate) tasks: TaskTracker,
     incidents: Incidents,
+    trace: Arc<Trace>,
 }
 
 pub(crate) fn cluster_config(host: &'static Host) -> ClusterConfig {
@@ -62,45 +63,25 @@ pub(crate) fn cluster_config(host: &'static Host) -> ClusterConfig {
     }
 }
 
-/// Sizes and times are small enough that a run of minutes reaches them.
-fn limits() -> Limits {
-    let timeout = Duration::from_secs(15);
-    Limits {
-        segment_bytes: 128 << 10,
-        inline_message_bytes_max: 4 << 10,
-        connect_timeout: timeout,
-        reply_timeout: timeout,
-        data_reply_timeout: timeout,
-        data_block_timeout: timeout,
-        final_reply_timeout: timeout,
-        probe_pause_min: Duration::from_secs(2),
-        probe_pause_max: Duration::from_secs(8),
-        ..Limits::default()
-    }
-}
-
 /// Run the node until it is asked to stop.
 pub(crate) async fn run(host: &'static Host) -> turmoil::Result {
     simulation::enter(Arc::new(host));
     let (config, log) = (cluster_config(host), host.disk().raft_log);
     let cluster = Cluster::start_simulated(config, &log, listen().await?).await?;
     cluster.wait_until_joined().await;
-    cluster.catch_up(limits().catch_up_timeout).await;
+    cluster.catch_up(SETTINGS.limits().catch_up_timeout).await;
     host.access_disk().await;
     let node = Arc::new(Node::build(host, cluster)?);
     host.state.lock().node = Arc::downgrade(&node);
     node.start();
     node.stop.cancelled().await;
-    let asked_at = tokio::time::Instant::now();
     node.tasks.close();
     node.tasks.wait().await;
-    if asked_at.elapsed() >= limits().shutdown_timeout {
-        crate::oracle::allow_duplicates(); // it has aborted deliveries
-    }
     node.copies.finish(&node.queue).await;
     if let Err(error) = node.spool.close().await {
         host.note(&format!("cannot close its spool: {error}"));
     }
+    node.trace.write();
     node.cluster.shutdown().await;
     host.state.lock().has_stopped = true;
     std::future::pending().await
@@ -117,8 +98,9 @@ async fn listen() -> io::Result<mpsc::UnboundedReceiver<Box<dyn Stream>>> {
 
 impl Node {
     fn build(host: &'static Host, cluster: Cluster) -> turmoil::Result<Self> {
-        let (id, disk, limits) = (cluster.node_id().unwrap(), host.disk(), Arc::new(limits()));
-        let config = SpoolConfig { dir: "/spool".into(), node_id: id, limits: Arc::clone(&limits) };
+        let (id, disk, limits) =
+            (cluster.node_id().unwrap(), host.disk(), Arc::new(SETTINGS.limits()));
+        let config = SpoolConfig { dir: SPOOL.into(), node_id: id, limits: Arc::clone(&limits) };
         let (spool, recovered) =
             Spool::open_simulated(config, Arc::new(disk.files), Arc::new(host))?;
         let clock = QueueClock::open(
@@ -128,12 +110,13 @@ impl Node {
         );
         clock.catch_up(AgreedTime::new(cluster.settled_time(wall_time())));
         spool.use_clock(Arc::clone(&clock));
+        let trace = Trace::start(host);
         let parts = copies::Parts {
             cluster: cluster.clone(),
             spool: spool.clone(),
             node: id,
             dir: "/copies".into(),
-            trace: None,
+            trace: Arc::<Trace>::clone(&trace),
             boot_id: host.state.lock().boot.to_string(),
             ended_bytes_max: limits.ended_bytes_max,
         };
@@ -159,7 +142,7 @@ impl Node {
             connections: Arc::new(NoReports),
             holders: Arc::new(copies.clone()),
             crashes: Crashes::open(Path::new("/dev/null"), Exit::Unexplained),
-            log: log.with_observer(Arc::new(Log(host))),
+            log: log.with_observer(Arc::<Trace>::clone(&trace)),
             limits,
         });
         copies.recover(&queue, recovered);
@@ -170,7 +153,7 @@ impl Node {
             Incidents::new(incidents::Parts { cluster: cluster.clone(), mailer, router, client });
         let (runtime, stop, tasks) =
             (Handle::current(), host.state.lock().stop.clone(), TaskTracker::new());
-        Ok(Self { id, runtime, cluster, spool, queue, copies, stop, tasks, incidents })
+        Ok(Self { id, runtime, cluster, spool, queue, copies, stop, tasks, incidents, trace })
     }
 
     fn start(self: &Arc<Self>) {

@@ -9,15 +9,14 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
-use crate::host::{HOSTS, Switch};
+use crate::host::{HOSTS, Host, Switch};
+use crate::settings::{SETTINGS, Timers};
 use crate::{chance, faults, fleet, history, network, node, oracle, servers, traffic};
 
 /// The hosts take turns, each for this long. Shorter turns cost more time than the hosts' work.
 const TICK: Duration = Duration::from_millis(10);
-/// The queues and the copies must be empty this long after the last fault.
-const HEALING_MAX: Duration = Duration::from_mins(4);
-/// A run that takes longer is stuck.
-const DURATION_MAX: Duration = Duration::from_mins(15);
+/// A run is stuck if its hosts have not recovered from all faults after this time.
+const FAULTS_MAX: Duration = Duration::from_mins(20);
 
 /// The folder for the few real files: keys, snapshots and saved clocks.
 pub(crate) static FILES: LazyLock<PathBuf> = LazyLock::new(|| {
@@ -48,7 +47,7 @@ fn simulate(seed: u64, is_printed: bool) {
         .rng_seed(seed)
         .tick_duration(TICK)
         .max_message_latency(chance::one_of(&[1, 3, 6]) * TICK)
-        .simulation_duration(DURATION_MAX)
+        .simulation_duration(FAULTS_MAX + 2 * healing_max())
         .tcp_capacity(4096)
         .build();
     for host in HOSTS.iter() {
@@ -81,30 +80,39 @@ fn simulate(seed: u64, is_printed: bool) {
     std::mem::forget(sim); // the end of the process is faster
 }
 
+/// The queues and the copies must be empty this long after the last fault. The pause of a message
+/// grows sixfold with each reply that is lost.
+fn healing_max() -> Duration {
+    match SETTINGS.timers {
+        Timers::Default => 2 * SETTINGS.retry_max,
+        Timers::Short | Timers::ShortLifetime => Duration::from_mins(20),
+    }
+}
+
 async fn script() -> turmoil::Result {
     servers::start().await?;
-    fleet::create().await;
-    tokio::spawn(fleet::watch_losses());
-    tokio::select! {
-        () = faults::episodes() => {}
-        () = traffic::send() => {}
-        () = traffic::operate() => {}
-        () = servers::misbehave() => {}
+    if timeout(FAULTS_MAX, disturb()).await.is_err() {
+        oracle::fail_stuck("the hosts do not recover");
     }
-    servers::repair();
-    history::note(None, "all faults have ended");
-    tokio::spawn(async {
-        sleep(HEALING_MAX / 3).await;
-        traffic::send_through_all();
-    });
-    let heal = async {
-        while !traffic::release_all().await {
-            sleep(Duration::from_secs(1)).await;
+    history::note(None, "all faults have ended, and the operator has left");
+    let is_empty = |host: &Host| host.node().is_some_and(|node| node.remaining() == 0);
+    let deadline = history::now() + healing_max();
+    while !HOSTS.iter().all(is_empty) {
+        if history::now() > deadline {
+            oracle::fail_stuck("the queues and the copies do not become empty");
         }
-    };
-    if timeout(HEALING_MAX, heal).await.is_err() {
-        oracle::fail_stuck("the queues and the copies do not become empty");
+        sleep(Duration::from_secs(1)).await;
     }
+    sleep(Duration::from_secs(1)).await; // the traces write their last records
     oracle::check_all();
     Ok(())
+}
+
+async fn disturb() {
+    fleet::create().await;
+    tokio::spawn(fleet::watch_losses());
+    tokio::spawn(oracle::watch_disks());
+    faults::episodes().await;
+    traffic::release_all().await;
+    servers::end_backlog();
 }

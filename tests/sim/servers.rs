@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -11,27 +12,41 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::chance::{PROFILE, Profile, one_of, percent, wait};
 use crate::host::{HOSTS, Host};
 use crate::network::OUTSIDE;
+use crate::oracle::Transaction;
+use crate::settings::{SETTINGS, Timers};
 use crate::{history, oracle};
 
 /// The local part that no server knows.
 pub(crate) const UNKNOWN: &str = "nobody";
 
-pub(crate) static SERVERS: LazyLock<[Server; 3]> = LazyLock::new(|| {
-    [("acme", 2501), ("bolt", 2502), ("cedar", 2503)].map(|(customer, port)| Server {
-        customer,
-        address: (OUTSIDE, port).into(),
-        condition: Mutex::new(Condition::Working),
-        refused: if customer == "cedar" { draw_refused() } else { Vec::new() },
-        refuses_at: one_of(&[Stage::Connect, Stage::Greeting, Stage::Rcpt]),
+/// The first server always works, and the next two misbehave. The last one is down until
+/// [`end_backlog`], so that some mail waits through all faults.
+pub(crate) static SERVERS: LazyLock<[Server; 4]> = LazyLock::new(|| {
+    [("acme", 2501), ("bolt", 2502), ("cedar", 2503), ("dale", 2504)].map(|(customer, port)| {
+        Server {
+            customer,
+            address: (OUTSIDE, port).into(),
+            requires_copies: customer == "bolt" && percent(30),
+            condition: Mutex::new(match customer {
+                "acme" => Condition::Reliable { since: Duration::ZERO },
+                "dale" if SETTINGS.timers == Timers::ShortLifetime => Condition::Dead,
+                "dale" => Condition::Down,
+                _ => Condition::Working,
+            }),
+            refused: if customer == "cedar" { draw_refused() } else { Vec::new() },
+            refuses_at: one_of(&[Stage::Connect, Stage::Greeting, Stage::Rcpt]),
+        }
     })
 });
 
 pub(crate) struct Server {
     pub(crate) customer: &'static str,
     pub(crate) address: SocketAddr,
+    /// Its domain has the option `--copies require`.
+    pub(crate) requires_copies: bool,
     condition: Mutex<Condition>,
     /// The hosts that it refuses for the whole run. Others must deliver their mail.
-    pub(crate) refused: Vec<&'static Host>,
+    refused: Vec<&'static Host>,
     refuses_at: Stage,
 }
 
@@ -49,8 +64,14 @@ enum Stage {
 /// Those with a stage affect half of the replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition {
+    /// It has never misbehaved, and works from this time on.
+    Reliable {
+        since: Duration,
+    },
     Working,
     Down,
+    /// It is down for good.
+    Dead,
     Slow(Stage),
     Defers(Stage),
     Closes(Stage),
@@ -81,7 +102,7 @@ pub(crate) async fn start() -> io::Result<()> {
     Ok(())
 }
 
-/// Change the condition of a server now and then. The first one always works.
+/// Change the condition of a server now and then.
 pub(crate) async fn misbehave() {
     use Condition::*;
     use Stage::*;
@@ -105,17 +126,47 @@ pub(crate) async fn misbehave() {
     }
 }
 
+/// Let the last server work, unless it is dead.
+pub(crate) fn end_backlog() {
+    let condition = &mut *SERVERS[3].condition.lock();
+    if *condition == Condition::Down {
+        *condition = Condition::Reliable { since: history::now() };
+        history::note(None, format!("the server of {}: Working", SERVERS[3].customer));
+    }
+}
+
+/// End the effects of [`misbehave`].
 pub(crate) fn repair() {
-    SERVERS.iter().for_each(|server| *server.condition.lock() = Condition::Working);
+    SERVERS[1..3].iter().for_each(|server| *server.condition.lock() = Condition::Working);
 }
 
 pub(crate) fn refuses_connections(host: &Host, to: SocketAddr) -> bool {
     SERVERS.iter().filter(|server| server.address == to).any(|server| {
-        *server.condition.lock() == Condition::Down || server.refuses(host, Stage::Connect)
+        matches!(*server.condition.lock(), Condition::Down | Condition::Dead)
+            || server.refuses(host, Stage::Connect)
     })
 }
 
 impl Server {
+    /// The server of a recipient.
+    pub(crate) fn of(address: &str) -> &'static Self {
+        SERVERS.iter().find(|server| address.ends_with(&server.domain())).unwrap()
+    }
+
+    pub(crate) fn misbehaves(&self) -> bool {
+        SERVERS[1..3].iter().any(|server| server.address == self.address)
+    }
+
+    pub(crate) fn is_dead(&self) -> bool {
+        *self.condition.lock() == Condition::Dead
+    }
+
+    /// Since when it works, if it has never misbehaved.
+    pub(crate) fn reliable_since(&self) -> Option<Duration> {
+        let Condition::Reliable { since } = *self.condition.lock() else { return None };
+        Some(since)
+    }
+
     pub(crate) fn domain(&self) -> String {
         format!("{}.test", self.customer)
     }
@@ -139,7 +190,7 @@ impl Session {
         if !self.reply(Stage::Greeting, "220 mail.test ESMTP", || ()).await? {
             return Ok(());
         }
-        let (mut sender, mut recipients) = (None, Vec::new());
+        let (mut sender, mut recipients, mut began) = (None, Vec::new(), Duration::ZERO);
         loop {
             let line = self.read().await?;
             let address = line.split(['<', '>']).nth(1).unwrap_or_default().to_owned();
@@ -153,18 +204,22 @@ impl Session {
                     self.reply(Stage::Mail, "250 2.1.0 Ok", || sender = Some(usize::MAX)).await?
                 }
                 ("MAIL", None) => {
+                    began = history::now();
                     let accept = || sender = Some(oracle::number_of(&address));
                     self.reply(Stage::Mail, "250 2.1.0 Ok", accept).await?
                 }
-                ("RCPT", Some(_)) if address.starts_with(UNKNOWN) => {
-                    self.reply(Stage::Rcpt, "550 5.1.1 User unknown", || ()).await?
+                ("RCPT", Some(number)) if address.starts_with(UNKNOWN) => {
+                    let reject = || oracle::rejected(number, &address);
+                    self.reply(Stage::Rcpt, "550 5.1.1 User unknown", reject).await?
                 }
                 ("RCPT", Some(_)) => {
                     self.reply(Stage::Rcpt, "250 2.1.5 Ok", || recipients.push(address)).await?
                 }
                 ("DATA", Some(number)) if !recipients.is_empty() => {
                     sender = None;
-                    self.receive(number, &std::mem::take(&mut recipients)).await?
+                    let recipients = std::mem::take(&mut recipients);
+                    self.receive(&Transaction { number, host: self.host, began, recipients })
+                        .await?
                 }
                 ("QUIT", _) => return self.write("221 2.0.0 Bye").await,
                 _ => self.write("503 5.5.1 Bad sequence of commands").await.map(|()| false)?,
@@ -172,7 +227,7 @@ impl Session {
         }
     }
 
-    async fn receive(&mut self, number: usize, recipients: &[String]) -> io::Result<bool> {
+    async fn receive(&mut self, transaction: &Transaction) -> io::Result<bool> {
         if !self.reply(Stage::Data, "354 Go ahead", || ()).await? {
             return Ok(false);
         }
@@ -181,30 +236,39 @@ impl Session {
             text += &line;
         }
         let accept = || {
-            recipients.iter().for_each(|to| oracle::delivered(number, to, &text, (host, server)));
+            oracle::delivered(transaction, &text, server);
             host.activity.notify_waiters();
         };
-        self.reply(Stage::FinalDot, "250 2.0.0 Ok", accept).await
+        let reply = self.process(Stage::FinalDot, accept).await?;
+        oracle::replied(transaction);
+        self.write(reply.err().unwrap_or("250 2.0.0 Ok")).await.map(|()| reply.is_ok())
     }
 
-    /// Returns whether the command has had its `effect`. That comes before a reply that is lost.
+    /// Returns whether the command has had its `effect`.
     async fn reply(
         &mut self,
         stage: Stage,
         usual: &str,
         effect: impl FnOnce(),
     ) -> io::Result<bool> {
+        let reply = self.process(stage, effect).await?;
+        self.write(reply.err().unwrap_or(usual)).await.map(|()| reply.is_ok())
+    }
+
+    /// Let a command have its `effect`, or return a refusal. The effect comes before a lost reply.
+    async fn process(
+        &self,
+        stage: Stage,
+        effect: impl FnOnce(),
+    ) -> io::Result<Result<(), &'static str>> {
         let condition = *self.server.condition.lock();
         let has = |fault: fn(Stage) -> Condition| condition == fault(stage) && percent(50);
         if condition == Condition::Down {
             return Err(io::ErrorKind::ConnectionAborted.into());
         } else if self.server.refuses(self.host, stage) {
-            return self
-                .write("554 5.7.1 Client host rejected: Access denied")
-                .await
-                .map(|()| false);
+            return Ok(Err("554 5.7.1 Client host rejected: Access denied"));
         } else if has(Condition::Defers) {
-            return self.write("451 4.3.0 Try again later").await.map(|()| false);
+            return Ok(Err("451 4.3.0 Try again later"));
         }
         effect();
         if has(Condition::Closes) {
@@ -214,7 +278,7 @@ impl Session {
         } else if has(Condition::Slow) {
             wait(0..5000).await;
         }
-        self.write(usual).await.map(|()| true)
+        Ok(Ok(()))
     }
 
     async fn read(&mut self) -> io::Result<String> {

@@ -1,5 +1,5 @@
-//! Takes the place of the parts that need SQLite, DNS or listeners: the trace, bounces, the
-//! blacklist, and the health of hosts.
+//! Takes the place of the parts that need SQLite, DNS or listeners: bounces, the blacklist, and
+//! the health of hosts.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -9,9 +9,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::telemetry::delivery_log::{
-    self, Acceptance, EarlierResult, Observer, Rejection, Status,
-};
 use mxfleet_cluster::HostCommand;
 use mxfleet_delivery::attempt::{Attempt, LoadedMessage, RecipientResult, ReturnPaths};
 use mxfleet_delivery::verdict::Verdict;
@@ -20,34 +17,9 @@ use mxfleet_delivery::worker::{
 };
 use mxfleet_spool::{EntryId, Message, RecoveredEntry, StatusUpdate};
 
-use crate::host::{HOSTS, Host};
+use crate::chance;
+use crate::host::HOSTS;
 use crate::node::Node;
-use crate::{chance, history, oracle};
-
-/// Shows the delivery log of a host to the oracle.
-pub(crate) struct Log(pub(crate) &'static Host);
-
-impl Observer for Log {
-    fn accepted(&self, _: &Acceptance<'_>) {}
-
-    fn transferred(&self, acceptance: &Acceptance<'_>, _: &[EarlierResult<'_>]) {
-        history::note(Some(oracle::number_of(acceptance.from())), "adds it to its queue");
-        self.0.activity.notify_waiters();
-    }
-
-    fn attempted(&self, attempt: &delivery_log::Attempt<'_>) {
-        oracle::logged(attempt);
-        if attempt.status != Status::Deferred || attempt.duplicate.is_some() {
-            self.0.activity.notify_waiters();
-        } else if attempt.reply.starts_with(oracle::MOVED) {
-            self.0.transfer.notify_waiters();
-        }
-    }
-
-    fn rejected(&self, _: &Rejection<'_>) {}
-
-    fn counted(&self, _: &Rejection<'_>) {}
-}
 
 /// The hosts that count as healthy.
 pub(crate) fn running_hosts() -> Vec<String> {

@@ -1,6 +1,7 @@
 //! The senders of mail, and the operators who hold and delete it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_us;
@@ -9,18 +10,24 @@ use mxfleet_delivery::matcher::Matcher;
 use mxfleet_spool::{EntryId, Hold, SpoolError};
 
 use crate::chance::{one_of, percent, wait};
-use crate::history::{self, Situation};
+use crate::history::now;
 use crate::host::{HOSTS, Host};
 use crate::node::Node;
-use crate::oracle::{self, Order};
+use crate::oracle::{self, Answer, Order};
 use crate::servers::{SERVERS, UNKNOWN};
 
 const OPERATOR: &str = "jane";
+/// After this time, a fault is a long one, and less mail is enough.
+const BUSY_FOR: Duration = Duration::from_mins(1);
+
+/// The operator runs one command at a time.
+static TERMINAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Send about three messages a second, some of them in bursts.
 pub(crate) async fn send() {
+    let start = now();
     loop {
-        wait(0..1200).await;
+        wait(0..if now() < start + BUSY_FOR { 1200 } else { 12_000 }).await;
         let host = Host::any();
         let Some(node) = host.node() else { continue };
         for _ in 0..one_of(&[1, 1, 1, 4]) {
@@ -32,18 +39,8 @@ pub(crate) async fn send() {
 
 fn recipient(at: usize) -> String {
     let local = if percent(5) { UNKNOWN } else { "user" };
-    format!("{local}{at}@{}", one_of(&SERVERS.each_ref()).domain())
-}
-
-/// Send a message through each host to a server that refuses some of them. Without new mail, a host
-/// may report an old failure of that server for longer than a run lasts, and no mail moves to it.
-pub(crate) fn send_through_all() {
-    for server in SERVERS.iter().filter(|server| !server.refused.is_empty()) {
-        for (host, node) in HOSTS.iter().filter_map(|host| Some((host, host.node()?))) {
-            let recipients = vec![format!("user0@{}", server.domain())];
-            node.tasks.spawn_on(session(host, Arc::clone(&node), recipients), &node.runtime);
-        }
-    }
+    let server = &SERVERS[if percent(10) { 3 } else { one_of(&[0, 1, 2]) }];
+    format!("{local}{at}@{}", server.domain())
 }
 
 /// What `src/inbound` does with a message that it accepts.
@@ -69,59 +66,56 @@ async fn session(host: &'static Host, node: Arc<Node>, recipients: Vec<String>) 
     };
     match stored {
         Ok(queued) => {
-            oracle::acknowledged(number, host);
+            oracle::acknowledged(number, node.copies.lacks_copy(queued.id));
             node.queue.accept(queued);
             host.activity.notify_waiters();
         }
-        Err(error) => {
-            history::note(Some(number), format!("replies 451: {error}"));
-            history::reach(Situation::NotAcknowledged);
-        }
+        Err(error) => oracle::refused(number, &error.to_string()),
     }
 }
 
 /// Hold, release or delete a message now and then, like `mxfleet queue`.
 pub(crate) async fn operate() {
     loop {
-        wait(0..5000).await;
-        let Some(node) = Host::any().node().filter(|node| !node.stop.is_cancelled()) else {
+        wait(0..4000).await;
+        let host = Host::any();
+        let Some(node) = host.node().filter(|node| !node.stop.is_cancelled()) else {
             continue;
         };
         let own = node.spool.with_hold(Hold::is_ours);
-        if !own.is_empty() {
+        if !own.is_empty() && TERMINAL.try_lock().is_ok() {
             let (id, hold) = one_of(&own);
             let change = if hold.is_held() { Order::Release } else { Order::Hold };
-            let order = one_of(&[change, Order::Delete]);
-            node.tasks.spawn_on(carry_out(Arc::clone(&node), id, order), &node.runtime);
+            let order = one_of(&[change, change, Order::Delete]);
+            node.tasks.spawn_on(carry_out(host, Arc::clone(&node), id, order), &node.runtime);
         }
     }
 }
 
-async fn carry_out(node: Arc<Node>, id: EntryId, order: Order) {
-    let turn = oracle::ordered(id, order);
-    let is_done = match order {
-        Order::Hold => node.queue.hold(id, OPERATOR).await.is_ok_and(|is_changed| is_changed),
-        Order::Release => node.queue.release(id, OPERATOR).await.is_ok(),
-        Order::Delete => node.queue.delete(id, &Matcher::default(), OPERATOR).await.is_ok(),
+async fn carry_out(host: &'static Host, node: Arc<Node>, id: EntryId, order: Order) {
+    let _turn = TERMINAL.lock().await;
+    oracle::ordered(host, id, order);
+    let result = match order {
+        Order::Hold => node.queue.hold(id, OPERATOR).await.map(drop),
+        Order::Release => node.queue.release(id, OPERATOR).await.map(drop),
+        Order::Delete => node.queue.delete(id, &Matcher::default(), OPERATOR).await,
     };
-    if is_done && node.copies.confirm(&[id]).await == 0 {
-        oracle::confirmed(id, turn);
-    }
+    let answer = match result {
+        Ok(()) if node.copies.confirm(&[id]).await == 0 => Answer::Done,
+        Ok(()) => Answer::Warning,
+        Err(_) => Answer::Error,
+    };
+    oracle::answered(id, answer);
 }
 
-/// Release all held messages. Returns whether no host has a message or a copy.
-pub(crate) async fn release_all() -> bool {
-    for host in HOSTS.iter() {
-        let release = host.run(|node| async move {
-            for (id, hold) in node.spool.with_hold(Hold::is_ours) {
-                if hold.is_held() {
-                    carry_out(Arc::clone(&node), id, Order::Release).await;
-                } else if oracle::is_backing_off(id) && percent(10) {
-                    let _ = node.queue.retry(id, OPERATOR).await; // it may be in delivery
-                }
-            }
-        });
-        release.await;
+/// The last act of the operator: release the messages that they have put on hold.
+pub(crate) async fn release_all() {
+    drop(TERMINAL.lock().await);
+    let held = |host: &'static Host| {
+        let own = host.node()?.spool.with_hold(|hold| hold.is_ours() && hold.is_held());
+        own.into_iter().find(|(id, _)| oracle::may_be_held(*id)).map(|(id, _)| (host, id))
+    };
+    while let Some((host, id)) = HOSTS.iter().find_map(held) {
+        host.run(|node| carry_out(host, node, id, Order::Release)).await;
     }
-    HOSTS.iter().all(|host| host.node().is_some_and(|node| node.remaining() == 0))
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use mxfleet_base::system::random::random_u64;
 use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, block_in_place, timers};
-use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Spool};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -26,6 +25,7 @@ use super::messages::{Call, CallAnswer};
 use super::owner::placement::{Candidate, candidates};
 use super::owner::{Owner, Wake};
 use super::previous::{Previous, Running};
+use super::trace::TraceSink;
 
 /// How long a call without texts may make no progress.
 pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
@@ -43,7 +43,7 @@ pub(crate) struct Context {
     /// The messages that are being copied.
     pub(crate) copying: Exclusive,
     pub(crate) spool: Spool,
-    pub(crate) trace: Option<Trace>,
+    pub(crate) trace: Arc<dyn TraceSink>,
     pub(crate) previous: Arc<Previous>,
     pub(crate) tombstones: Tombstones,
     intents: Mutex<IntentLog>,

@@ -31,6 +31,7 @@ mod protocol;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod trace;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -40,7 +41,6 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::CopyRule;
 use mxfleet_cluster::{Cluster, HostId, Topic};
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Hold, Recovered, Replica, Spool};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -55,6 +55,7 @@ use self::tasks::{Responder, anti_entropy, bulk, checkpoint, isolation, probe};
 pub use self::messages::Takeover;
 pub use self::tasks::status::CopyStatus;
 pub use self::tasks::transfer::Move;
+pub use self::trace::TraceSink;
 
 /// Copies this host's messages to others, and holds copies of theirs. Clones share it.
 #[derive(Clone)]
@@ -77,8 +78,8 @@ pub struct Parts {
     pub node: HostId,
     /// For the records that must survive a restart.
     pub dir: PathBuf,
-    /// Has the results of ended messages, and witnesses those of others. Simulated hosts have none.
-    pub trace: Option<Trace>,
+    /// Has the results of ended messages, and witnesses those of others.
+    pub trace: Arc<dyn TraceSink>,
     /// Changes when the machine starts; empty if it is unknown.
     pub boot_id: String,
     /// The limit `ended_bytes_max`.

@@ -57,8 +57,8 @@ impl Responder {
             }
             Call::Active { ids } => self.activate(owner, ids),
             Call::Release { ids, ended, results } => {
-                if let (Some(trace), Some(results)) = (&cx.trace, results) {
-                    trace.witness(owner, results);
+                if let Some(results) = results {
+                    cx.trace.witness(owner, results);
                 }
                 self.release_all(owner, ids, ended).await
             }

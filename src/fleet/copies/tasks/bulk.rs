@@ -5,11 +5,11 @@ use std::sync::Arc;
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::spawn_blocking;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_reports::trace::Trace;
 use mxfleet_spool::{EntryId, Message, ReadError, Spool};
 
 use crate::copies::context::{CALL_TIMEOUT, Context};
 use crate::copies::messages::Waiting;
+use crate::copies::trace::TraceSink;
 
 /// Messages in one blocking call, which a shutdown waits for.
 const MESSAGES_AT_ONCE: usize = 1000;
@@ -25,14 +25,14 @@ pub(crate) async fn read<T: Send + 'static>(
 ) -> (Vec<T>, Vec<EntryId>) {
     let (work, mut done) = (Arc::new(work), (Vec::new(), Vec::new(), 0));
     for ids in ids.chunks(MESSAGES_AT_ONCE).map(<[_]>::to_vec) {
-        let (spool, trace, work) = (cx.spool.clone(), cx.trace.clone(), Arc::clone(&work));
+        let (spool, trace, work) = (cx.spool.clone(), Arc::clone(&cx.trace), Arc::clone(&work));
         let (mut results, mut unread, mut recipients) = done;
         let part = spawn_blocking(move || {
             for message in ids.into_iter().filter_map(|id| load(&spool, id, &mut unread)) {
                 recipients += message.states.len();
                 results.extend(work(message));
                 if recipients >= RECIPIENTS_AT_ONCE {
-                    trace.iter().for_each(flush);
+                    flush(&*trace);
                     recipients = 0;
                 }
             }
@@ -51,7 +51,7 @@ fn load(spool: &Spool, id: EntryId, unread: &mut Vec<EntryId>) -> Option<Message
     })
 }
 
-fn flush(trace: &Trace) {
+fn flush(trace: &dyn TraceSink) {
     if !trace.flush(CALL_TIMEOUT) {
         tracing::warn!("the trace may lack marks of possible duplicates; see the delivery log");
     }
@@ -84,8 +84,9 @@ pub(crate) async fn mark(
 
 /// Wait until the trace has written the marks of these messages.
 pub(crate) async fn write_marks(cx: &Context, marked: &[EntryId]) {
-    if let Some(trace) = cx.trace.clone().filter(|_| !marked.is_empty()) {
-        let _ = spawn_blocking(move || flush(&trace)).await; // or the node stops
+    if !marked.is_empty() {
+        let trace = Arc::clone(&cx.trace);
+        let _ = spawn_blocking(move || flush(&*trace)).await; // or the node stops
     }
 }
 

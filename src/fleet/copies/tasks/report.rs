@@ -163,7 +163,7 @@ impl Reporter<'_> {
         let releases = cx.owner(|owner| owner.releases_for(holder, |id| cx.spool.owns(id)));
         if releases != Releases::default() {
             let Releases { surplus: ids, ended } = releases.clone();
-            let results = cx.trace.as_ref().and_then(|trace| trace.final_results(&ended));
+            let results = cx.trace.final_results(&ended);
             cx.ask(holder, &Call::Release { ids, ended, results }).await?;
             cx.owner(|owner| owner.released(holder, &releases));
         }

@@ -1,0 +1,67 @@
+//! Hosts that others cannot reach: when they may be declared lost, and what they may deliver.
+
+use std::time::Duration;
+
+use super::mail::{Mail, Transaction};
+use super::{RECONNECT, REPAIR};
+use crate::history::{self, Situation, now};
+use crate::host::Host;
+use crate::injected::{self, Effect, Injected, Period};
+use crate::network::OUTSIDE;
+use crate::settings::SETTINGS;
+
+/// A host that is cut off begins no more deliveries of copied mail after this time.
+const NOTICE: Duration = Duration::from_secs(15);
+
+/// The fault for which a host may count as lost at some time in a period.
+pub(super) fn absence(host: &Host, period: Period) -> Option<Injected> {
+    let silences = |fault: &Injected| {
+        fault.affects(host) && !matches!(fault.effect, Effect::Stopping | Effect::Draining)
+    };
+    let faults = injected::during(Duration::ZERO..=*period.end()).filter(silences);
+    faults.clone().find_map(|first| {
+        let end = injected::done_at(first.from, RECONNECT, silences);
+        let is_long = end.min(*period.end() + RECONNECT) >= first.from + SETTINGS.lost_after;
+        let is_cause = |fault: &Injected| {
+            let is_total = fault.is_downtime() || matches!(fault.effect, Effect::CutOff(_));
+            (first.from..=end).contains(&fault.from)
+                && (is_long && is_total || fault.effect == Effect::Removed)
+        };
+        faults.clone().find(is_cause).filter(|_| end + REPAIR >= *period.start())
+    })
+}
+
+/// The fleet has declared a host lost.
+pub(crate) fn declared_lost(host: &Host) {
+    history::reach(Situation::HostLost);
+    if absence(host, now()..=now()).is_none() {
+        history::fail(None, format!("a host is declared lost without a cause: {}", host.name));
+    }
+}
+
+/// Since when a host has been cut off from all other hosts, if it is.
+pub(super) fn isolated_since(host: &Host) -> Option<Duration> {
+    let cut = |other: &Host| {
+        let mut cuts = injected::recent(Duration::ZERO).filter(|fault| fault.host == host);
+        Some(cuts.find(|fault| fault.effect == Effect::CutOff(other.ip))?.from)
+    };
+    host.others().into_iter().map(cut).collect::<Option<Vec<_>>>()?.into_iter().max()
+}
+
+/// An isolated host must not deliver mail that has a copy before `spool.isolation_wait` is over.
+pub(super) fn check_isolation(mail: &Mail, transaction: &Transaction) {
+    let Transaction { host, began, .. } = *transaction;
+    let Some(since) = isolated_since(host) else { return };
+    // After an earlier fault, the host may have been waiting already.
+    let faults = injected::during(Duration::ZERO..=since);
+    let lasts = |fault: &Injected| injected::done_at(fault.from, REPAIR, |_| true) >= since;
+    let waits_since = faults.filter(lasts).map(|fault| fault.from).min().unwrap_or(since);
+    // The server sees a transaction late if its packets were held.
+    let is_held = |fault: Injected| fault.host == host && fault.peer() == Some(OUTSIDE);
+    if mail.has_copy
+        && (since + NOTICE..waits_since + SETTINGS.isolation_wait).contains(&began)
+        && !injected::during(since..=began).any(is_held)
+    {
+        mail.fail("an isolated host delivers it before spool.isolation_wait is over");
+    }
+}

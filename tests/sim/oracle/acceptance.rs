@@ -1,0 +1,95 @@
+//! The reply to a sender: `250` means two disks, and anything less needs a fault.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use mxfleet_base::telemetry::metrics::METRICS;
+
+use super::absence::absence;
+use super::mail::{MAIL, Mail};
+use super::{Excuse, REPAIR};
+use crate::history::{Situation, now, reach};
+use crate::host::{Host, names};
+use crate::injected::{self, Effect, Injected};
+use crate::settings::SETTINGS;
+
+/// A host may give up a copy after this number of other hosts have failed.
+const HOLDERS_TRIED: usize = 2;
+
+/// The messages that were acknowledged without a copy.
+static WITHOUT_COPY: AtomicU64 = AtomicU64::new(0);
+
+/// A host replies `250`. `lacks_copy`: whether it shows the message as one without a copy.
+pub(crate) fn acknowledged(number: usize, lacks_copy: bool) {
+    let mail = &mut MAIL.lock()[number];
+    // The disk of the holder may have been erased since it confirmed the copy.
+    let is_erasure = |fault: &Injected| {
+        matches!(fault.effect, Effect::Erased(_)) && mail.hosts.contains(&fault.host)
+    };
+    let is_erased = injected::during(mail.submitted..=now()).any(|fault| is_erasure(&fault));
+    let disks = mail.find_text();
+    mail.acknowledged = Some(now());
+    mail.note(format!("replies 250; it is on the disks of {}", names(&disks)));
+    reach(Situation::Acknowledged);
+    // A message is counted before the sync of its own disk has ended.
+    let counted = METRICS.messages_accepted_without_copy_total.get();
+    if !disks.contains(&mail.accepted_by) {
+        mail.fail("it is acknowledged before it is on stable storage");
+    } else if disks.len() > 1 || is_erased {
+        mail.has_copy = !lacks_copy && !is_erased;
+    } else if requires_copy(mail) {
+        mail.fail("it is acknowledged without the copy that is required");
+    } else if !lacks_copy || counted <= WITHOUT_COPY.fetch_add(1, Ordering::Relaxed) {
+        mail.fail("it is acknowledged without a copy, and not counted");
+    } else if let Some(fault) = lack_of_holders(mail) {
+        Excuse::NoHolder.grant(number, fault);
+        reach(Situation::AcknowledgedWithoutCopy);
+    } else {
+        mail.fail("it is acknowledged without a copy, although a host could store one");
+    }
+    mail.disks = if mail.has_copy { disks } else { vec![mail.accepted_by] };
+}
+
+/// A host replies `451`.
+pub(crate) fn refused(number: usize, reason: &str) {
+    let mail = &mut MAIL.lock()[number];
+    mail.refused = Some(now());
+    mail.note(format!("replies 451: {reason}"));
+    reach(Situation::NotAcknowledged);
+    let is_own_disk = |fault: &Injected| fault.host == mail.accepted_by && fault.hinders_disk();
+    if let Some(fault) = faults_around(mail).find(is_own_disk) {
+        Excuse::FailingDisk.grant(number, fault);
+    } else if let Some(fault) = lack_of_holders(mail).filter(|_| requires_copy(mail)) {
+        Excuse::NoHolder.grant(number, fault);
+    } else {
+        mail.fail("it is refused, although it could be stored");
+    }
+}
+
+/// A message that was refused is not delivered, since its sender repeats it.
+pub(super) fn check_refusal(mail: &Mail) {
+    let deliveries = mail.recipients.iter().flat_map(|to| &to.deliveries);
+    let Some((refused, delivered)) = mail.refused.zip(deliveries.map(|one| one.at).min()) else {
+        return;
+    };
+    let is_end = |fault: &Injected| fault.host == mail.accepted_by && fault.is_downtime();
+    let end = injected::during(refused..=delivered).find(is_end);
+    match end.or_else(|| absence(mail.accepted_by, mail.submitted..=delivered)) {
+        Some(fault) => Excuse::RefusalNotRecorded.grant(mail.number, fault),
+        None => mail.fail("it is delivered, although it was refused"),
+    }
+}
+
+fn requires_copy(mail: &Mail) -> bool {
+    SETTINGS.requires_copies || mail.recipients.iter().any(|to| to.server.requires_copies)
+}
+
+fn faults_around(mail: &Mail) -> impl Iterator<Item = Injected> {
+    injected::during(mail.submitted.saturating_sub(REPAIR)..=now())
+}
+
+/// One of the faults that have kept a new message from its possible holders.
+fn lack_of_holders(mail: &Mail) -> Option<Injected> {
+    let host = mail.accepted_by;
+    let obstacle = |other: &Host| faults_around(mail).find(|fault| fault.separates(host, other));
+    host.others().into_iter().filter_map(obstacle).nth(HOLDERS_TRIED - 1)
+}

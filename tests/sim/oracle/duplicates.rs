@@ -1,0 +1,186 @@
+//! A delivery is repeated only if a fault has kept its result from the host that repeats it. Even
+//! then, the duplicate needs a mark on a disk.
+
+use std::time::Duration;
+
+use mxfleet_base::telemetry::delivery_log::Status;
+
+use super::absence::absence;
+use super::mail::{Delivery, Mail, Recipient};
+use super::outcomes::loss_of;
+use super::{Excuse, KnownFailure, RECONNECT, REPAIR, REPORT, RETRY, SYNC, WRITE};
+use crate::injected::{self, Effect, Injected};
+use crate::network::OUTSIDE;
+use crate::settings::SETTINGS;
+
+/// A delivery, and the next one to the same recipient.
+struct Duplicate<'a> {
+    mail: &'a Mail,
+    recipient: &'a Recipient,
+    first: &'a Delivery,
+    second: &'a Delivery,
+}
+
+pub(super) fn check(mail: &Mail, recipient: &Recipient) {
+    let is_dropped = |record| loss_of(record).filter(|fault| fault.effect == Effect::DiskFull);
+    let marks = || recipient.records.iter().filter(|record| record.is_mark);
+    let mut written = marks().filter(|record| record.is_written);
+    let mut dropped = marks().filter(|record| !record.is_written).filter_map(is_dropped);
+    for (first, second) in recipient.deliveries.iter().zip(recipient.deliveries.iter().skip(1)) {
+        let duplicate = Duplicate { mail, recipient, first, second };
+        duplicate.check_cause();
+        if written.next().is_some() {
+            continue;
+        } else if let Some(fault) = dropped.next() {
+            Excuse::RecordDropped.grant(mail.number, fault);
+        } else if let Some(fault) = duplicate.erased() {
+            Excuse::MarkImpossible.grant(mail.number, fault);
+        } else {
+            mail.fail(format!("a duplicate has no mark on a disk: {}", recipient.address));
+        }
+    }
+}
+
+impl Duplicate<'_> {
+    fn check_cause(&self) {
+        let Self { mail, recipient, second, .. } = self;
+        let text = |fault: Option<Injected>| fault.map(|fault| fault.to_string());
+        let causes = [
+            (Excuse::ReplyLost, self.lost_reply()),
+            (Excuse::ResultNotSynced, text(self.not_synced())),
+            (Excuse::ResultNotReported, text(self.not_reported())),
+            (Excuse::ResultErased, text(self.erased())),
+        ];
+        match causes.into_iter().find_map(|(excuse, fault)| Some((excuse, fault?))) {
+            Some((excuse, fault)) => excuse.grant(mail.number, fault),
+            None => match self.known_failure() {
+                Some(kind) => kind.report(mail.number),
+                None => mail.fail(format!(
+                    "no fault explains a duplicate: {} at {:?}",
+                    recipient.address, second.at
+                )),
+            },
+        }
+    }
+
+    /// When the server replied to the first delivery.
+    fn replied(&self) -> Duration {
+        self.first.replied.unwrap_or(self.first.at)
+    }
+
+    /// The first host has not received the reply of the server.
+    fn lost_reply(&self) -> Option<String> {
+        let (Delivery { host, began, at, replied, .. }, limits) = (*self.first, SETTINGS.limits());
+        let mut outcomes = self.recipient.outcomes().filter(|record| record.host == host);
+        if outcomes
+            .any(|one| one.status == Status::Sent && (at..self.second.began).contains(&one.at))
+        {
+            return None;
+        }
+        let Some(replied) = replied.filter(|time| *time < at + limits.final_reply_timeout) else {
+            return Some(format!("the server at {at:?}"));
+        };
+        let interrupts = |fault: &Injected| {
+            let is_late = fault.from + limits.shutdown_timeout <= replied + WRITE;
+            fault.peer() == Some(OUTSIDE) || fault.effect == Effect::Stopping && is_late
+        };
+        let faults = injected::during(began.saturating_sub(WRITE)..=replied + WRITE);
+        Some(faults.filter(|fault| fault.host == host).find(interrupts)?.to_string())
+    }
+
+    /// The process of the first host has ended before the result could be on its disk.
+    fn not_synced(&self) -> Option<Injected> {
+        let is_here = |fault: &Injected| fault.host == self.first.host;
+        let delays =
+            |it: &Injected| is_here(it) && (it.hinders_disk() || it.peer() == Some(OUTSIDE));
+        let is_full =
+            |at| injected::during(at..=at).any(|it| is_here(&it) && it.effect == Effect::DiskFull);
+        let since = self.first.at.saturating_sub(WRITE);
+        injected::during(since..=self.second.at).filter(is_here).find(|fault| {
+            let time = if fault.effect == Effect::Killed { WRITE } else { SYNC };
+            (fault.is_crash() || fault.is_downtime() && is_full(fault.from))
+                && fault.from <= injected::done_at(self.replied(), time, delays)
+        })
+    }
+
+    /// Whether a fault stands between the first host and another one that has had the message.
+    fn is_obstacle(&self, fault: &Injected) -> bool {
+        let mut others = self.mail.hosts.iter().filter(|host| **host != self.first.host);
+        others.any(|other| fault.separates(self.first.host, other))
+    }
+
+    /// The first fault that has kept the result from another host.
+    fn obstacle(&self) -> Option<Injected> {
+        let period = self.first.at.saturating_sub(RETRY)..=self.replied() + REPORT;
+        injected::during(period).filter(|fault| self.is_obstacle(fault)).last()
+    }
+
+    /// Whether a fault has given the message a second owner.
+    fn was_taken_over(&self) -> bool {
+        let period = self.mail.submitted..=self.second.at;
+        let is_erased = |fault: Injected| {
+            matches!(fault.effect, Effect::Erased(_)) && self.mail.hosts.contains(&fault.host)
+        };
+        self.mail.hosts.iter().any(|host| absence(host, period.clone()).is_some())
+            || injected::during(period).any(is_erased)
+    }
+
+    /// The message has had two owners, and they were apart from one delivery until the other.
+    fn not_reported(&self) -> Option<Injected> {
+        let fault = self.obstacle().filter(|_| self.was_taken_over())?;
+        let is_destroyed = injected::during(self.first.at..=self.second.at)
+            .any(|it| matches!(it.effect, Effect::Erased(_)) && it.host == self.first.host);
+        // A host that has been down must ask the others, so that is no excuse for itself.
+        let was_apart = injected::during(self.second.began.saturating_sub(REPAIR)..=self.second.at)
+            .any(|it| self.is_obstacle(&it) && !(it.host == self.second.host && it.is_downtime()));
+        let merged = injected::done_at(fault.from, REPAIR, |it| self.is_obstacle(it));
+        (is_destroyed || was_apart && self.second.began <= merged).then_some(fault)
+    }
+
+    /// The fault that has brought back a snapshot with the message.
+    fn revert(&self) -> Option<Injected> {
+        injected::during(self.mail.submitted..=self.second.at)
+            .filter(|fault| {
+                matches!(fault.effect, Effect::Erased(snapshot) if snapshot >= self.mail.submitted)
+                    && self.mail.hosts.contains(&fault.host)
+            })
+            .last()
+    }
+
+    /// A snapshot has brought the message back, and no host with the result can be asked.
+    fn erased(&self) -> Option<Injected> {
+        let (Self { mail, first, second, .. }, revert) = (self, self.revert()?);
+        let is_own_downtime = |it: &Injected| it.host == revert.host && it.peer().is_none();
+        let mut downtime = injected::during(revert.from..=revert.from);
+        let start = downtime.find(|it| it.host == revert.host && it.is_downtime())?.until;
+        let mut faults = injected::during(start.saturating_sub(RECONNECT)..=second.began);
+        let silences = |it: Injected| {
+            let mut others = mail.hosts.iter().filter(|host| **host != revert.host);
+            !is_own_downtime(&it) && others.any(|other| it.separates(revert.host, other))
+        };
+        (faults.any(silences) || !first.had_copy && first.host == revert.host).then_some(revert)
+    }
+
+    /// The other recipients of the message that had no outcome at this time.
+    fn open_at(&self, time: Duration) -> impl Iterator<Item = &Recipient> {
+        let others = self.mail.recipients.iter().filter(|to| to.address != self.recipient.address);
+        others.filter(move |to| to.outcomes().all(|record| record.at >= time))
+    }
+
+    fn known_failure(&self) -> Option<KnownFailure> {
+        let is_partial =
+            |fault: Injected| self.open_at(fault.from.saturating_sub(REPORT)).count() > 0;
+        let first_fault =
+            injected::during(self.first.at..=self.second.at).find(|it| self.is_obstacle(it))?;
+        let mut open = self.open_at(first_fault.from.saturating_sub(REPORT));
+        if !self.was_taken_over() {
+            None
+        } else if self.revert().is_some_and(is_partial) {
+            Some(KnownFailure::PartialResultNotRestored)
+        } else if self.obstacle().is_some() {
+            Some(KnownFailure::ResultNotMerged)
+        } else {
+            open.any(|to| to.server.misbehaves()).then_some(KnownFailure::PartialResultNotReported)
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Checks the disks during the run: what would each host find there after a power loss?
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use mxfleet_spool::{DurableEntry, EntryId};
+
+use super::absence::{absence, isolated_since};
+use super::mail::{MAIL, Mail, number_with};
+use super::{Excuse, KnownFailure, REPAIR, REPORT, orders};
+use crate::history::{self, now};
+use crate::host::{HOSTS, Host, names};
+use crate::injected::{self, Effect, Injected};
+use crate::settings::SETTINGS;
+
+/// Each check recovers all spools that have changed, which is too costly for every tick.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// The entries of one message, with the hosts that have them.
+pub(super) type Entries = Vec<(&'static Host, DurableEntry)>;
+
+pub(crate) async fn watch_disks() {
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        check_disks();
+    }
+}
+
+/// Check all waiting messages. Call this also just before and after a disk is replaced.
+pub(crate) fn check_disks() {
+    let (mut all, working) = (read_disks(), working_hosts());
+    for mail in MAIL.lock().iter_mut() {
+        let (mut entries, waiting) = (all.remove(&mail.id).unwrap_or_default(), mail.waiting());
+        mail.add_hosts(&hosts_of(&entries));
+        if waiting.is_empty() {
+            continue;
+        }
+        entries.retain(|(_, entry)| waiting.iter().all(|at| entry.is_open[*at]));
+        check_kept(mail, hosts_of(&entries));
+        check_progress(mail, &entries, &working);
+        entries.retain(|(host, _)| working.contains(host));
+        if !entries.is_empty() {
+            check_repaired(mail, &entries);
+            orders::check_hold(mail, &entries);
+        }
+    }
+}
+
+pub(super) fn read_disks() -> BTreeMap<EntryId, Entries> {
+    let mut all = BTreeMap::<_, Entries>::new();
+    for host in HOSTS.iter() {
+        for entry in host.durable_entries() {
+            all.entry(entry.id).or_default().push((host, entry));
+        }
+    }
+    all
+}
+
+fn hosts_of(entries: &Entries) -> Vec<&'static Host> {
+    entries.iter().map(|(host, _)| *host).collect()
+}
+
+/// The hosts that have had the time to repair everything: all, or all but one that is gone, or none.
+pub(super) fn working_hosts() -> Vec<&'static Host> {
+    let Some(Injected { host, .. }) = injected::recent(REPAIR).next() else {
+        return HOSTS.iter().collect();
+    };
+    let time = SETTINGS.lost_after + REPAIR;
+    let downtime = injected::recent(Duration::ZERO).find(Injected::is_downtime);
+    let gone_since = downtime.map(|fault| fault.from).or_else(|| isolated_since(host));
+    let is_gone = gone_since.is_some_and(|since| since + time <= now());
+    let is_alone = injected::recent(time).all(|fault| fault.host == host);
+    if is_gone && is_alone { host.others() } else { Vec::new() }
+}
+
+/// A message is always on a disk, and no host gives up its second one.
+fn check_kept(mail: &mut Mail, disks: Vec<&'static Host>) {
+    let mut before = std::mem::replace(&mut mail.disks, disks);
+    if before == mail.disks {
+        return;
+    }
+    mail.note(format!("it is on the disks of {}", names(&mail.disks)));
+    let erasure =
+        injected::recent(Duration::ZERO).find(|fault| matches!(fault.effect, Effect::Erased(_)));
+    before.retain(|host| erasure.is_none_or(|fault| fault.host != *host));
+    match (mail.disks.len(), erasure) {
+        (0, Some(fault)) if before.is_empty() && !mail.has_copy => {
+            Excuse::OnlyDiskErased.grant(mail.number, fault);
+            mail.is_destroyed = true;
+        }
+        (0, _) => mail.fail("it is lost: no disk has it"),
+        (1, Some(fault)) if mail.hosts.contains(&fault.host) => mail.has_copy = false,
+        (1, None) if mail.has_copy && before.len() > 1 => check_deleted_copy(mail, &before),
+        _ => {}
+    }
+}
+
+/// A message that was on the disks of the hosts `before` is only on one of them now.
+fn check_deleted_copy(mail: &mut Mail, before: &[&Host]) {
+    let is_drain = |fault: &Injected| fault.effect == Effect::Draining;
+    let drain = injected::recent(CHECK_EVERY).find(|it| is_drain(it) && before.contains(&it.host));
+    let mut others = HOSTS
+        .iter()
+        .filter(|host| drain.is_some_and(|it| it.host != *host) && *host != mail.disks[0]);
+    let breaks_call = |it: Injected| !is_drain(&it) && before.iter().any(|host| it.affects(host));
+    if let Some(drain) = drain.filter(|_| others.all(|host| absence(host, now()..=now()).is_some()))
+    {
+        Excuse::LastHolderDrained.grant(mail.number, drain);
+        mail.has_copy = false;
+    } else if injected::recent(REPAIR).any(breaks_call) {
+        KnownFailure::LateRelease.report(mail.number);
+    } else {
+        mail.fail("its only copy is deleted");
+    }
+}
+
+/// Two of the working hosts have a message.
+fn check_repaired(mail: &mut Mail, entries: &Entries) {
+    if entries.len() < 2 {
+        mail.fail("it has no copy, although a host could store one");
+    }
+    mail.has_copy = true;
+}
+
+/// Mail for a server that has never misbehaved is delivered as soon as a host may do so.
+fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
+    if mail.was_ordered(orders::Order::Hold) {
+        return;
+    }
+    let limits = SETTINGS.limits();
+    let retry = SETTINGS.retry_max.max(limits.probe_pause_max) + limits.final_reply_timeout;
+    for server in mail.waiting().into_iter().map(|at| mail.recipients[at].server) {
+        let Some(since) = server.reliable_since() else { continue };
+        let is_undisturbed = since.is_zero() && injected::during(since..=now()).next().is_none();
+        if since.max(mail.submitted) + if is_undisturbed { REPORT } else { retry } > now() {
+            continue;
+        }
+        if working.len() == HOSTS.len() && injected::recent(REPAIR + retry).next().is_none() {
+            mail.fail("it is not delivered, although its server and all hosts work");
+        }
+        let wait = SETTINGS.isolation_wait + retry;
+        for (host, _) in entries.iter().filter(|(_, entry)| entry.is_owned) {
+            let is_cut = |fault: Injected| fault.peer().is_some_and(|ip| Host::at(ip).is_some());
+            if isolated_since(host).is_some_and(|since| since + wait <= now())
+                && injected::recent(wait).filter(|fault| fault.host == *host).all(is_cut)
+            {
+                mail.fail("an isolated host withholds it after spool.isolation_wait");
+            }
+        }
+    }
+}
+
+/// Fail with the history of the oldest message that is still on a disk.
+pub(crate) fn fail_stuck(why: impl Display) -> ! {
+    let oldest = read_disks().pop_first().map(|(id, entries)| {
+        for (host, entry) in entries {
+            history::note(Some(number_with(id)), format!("{} still has {entry:?}", host.name));
+        }
+        number_with(id)
+    });
+    history::fail(oldest, why)
+}

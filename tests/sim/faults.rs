@@ -63,6 +63,10 @@ impl Fault {
         )
     }
 
+    fn is_long(self) -> bool {
+        matches!(self, Self::Outage | Self::Isolation)
+    }
+
     /// Whether the fleet loses a disk or a member. It survives only one of these at a time.
     fn is_final(self) -> bool {
         matches!(self, Self::LostDisk | Self::RevertedDisk | Self::Drain | Self::Rejoin)
@@ -73,7 +77,7 @@ impl Fault {
 fn kinds() -> Vec<Fault> {
     use Fault::*;
     match *PROFILE {
-        Profile::Mixed => Fault::iter().filter(|one| ![Outage, Isolation].contains(one)).collect(),
+        Profile::Mixed => Fault::iter().filter(|one| !one.is_long()).collect(),
         Profile::Outages => vec![Restart, Crash, PowerLoss, FullDisk, SlowDisk, WrongClock],
         Profile::Maintenance => {
             Fault::iter().filter(|one| one.is_gentle()).chain([InterruptedTransfer]).collect()
@@ -124,7 +128,8 @@ pub(crate) async fn episodes() {
 }
 
 async fn inject(fault: Fault, mut host: &'static Host) {
-    wait(2000..20_000).await;
+    // A long fault shows the most if a backlog has built up.
+    wait(if fault.is_long() { 15_000..25_000 } else { 2000..20_000 }).await;
     if fault == Fault::InterruptedTransfer {
         let transfers = select_all(HOSTS.iter().map(|host| Box::pin(host.transfer.notified())));
         let Ok(((), sender, _)) = timeout(TRANSFER_WAIT, transfers).await else { return };
@@ -198,7 +203,7 @@ async fn a_long_while() {
     let is_affordable = SETTINGS.isolation_wait <= ISOLATION_MAX;
     let rest = if is_affordable { SETTINGS.isolation_wait } else { Duration::ZERO };
     wait(3000..20_000).await;
-    if percent(60) {
+    if percent(80) {
         servers::end_backlog();
     }
     sleep(SETTINGS.lost_after + REPAIR + rest).await;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::chance::{PROFILE, Profile, one_of, percent, wait};
+use crate::chance::{PROFILE, Profile, number, one_of, percent, wait};
 use crate::host::{HOSTS, Host};
+use crate::injected::Period;
 use crate::network::OUTSIDE;
 use crate::oracle::Transaction;
 use crate::settings::{SETTINGS, Timers};
@@ -29,11 +31,14 @@ pub(crate) static SERVERS: LazyLock<[Server; 4]> = LazyLock::new(|| {
             requires_copies: customer == "bolt" && percent(30),
             condition: Mutex::new(match customer {
                 "acme" => Condition::Reliable { since: Duration::ZERO },
-                "dale" if SETTINGS.timers == Timers::ShortLifetime => Condition::Dead,
+                "dale" if SETTINGS.timers == Timers::ShortLifetime => {
+                    Condition::Dead(one_of(&[Stage::Connect, Stage::Rcpt]))
+                }
                 "dale" => Condition::Down,
                 _ => Condition::Working,
             }),
             refused: if customer == "cedar" { draw_refused() } else { Vec::new() },
+            delays: Mutex::default(),
             refuses_at: one_of(&[Stage::Connect, Stage::Greeting, Stage::Rcpt]),
         }
     })
@@ -48,6 +53,8 @@ pub(crate) struct Server {
     /// The hosts that it refuses for the whole run. Others must deliver their mail.
     refused: Vec<&'static Host>,
     refuses_at: Stage,
+    /// When it has let a host wait for a reply.
+    delays: Mutex<Vec<(&'static Host, Period)>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +68,7 @@ enum Stage {
     FinalDot,
 }
 
-/// Those with a stage affect half of the replies.
+/// The last four affect half of the replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition {
     /// It has never misbehaved, and works from this time on.
@@ -70,8 +77,8 @@ enum Condition {
     },
     Working,
     Down,
-    /// It is down for good.
-    Dead,
+    /// It defers all mail at this stage, for good.
+    Dead(Stage),
     Slow(Stage),
     Defers(Stage),
     Closes(Stage),
@@ -142,7 +149,7 @@ pub(crate) fn repair() {
 
 pub(crate) fn refuses_connections(host: &Host, to: SocketAddr) -> bool {
     SERVERS.iter().filter(|server| server.address == to).any(|server| {
-        matches!(*server.condition.lock(), Condition::Down | Condition::Dead)
+        matches!(*server.condition.lock(), Condition::Down | Condition::Dead(Stage::Connect))
             || server.refuses(host, Stage::Connect)
     })
 }
@@ -157,8 +164,15 @@ impl Server {
         SERVERS[1..3].iter().any(|server| server.address == self.address)
     }
 
+    /// Whether it has let a host wait for a reply at some time in a period.
+    pub(crate) fn has_delayed(&self, host: &Host, period: &Period) -> bool {
+        let overlaps =
+            |delay: &Period| delay.start() <= period.end() && delay.end() >= period.start();
+        self.delays.lock().iter().any(|(client, delay)| *client == host && overlaps(delay))
+    }
+
     pub(crate) fn is_dead(&self) -> bool {
-        *self.condition.lock() == Condition::Dead
+        matches!(*self.condition.lock(), Condition::Dead(_))
     }
 
     /// Since when it works, if it has never misbehaved.
@@ -267,18 +281,24 @@ impl Session {
             return Err(io::ErrorKind::ConnectionAborted.into());
         } else if self.server.refuses(self.host, stage) {
             return Ok(Err("554 5.7.1 Client host rejected: Access denied"));
-        } else if has(Condition::Defers) {
+        } else if condition == Condition::Dead(stage) || has(Condition::Defers) {
             return Ok(Err("451 4.3.0 Try again later"));
         }
         effect();
         if has(Condition::Closes) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         } else if has(Condition::Hangs) {
-            wait(20_000..30_000).await;
+            self.delay(20_000..30_000).await;
         } else if has(Condition::Slow) {
-            wait(0..5000).await;
+            self.delay(0..5000).await;
         }
         Ok(Ok(()))
+    }
+
+    async fn delay(&self, range_ms: Range<u64>) {
+        let (from, time) = (history::now(), Duration::from_millis(number(range_ms)));
+        self.server.delays.lock().push((self.host, from..=from + time));
+        tokio::time::sleep(time).await;
     }
 
     async fn read(&mut self) -> io::Result<String> {

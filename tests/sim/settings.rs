@@ -7,7 +7,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_cluster::State;
 use mxfleet_cluster::settings::{host, incident, queue, spool};
 
-use crate::chance::{number, one_of, percent};
+use crate::chance::{PROFILE, Profile, number, one_of, percent};
 
 pub(crate) static SETTINGS: LazyLock<Settings> = LazyLock::new(Settings::draw);
 
@@ -59,6 +59,7 @@ impl Settings {
     fn short(timers: Timers, lifetime: Duration) -> Self {
         // With the longer pauses, deferred mail is not due yet when it is taken over.
         let [retry_min, retry_max] = one_of(&[[3, 10], [20, 25]]).map(Duration::from_secs);
+        let is_impatient = percent(if *PROFILE == Profile::Outages { 70 } else { 30 });
         Self {
             timers,
             retry_min,
@@ -66,7 +67,7 @@ impl Settings {
             lifetime,
             incident_after: Duration::from_secs(6),
             lost_after: Duration::from_secs(10),
-            isolation_wait: Duration::from_secs(one_of(&[3600, 3600, 15])),
+            isolation_wait: Duration::from_secs(if is_impatient { 25 } else { 3600 }),
             requires_copies: percent(30),
         }
     }

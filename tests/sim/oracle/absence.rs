@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::mail::{Mail, Transaction};
-use super::{RECONNECT, REPAIR};
+use super::mail::{Mail, Recipient, Transaction};
+use super::{Excuse, RECONNECT, REPAIR};
 use crate::history::{self, Situation, now};
 use crate::host::Host;
 use crate::injected::{self, Effect, Injected, Period};
@@ -56,12 +56,17 @@ pub(super) fn check_isolation(mail: &Mail, transaction: &Transaction) {
     let faults = injected::during(Duration::ZERO..=since);
     let lasts = |fault: &Injected| injected::done_at(fault.from, REPAIR, |_| true) >= since;
     let waits_since = faults.filter(lasts).map(|fault| fault.from).min().unwrap_or(since);
-    // The server sees a transaction late if its packets were held.
-    let is_held = |fault: Injected| fault.host == host && fault.peer() == Some(OUTSIDE);
-    if mail.has_copy
-        && (since + NOTICE..waits_since + SETTINGS.isolation_wait).contains(&began)
-        && !injected::during(since..=began).any(is_held)
-    {
+    let forbidden = since + NOTICE..waits_since + SETTINGS.isolation_wait;
+    if !mail.has_copy || !forbidden.contains(&began) {
+        return;
+    }
+    let is_held = |fault: &Injected| fault.host == host && fault.peer() == Some(OUTSIDE);
+    let was_delayed = |to: &&Recipient| to.server.has_delayed(host, &(since..=since + NOTICE));
+    if let Some(fault) = injected::during(since..=began).find(is_held) {
+        Excuse::AttemptDelayed.grant(mail.number, fault);
+    } else if let Some(to) = mail.recipients.iter().find(was_delayed) {
+        Excuse::AttemptDelayed.grant(mail.number, format!("the server of {}", to.server.customer));
+    } else {
         mail.fail("an isolated host delivers it before spool.isolation_wait is over");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_base::telemetry::delivery_log::Status;
 
 use super::absence::absence;
-use super::mail::{Delivery, Mail, Recipient};
+use super::mail::{Delivery, Mail, Recipient, Record};
 use super::outcomes::loss_of;
 use super::{Excuse, KnownFailure, RECONNECT, REPAIR, REPORT, RETRY, SYNC, WRITE};
 use crate::injected::{self, Effect, Injected};
@@ -22,15 +22,14 @@ struct Duplicate<'a> {
 }
 
 pub(super) fn check(mail: &Mail, recipient: &Recipient) {
-    let is_dropped = |record| loss_of(record).filter(|fault| fault.effect == Effect::DiskFull);
     let marks = || recipient.records.iter().filter(|record| record.is_mark);
-    let mut written = marks().filter(|record| record.is_written);
-    let mut dropped = marks().filter(|record| !record.is_written).filter_map(is_dropped);
+    let mut written = marks().filter_map(|record| record.written);
+    let mut dropped = marks().filter(|record| record.written.is_none()).filter_map(drop_of);
     for (first, second) in recipient.deliveries.iter().zip(recipient.deliveries.iter().skip(1)) {
         let duplicate = Duplicate { mail, recipient, first, second };
         duplicate.check_cause();
         if written.next().is_some() {
-            continue;
+            duplicate.check_marked_in_time();
         } else if let Some(fault) = dropped.next() {
             Excuse::RecordDropped.grant(mail.number, fault);
         } else if let Some(fault) = duplicate.erased() {
@@ -39,6 +38,11 @@ pub(super) fn check(mail: &Mail, recipient: &Recipient) {
             mail.fail(format!("a duplicate has no mark on a disk: {}", recipient.address));
         }
     }
+}
+
+/// The full disk that has made the trace drop a mark.
+fn drop_of(mark: &Record) -> Option<Injected> {
+    loss_of(mark).filter(|fault| fault.effect == Effect::DiskFull)
 }
 
 impl Duplicate<'_> {
@@ -60,6 +64,22 @@ impl Duplicate<'_> {
                     recipient.address, second.at
                 )),
             },
+        }
+    }
+
+    /// The host that recovers from a crash syncs its mark first, since it may crash, too.
+    fn check_marked_in_time(&self) {
+        let Self { mail, recipient, first, second } = self;
+        let is_recovery =
+            self.not_synced().is_some() && [second.host, mail.accepted_by].contains(&first.host);
+        let mut marks = recipient.records.iter().filter(|record| record.is_mark);
+        if is_recovery
+            && marks.all(|mark| mark.written.map_or(drop_of(mark).is_none(), |at| at > second.at))
+        {
+            mail.fail(format!(
+                "a duplicate is sent before its mark is synced: {}",
+                recipient.address
+            ));
         }
     }
 

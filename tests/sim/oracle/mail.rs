@@ -75,8 +75,8 @@ pub(super) struct Record {
     pub(super) status: Status,
     /// It marks a possible duplicate.
     pub(super) is_mark: bool,
-    /// The trace has written it to a disk.
-    pub(super) is_written: bool,
+    /// When a trace first wrote it to a disk.
+    pub(super) written: Option<Duration>,
 }
 
 /// The number of a message is the local part of its sender.

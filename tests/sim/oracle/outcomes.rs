@@ -87,13 +87,15 @@ pub(crate) fn logged(host: &'static Host, attempt: &Attempt<'_>) -> RecordId {
         mail.fail(format!("an outcome is wrong: {status:?} for {to}"));
     }
     let (records, is_mark) = (&mut mail.recipients[recipient].records, duplicate.is_some());
-    records.push(Record { host, at: now(), status, is_mark, is_written: false });
+    records.push(Record { host, at: now(), status, is_mark, written: None });
     RecordId { message, recipient, record: records.len() - 1 }
 }
 
 /// The trace has written a line to stable storage.
 pub(crate) fn written(id: RecordId) {
-    MAIL.lock()[id.message].recipients[id.recipient].records[id.record].is_written = true;
+    MAIL.lock()[id.message].recipients[id.recipient].records[id.record]
+        .written
+        .get_or_insert(now());
 }
 
 fn is_true(mail: &Mail, recipient: &Recipient, status: Status) -> bool {
@@ -125,7 +127,7 @@ fn is_old(mail: &Mail) -> bool {
 
 /// At the end of the run, an acknowledged recipient has an outcome on a disk.
 pub(super) fn check_recorded(mail: &Mail, recipient: &Recipient) {
-    let is_written = recipient.outcomes().any(|record| record.is_written);
+    let is_written = recipient.outcomes().any(|record| record.written.is_some());
     if is_written || mail.acknowledged.is_none() || mail.is_destroyed {
         return;
     }

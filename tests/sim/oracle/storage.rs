@@ -69,7 +69,13 @@ pub(super) fn working_hosts() -> Vec<&'static Host> {
     let time = SETTINGS.lost_after + REPAIR;
     let downtime = injected::recent(Duration::ZERO).find(Injected::is_downtime);
     let gone_since = downtime.map(|fault| fault.from).or_else(|| isolated_since(host));
-    let is_gone = gone_since.is_some_and(|since| since + time <= now());
+    // A host that returns while another one is away waits for spool.isolation_wait.
+    let was_away = |since| {
+        host.others()
+            .iter()
+            .any(|other| absence(other, since..=now()).is_some_and(|fault| fault.host != host))
+    };
+    let is_gone = gone_since.is_some_and(|since| since + time <= now() && !was_away(since));
     let is_alone = injected::recent(time).all(|fault| fault.host == host);
     if is_gone && is_alone { host.others() } else { Vec::new() }
 }

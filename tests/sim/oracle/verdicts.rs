@@ -16,6 +16,7 @@ pub(crate) enum Excuse {
     RefusalNotRecorded,
     LastHolderDrained,
     OnlyDiskErased,
+    AttemptDelayed,
     ReplyLost,
     ResultNotSynced,
     ResultNotReported,

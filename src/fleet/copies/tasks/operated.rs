@@ -50,10 +50,11 @@ impl Copies {
         silent.extend(join_all(hosts.into_iter().map(inform)).await.into_iter().flatten());
         // This reaches silent holders later, and corrects a report that was on its way.
         cx.owner(|owner| owner.outdate(ids));
-        // Another host may own a message that is not verified.
+        // Another host may own a message that is not verified, or was given up meanwhile.
         let is_unconfirmed = |id: &&EntryId| {
             silent.iter().any(|host| may_have(*host, **id))
                 || cx.owner(|owner| owner.unverified().contains(id))
+                || cx.spool.hold_of(**id).is_some_and(Hold::is_copy)
         };
         ids.iter().filter(is_unconfirmed).count() as u64
     }

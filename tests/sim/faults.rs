@@ -34,6 +34,8 @@ pub(crate) enum Fault {
     Outage,
     /// The host reaches the servers, but no other host, for as long.
     Isolation,
+    /// All hosts are isolated, so there is no quorum and no takeover.
+    Split,
     LostDisk,
     RevertedDisk,
     FullDisk,
@@ -64,7 +66,7 @@ impl Fault {
     }
 
     fn is_long(self) -> bool {
-        matches!(self, Self::Outage | Self::Isolation)
+        matches!(self, Self::Outage | Self::Isolation | Self::Split)
     }
 
     /// Whether the fleet loses a disk or a member. It survives only one of these at a time.
@@ -101,7 +103,7 @@ pub(crate) async fn episodes() {
         };
         let faults: Vec<Fault> = match *PROFILE {
             Profile::Outages => {
-                let long = one_of(&[Fault::Outage, Fault::Isolation, Fault::Isolation]);
+                let long = one_of(&[Fault::Outage, Fault::Isolation, Fault::Split]);
                 (0..number(0..2)).map(draw).chain([long]).collect()
             }
             Profile::Mixed | Profile::Maintenance | Profile::Crashes => {
@@ -115,8 +117,8 @@ pub(crate) async fn episodes() {
         tokio::select! {
             () = faults => {}
             () = traffic::send() => {}
-        () = traffic::operate() => {}
-        () = servers::misbehave() => {}
+            () = traffic::operate() => {}
+            () = servers::misbehave() => {}
         }
         servers::repair();
         // The fleet must repair everything without the help of new mail.
@@ -148,7 +150,8 @@ async fn inject(fault: Fault, mut host: &'static Host) {
             let ends = [Fault::Crash, Fault::PowerLoss, Fault::Restart];
             restart(host, &[one_of(&ends[..2]), one_of(&ends)]).await;
         }
-        Fault::Isolation => partition(host, others(), both_ways, a_long_while()).await,
+        Fault::Isolation => isolate(host).await,
+        Fault::Split => drop(join_all(HOSTS.iter().map(isolate)).await),
         Fault::LostDisk | Fault::Rejoin => replace(host, fault).await,
         Fault::RevertedDisk => revert(host).await,
         Fault::FullDisk => {
@@ -231,6 +234,11 @@ async fn partition(
     let (_cuts, links): (Vec<_>, Vec<_>) = peers.map(cut).unzip();
     host.note(&format!("has these faults: {:?}", links.concat()));
     disturb(links.concat(), end).await;
+}
+
+async fn isolate(host: &'static Host) {
+    let others = host.others().into_iter().map(|other| other.ip);
+    partition(host, others, both_ways, a_long_while()).await;
 }
 
 async fn slow_down(host: &'static Host) {

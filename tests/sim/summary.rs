@@ -7,7 +7,7 @@ use crate::oracle::KnownFailure;
 /// With this number of seeds, every named situation must occur.
 const SEEDS_FOR_COVERAGE: u64 = 200;
 /// Each known failure occurs in under 2% of the seeds. One that is much more frequent hides a new fault.
-const KNOWN_PERCENT_MAX: u64 = 6;
+const KNOWN_PERCENT_MAX: u64 = 4;
 /// The seeds that are named for each kind of failure.
 const SEEDS_SHOWN_MAX: usize = 10;
 
@@ -61,7 +61,7 @@ impl Summary {
         let missing =
             Vec::from_iter(self.counts.iter().filter(|(_, times)| is_long && **times == 0));
         missing.iter().for_each(|(name, _)| println!("FAILED: this never occurred: {name}"));
-        let known_max = self.seeds.max(100) * KNOWN_PERCENT_MAX / 100;
+        let known_max = self.seeds.max(SEEDS_FOR_COVERAGE) * KNOWN_PERCENT_MAX / 100;
         let frequent =
             Vec::from_iter(self.known.iter().filter(|(_, seeds)| seeds.len() as u64 > known_max));
         frequent.iter().for_each(|(kind, _)| println!("FAILED: this is too frequent: {kind}"));

@@ -27,7 +27,12 @@ pub(super) fn absence(host: &Host, period: Period) -> Option<Injected> {
             (first.from..=end).contains(&fault.from)
                 && (is_long && is_total || fault.effect == Effect::Removed)
         };
-        faults.clone().find(is_cause).filter(|_| end + REPAIR >= *period.start())
+        // A cut link silences its other end only if no third host reaches that.
+        let is_apart =
+            |other| injected::during(first.from..=end).any(|it| it.separates(host, other));
+        let is_relevant =
+            end + REPAIR >= *period.start() && host.others().into_iter().all(is_apart);
+        faults.clone().find(is_cause).filter(|_| is_relevant)
     })
 }
 

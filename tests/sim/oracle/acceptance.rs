@@ -6,7 +6,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 
 use super::absence::absence;
 use super::mail::{MAIL, Mail};
-use super::{Excuse, REPAIR};
+use super::{Excuse, REPAIR, RETRY};
 use crate::history::{Situation, now, reach};
 use crate::host::{Host, names};
 use crate::injected::{self, Effect, Injected};
@@ -34,8 +34,8 @@ pub(crate) fn acknowledged(number: usize, lacks_copy: bool) {
     let counted = METRICS.messages_accepted_without_copy_total.get();
     if !disks.contains(&mail.accepted_by) {
         mail.fail("it is acknowledged before it is on stable storage");
-    } else if disks.len() > 1 || is_erased {
-        mail.has_copy = !lacks_copy && !is_erased;
+    } else if disks.len() > 1 && !lacks_copy || is_erased {
+        mail.has_copy = !is_erased;
     } else if requires_copy(mail) {
         mail.fail("it is acknowledged without the copy that is required");
     } else if !lacks_copy || counted <= WITHOUT_COPY.fetch_add(1, Ordering::Relaxed) {
@@ -55,7 +55,10 @@ pub(crate) fn refused(number: usize, reason: &str) {
     mail.refused = Some(now());
     mail.note(format!("replies 451: {reason}"));
     reach(Situation::NotAcknowledged);
-    let is_own_disk = |fault: &Injected| fault.host == mail.accepted_by && fault.hinders_disk();
+    let is_own_disk = |fault: &Injected| {
+        fault.host == mail.accepted_by
+            && matches!(fault.effect, Effect::DiskFull | Effect::DiskStalled)
+    };
     if let Some(fault) = faults_around(mail).find(is_own_disk) {
         Excuse::FailingDisk.grant(number, fault);
     } else if let Some(fault) = lack_of_holders(mail).filter(|_| requires_copy(mail)) {
@@ -71,9 +74,14 @@ pub(super) fn check_refusal(mail: &Mail) {
     let Some((refused, delivered)) = mail.refused.zip(deliveries.map(|one| one.at).min()) else {
         return;
     };
-    let is_end = |fault: &Injected| fault.host == mail.accepted_by && fault.is_downtime();
-    let end = injected::during(refused..=delivered).find(is_end);
-    match end.or_else(|| absence(mail.accepted_by, mail.submitted..=delivered)) {
+    let host = mail.accepted_by;
+    let known = injected::done_at(refused, RETRY, |fault| {
+        fault.affects(host) || mail.hosts.contains(&fault.host)
+    })
+    .min(delivered);
+    let end =
+        injected::during(refused..=known).find(|fault| fault.host == host && fault.is_downtime());
+    match end.or_else(|| absence(host, mail.submitted..=known)) {
         Some(fault) => Excuse::RefusalNotRecorded.grant(mail.number, fault),
         None => mail.fail("it is delivered, although it was refused"),
     }

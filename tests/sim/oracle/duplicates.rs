@@ -116,11 +116,17 @@ impl Duplicate<'_> {
         let is_full =
             |at| injected::during(at..=at).any(|it| is_here(&it) && it.effect == Effect::DiskFull);
         let since = self.first.at.saturating_sub(WRITE);
-        injected::during(since..=self.second.at).filter(is_here).find(|fault| {
-            let time = if fault.effect == Effect::Killed { WRITE } else { SYNC };
-            (fault.is_crash() || fault.is_downtime() && is_full(fault.from))
-                && fault.from <= injected::done_at(self.replied(), time, delays)
-        })
+        let mut ends = injected::during(since..=self.second.at)
+            .filter(|it| is_here(it) && it.is_downtime() && it.until > self.first.began);
+        let done = |time| injected::done_at(self.replied(), time, delays);
+        let end = ends.next().filter(|end| end.from <= done(SYNC))?;
+        if end.effect != Effect::Killed || end.from <= done(WRITE) {
+            return (end.is_crash() || is_full(end.from)).then_some(end);
+        }
+        // The kernel has the result, and the next process syncs it when it recovers the spool.
+        let synced =
+            injected::done_at(end.from, RETRY, |it| delays(it) || is_here(it) && it.is_downtime());
+        ends.find(|next| next.effect == Effect::PoweredOff && next.from <= synced)
     }
 
     /// Whether a fault stands between the first host and another one that has had the message.
@@ -154,14 +160,15 @@ impl Duplicate<'_> {
         let was_apart = injected::during(self.second.began.saturating_sub(REPAIR)..=self.second.at)
             .any(|it| self.is_obstacle(&it) && !(it.host == self.second.host && it.is_downtime()));
         let merged = injected::done_at(fault.from, REPAIR, |it| self.is_obstacle(it));
-        (is_destroyed || was_apart && self.second.began <= merged).then_some(fault)
+        let is_other = self.first.host != self.second.host;
+        (is_destroyed || is_other && was_apart && self.second.began <= merged).then_some(fault)
     }
 
     /// The fault that has brought back a snapshot with the message.
     fn revert(&self) -> Option<Injected> {
-        injected::during(self.mail.submitted..=self.second.at)
-            .filter(|fault| {
-                matches!(fault.effect, Effect::Erased(snapshot) if snapshot >= self.mail.submitted)
+        let known = injected::done_at(self.replied(), RETRY, |fault| self.is_obstacle(fault));
+        injected::during(self.mail.submitted..=self.second.at).filter(|fault| {
+                matches!(fault.effect, Effect::Erased(snapshot) if (self.mail.submitted..=known).contains(&snapshot))
                     && self.mail.hosts.contains(&fault.host)
             })
             .last()
@@ -176,7 +183,10 @@ impl Duplicate<'_> {
         let mut faults = injected::during(start.saturating_sub(RECONNECT)..=second.began);
         let silences = |it: Injected| {
             let mut others = mail.hosts.iter().filter(|host| **host != revert.host);
-            !is_own_downtime(&it) && others.any(|other| it.separates(revert.host, other))
+            let is_mild = matches!(it.effect, Effect::DiskSlow | Effect::Delayed(_));
+            !is_mild
+                && !is_own_downtime(&it)
+                && others.any(|other| it.separates(revert.host, other))
         };
         (faults.any(silences) || !first.had_copy && first.host == revert.host).then_some(revert)
     }
@@ -197,6 +207,10 @@ impl Duplicate<'_> {
             None
         } else if self.revert().is_some_and(is_partial) {
             Some(KnownFailure::PartialResultNotRestored)
+        } else if self.recipient.records.iter().all(|record| record.host == self.first.host)
+            && self.second.host == self.first.host
+        {
+            None // it has had no other owner
         } else if self.obstacle().is_some() {
             Some(KnownFailure::ResultNotMerged)
         } else {

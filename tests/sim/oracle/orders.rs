@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use mxfleet_spool::{DurableEntry, EntryId};
 
-use super::Excuse;
 use super::absence::absence;
 use super::mail::{MAIL, Mail, Recipient, Transaction, number_with};
 use super::storage::{Entries, read_disks, working_hosts};
+use super::{Excuse, RETRY};
 use crate::history::{Situation, now, reach};
 use crate::host::{HOSTS, Host};
 use crate::injected::{self, Effect, Injected};
 
-/// An attempt that is under way goes on if its message is put on hold. It reaches MAIL within this
-/// time, even if the server hangs twice.
+/// An attempt that is under way goes on if its message is put on hold. It usually reaches MAIL within
+/// this time.
+const ATTEMPT: Duration = Duration::from_secs(5);
+/// The same if its server hangs twice.
 const ATTEMPT_MAX: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,9 +82,12 @@ fn check_stored(mail: &Mail, order: Order) {
         |entry: &DurableEntry| order == Order::Delete || entry.is_held != (order == Order::Hold);
     let entries = read_disks().remove(&mail.id).unwrap_or_default();
     let lacking = entries.iter().filter(|(_, entry)| lacks_order(entry)).count();
-    // A transfer may have left a surplus copy behind.
-    let surplus = mail.hosts.len().saturating_sub(2);
-    if lacking > surplus && (order == Order::Delete || !mail.waiting().is_empty()) {
+    let is_stored = match order {
+        // Each host beyond two may have a surplus copy.
+        Order::Delete => lacking <= mail.hosts.len().saturating_sub(2),
+        Order::Hold | Order::Release => entries.len() - lacking >= 2 || mail.waiting().is_empty(),
+    };
+    if !is_stored {
         mail.fail("an order is confirmed before it is on two disks");
     }
 }
@@ -123,14 +128,40 @@ pub(super) fn check_delivery(mail: &Mail, recipient: &Recipient, transaction: &T
         Order::Delete => false,
         Order::Hold => {
             transaction.host == command.host
-                && transaction.began <= since + ATTEMPT_MAX
                 && recipient.records.iter().all(|record| record.at <= since || record.is_mark)
                 && !injected::during(since..=transaction.began).any(is_restart)
+                && may_be_under_way(mail, recipient, transaction, since)
         }
     };
     if !is_allowed && !is_excused(mail, command, since) {
         mail.fail(format!("it is delivered against an order: {:?}", command.order));
     }
+}
+
+/// Whether the attempt of a transaction can have begun before a hold.
+fn may_be_under_way(
+    mail: &Mail,
+    recipient: &Recipient,
+    transaction: &Transaction,
+    held: Duration,
+) -> bool {
+    let Transaction { host, began, .. } = *transaction;
+    if !(held + ATTEMPT..held + ATTEMPT_MAX).contains(&began) {
+        return began < held + ATTEMPT;
+    }
+    let mut faults = injected::during(held.saturating_sub(RETRY)..=began);
+    let fault =
+        faults.find(|fault| fault.host == host || mail.hosts.iter().any(|one| fault.affects(one)));
+    let server =
+        || recipient.server.has_delayed(host, &(held..=began)).then(|| "its server".to_owned());
+    let cause = fault.map(|fault| fault.to_string()).or_else(server);
+    cause.map(|cause| Excuse::AttemptDelayed.grant(mail.number, cause)).is_some()
+}
+
+/// Since when no order keeps a message from its delivery, if that is certain.
+pub(super) fn free_since(mail: &Mail) -> Option<Duration> {
+    let release = in_force(mail).filter(|(command, _)| command.order == Order::Release);
+    release.map(|(_, since)| since).or(mail.commands.is_empty().then_some(mail.submitted))
 }
 
 /// A hold or a release survives each change of the owner. `entries`: those on working hosts.

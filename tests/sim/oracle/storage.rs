@@ -63,20 +63,18 @@ fn hosts_of(entries: &Entries) -> Vec<&'static Host> {
 
 /// The hosts that have had the time to repair everything: all, or all but one that is gone, or none.
 pub(super) fn working_hosts() -> Vec<&'static Host> {
-    let Some(Injected { host, .. }) = injected::recent(REPAIR).next() else {
+    let matters = |fault: &Injected| fault.affects(fault.host);
+    let Some(Injected { host, .. }) = injected::recent(REPAIR).find(matters) else {
         return HOSTS.iter().collect();
     };
     let time = SETTINGS.lost_after + REPAIR;
     let downtime = injected::recent(Duration::ZERO).find(Injected::is_downtime);
     let gone_since = downtime.map(|fault| fault.from).or_else(|| isolated_since(host));
     // A host that returns while another one is away waits for spool.isolation_wait.
-    let was_away = |since| {
-        host.others()
-            .iter()
-            .any(|other| absence(other, since..=now()).is_some_and(|fault| fault.host != host))
-    };
+    let was_away =
+        |since| host.others().iter().any(|other| absence(other, since..=now()).is_some());
     let is_gone = gone_since.is_some_and(|since| since + time <= now() && !was_away(since));
-    let is_alone = injected::recent(time).all(|fault| fault.host == host);
+    let is_alone = injected::recent(time).filter(matters).all(|fault| fault.host == host);
     if is_gone && is_alone { host.others() } else { Vec::new() }
 }
 
@@ -131,15 +129,18 @@ fn check_repaired(mail: &mut Mail, entries: &Entries) {
 
 /// Mail for a server that has never misbehaved is delivered as soon as a host may do so.
 fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
-    if mail.was_ordered(orders::Order::Hold) {
-        return;
-    }
+    let Some(free) = orders::free_since(mail) else { return };
     let limits = SETTINGS.limits();
     let retry = SETTINGS.retry_max.max(limits.probe_pause_max) + limits.final_reply_timeout;
     for server in mail.waiting().into_iter().map(|at| mail.recipients[at].server) {
+        // The time for which a host is down does not count for the age of its mail.
+        let age_max = SETTINGS.lifetime + retry;
+        if free + age_max < now() && injected::recent(age_max).next().is_none() {
+            mail.fail("it still waits after queue.lifetime");
+        }
         let Some(since) = server.reliable_since() else { continue };
         let is_undisturbed = since.is_zero() && injected::during(since..=now()).next().is_none();
-        if since.max(mail.submitted) + if is_undisturbed { REPORT } else { retry } > now() {
+        if since.max(free) + if is_undisturbed { REPORT } else { retry } > now() {
             continue;
         }
         if working.len() == HOSTS.len() && injected::recent(REPAIR + retry).next().is_none() {

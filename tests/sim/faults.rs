@@ -150,8 +150,8 @@ async fn inject(fault: Fault, mut host: &'static Host) {
             let ends = [Fault::Crash, Fault::PowerLoss, Fault::Restart];
             restart(host, &[one_of(&ends[..2]), one_of(&ends)]).await;
         }
-        Fault::Isolation => isolate(host).await,
-        Fault::Split => drop(join_all(HOSTS.iter().map(isolate)).await),
+        Fault::Isolation => isolate(host, a_long_while()).await,
+        Fault::Split => split().await,
         Fault::LostDisk | Fault::Rejoin => replace(host, fault).await,
         Fault::RevertedDisk => revert(host).await,
         Fault::FullDisk => {
@@ -236,9 +236,19 @@ async fn partition(
     disturb(links.concat(), end).await;
 }
 
-async fn isolate(host: &'static Host) {
+async fn isolate(host: &'static Host, end: impl Future<Output = ()>) {
     let others = host.others().into_iter().map(|other| other.ip);
-    partition(host, others, both_ways, a_long_while()).await;
+    partition(host, others, both_ways, end).await;
+}
+
+/// The backlog must last until the hosts withhold it, or no mail would wait for
+/// `spool.isolation_wait`.
+async fn split() {
+    let end = async || {
+        sleep(SETTINGS.lost_after).await;
+        a_long_while().await;
+    };
+    join_all(HOSTS.iter().map(|host| isolate(host, end()))).await;
 }
 
 async fn slow_down(host: &'static Host) {

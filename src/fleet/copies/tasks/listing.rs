@@ -44,10 +44,9 @@ pub(crate) async fn resolve_orphans(
     // Before the others answer. Later, a transfer may be complete that its receiver did not know
     // about when it answered, and the holder would become a second owner.
     let mut holds: Vec<_> = ids.iter().map(|id| (*id, cx.spool.hold_of(*id))).collect();
+    // A host whose answer breaks off counts as down. An error would keep this host from checking
+    // its own queue against the holder.
     let findings = find::locate(cx, ids).await;
-    if let Some(why) = findings.failures.first() {
-        return Err(why.clone());
-    }
     holds.retain(|(id, hold)| !hold.is_some_and(Hold::is_ours) && !cx.spool.owns(*id));
     if holds.len() < ids.len() {
         cx.owner(|owner| owner.list_again(holder)); // a transfer has brought them meanwhile

@@ -4,7 +4,6 @@
 pub mod connections;
 pub mod copies;
 pub mod known_networks;
-mod messages;
 pub mod outbound;
 pub mod peers;
 pub mod quorum;

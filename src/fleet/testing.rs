@@ -108,14 +108,14 @@ impl World {
         Self { dir, cluster, spool, deliveries, blacklist, trace, lines, log }
     }
 
-    /// Its copies, after a review.
+    /// Its copies, without their tasks.
     pub fn copies(&self) -> Copies {
         let (cluster, spool, trace) =
             (self.cluster.clone(), self.spool.clone(), Arc::new(self.trace.clone()));
         let (dir, ended_bytes_max) = (self.dir.path().join("copies"), 1 << 20);
-        let boot_id = "test".to_owned();
-        let parts = Parts { cluster, spool, node: 1, dir, trace, boot_id, ended_bytes_max };
-        Copies::open(parts, 0, &[].into()).surveyed()
+
+        let parts = Parts { cluster, spool, node: 1, dir, trace, ended_bytes_max };
+        Copies::open(parts, [].into(), (0, 0))
     }
 
     /// Its delivery log so far.

@@ -54,9 +54,6 @@ use super::last_exit;
 use super::reload::{ConfigFile, load_certificates};
 use super::stores::{Stores, stats};
 
-/// See random(4).
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
 /// A node whose stages are built but not started.
 pub(super) struct Node {
     pub(super) cluster: Cluster,
@@ -108,7 +105,6 @@ impl Node {
             node: node_id,
             dir: config.node.data_dir.join("copies"),
             trace: Arc::new(trace.clone()),
-            boot_id: std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned(),
             ended_bytes_max: limits.ended_bytes_max,
         };
         let copies = Copies::new(parts, &recovered);

@@ -152,7 +152,7 @@ impl<'a> Run<'a> {
                 });
                 sent.map(|()| CopyOf::IndexEntry {
                     id,
-                    hold: snapshot.hold,
+                    ownership: snapshot.ownership,
                     updates: stored.updates,
                     envelope: stored.envelope.into(),
                     text: stored.text.into(),

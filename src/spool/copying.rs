@@ -52,9 +52,19 @@ impl Writer {
     /// changed since it was read.
     fn ready(&mut self, what: &CopyOf) -> Result<Ready, bool> {
         match what {
-            CopyOf::IndexEntry { id, snapshot, hold, updates, envelope, text, parts, from } => {
+            CopyOf::IndexEntry {
+                id,
+                snapshot,
+                ownership,
+                updates,
+                envelope,
+                text,
+                parts,
+                from,
+            } => {
                 let index = self.shared.index.lock();
-                let same = index.get(*id) == Some(snapshot) && index.hold_of(*id) == *hold;
+                let same =
+                    index.get(*id) == Some(snapshot) && index.ownership_update(*id) == *ownership;
                 drop(index);
                 let moving = parts.iter().filter(|part| part.segment == *from).count();
                 if !same || self.drafts.get(id).map_or(0, Vec::len) != moving {
@@ -65,8 +75,8 @@ impl Writer {
                 for part in parts.iter_mut().filter(|part| part.segment == *from) {
                     new.next().into_iter().for_each(|new| *part = *new);
                 }
-                let (hold, updates) = (snapshot.hold(), updates.clone());
-                let meta = EntryMeta { hold, updates, parts, envelope };
+                let (ownership, updates) = (snapshot.ownership(), updates.clone());
+                let meta = EntryMeta { ownership, updates, parts, envelope };
                 let bytes = meta.encode();
                 let header = record::header(entry_kind(meta.parts.len()), *id, &bytes, text);
                 Ok(Ready { header, meta: bytes, moved, parts: meta.parts })
@@ -101,9 +111,9 @@ impl Writer {
     pub(super) fn copied(&mut self, copy: CopyOf, moved: &[Part], parts: &[Part], at: Location) {
         let mut index = self.shared.index.lock();
         match copy {
-            CopyOf::IndexEntry { id, snapshot, hold, .. } => {
+            CopyOf::IndexEntry { id, snapshot, ownership, .. } => {
                 if index.rehome(id, &snapshot, at, parts) {
-                    index.hold_folded(id, hold);
+                    index.ownership_folded(id, ownership);
                 }
                 release_draft(&mut index, moved);
             }

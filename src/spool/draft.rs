@@ -20,7 +20,7 @@ use super::queue::{Commit, Expected, Receipt, Request};
 use super::replica::{Replica, TextStream};
 use super::shared::Shared;
 use super::state::{MessageCopy, Queued, RecipientState, updates_for};
-use super::{EntryId, Hold};
+use super::{EntryId, Ownership};
 
 /// Nearly all messages are stored before the first check.
 const STALL_CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -173,18 +173,20 @@ impl Draft {
     pub async fn commit(mut self, mut envelope: Envelope) -> Result<Queued, SpoolError> {
         self.correct_date(&mut envelope.origin.received_at_us);
         let states = vec![RecipientState::default(); envelope.recipients.len()];
-        let whole = MessageCopy { envelope, states, hold: Hold::No };
         let replica = self.replica.take();
-        let storing = replica.as_ref().map(|_| self.shared.storing(self.id));
+        let holder = replica.as_ref().and_then(|it| it.holder_for(&envelope, self.stream.as_ref()));
+        let ownership = Ownership::new(self.shared.node_id, holder);
+        let storing = replica.as_ref().map(|_| self.shared.storing(self.id, ownership));
+        let whole = MessageCopy { envelope, states, ownership };
         let (queued, stored) = self.store(whole).await?;
         let receipt = match replica {
             // The text is in memory, so both hosts can store it at the same time.
             Some(replica) if queued.text.is_some() => {
-                tokio::try_join!(stored, replica.copy(&queued, None))?.0
+                tokio::try_join!(stored, replica.copy(&queued, ownership, None))?.0
             }
             Some(replica) => {
                 let receipt = stored.await?;
-                replica.copy(&queued, self.stream.take()).await?;
+                replica.copy(&queued, ownership, self.stream.take()).await?;
                 receipt
             }
             None => stored.await?,
@@ -221,7 +223,7 @@ impl Draft {
         copied: MessageCopy,
     ) -> Result<(Queued, impl Future<Output = Result<Receipt, SpoolError>> + use<>), SpoolError>
     {
-        let MessageCopy { envelope, states, hold } = copied;
+        let MessageCopy { envelope, states, ownership } = copied;
         let pending = states.iter().filter(|state| state.outcome.is_none()).count();
         if self.broken || pending == 0 || states.len() != envelope.recipients.len() {
             return Err(SpoolError::Incomplete);
@@ -251,7 +253,7 @@ impl Draft {
             text_crc,
             chunks: self.chunks,
             updates: updates_for(&states),
-            hold,
+            ownership,
             answer,
             room,
         })));
@@ -261,7 +263,7 @@ impl Draft {
             envelope: Arc::new(envelope),
             text: (kept && self.chunks == 0).then_some(text),
             states,
-            hold,
+            hold: ownership.hold_on(self.shared.node_id),
         };
         let expected = self.expected.take();
         let stored = async move {

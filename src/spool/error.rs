@@ -9,9 +9,11 @@ pub enum OpenError {
     /// Another process uses it.
     #[error("the spool {0} is in use by another process")]
     InUse(PathBuf),
-    /// A segment was written by a newer version.
-    #[error("{path} was written by a newer version (format {version}); run that version")]
-    Newer {
+    /// A segment has a format that this version cannot read.
+    #[error(
+        "{path} was written by another version (format {version}); let that version empty the queue, and then delete the spool"
+    )]
+    Version {
         /// The file.
         path: PathBuf,
         /// Its format version.

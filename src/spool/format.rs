@@ -25,7 +25,7 @@ const COPY_BYTES: usize = 2048;
 pub(super) const CUTS_MAX: usize = 200;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"mxfspool";
-const VERSION: u16 = 1;
+const VERSION: u16 = 2;
 /// The start of each record. After damage, recovery searches for it.
 pub(super) const RECORD_MAGIC: &[u8; 4] = b"\x8dMR\n";
 const FLAG_ENDS: u8 = 1;
@@ -64,7 +64,7 @@ pub(super) struct SegmentHeader {
 pub(super) enum HeaderError {
     #[error("both copies of the segment header are damaged")]
     Damaged,
-    #[error("written by a newer version (format {0})")]
+    #[error("written by another version (format {0})")]
     Version(u16),
 }
 
@@ -103,7 +103,7 @@ impl SegmentHeader {
             return None;
         }
         let version = input.u16()?;
-        if version > VERSION {
+        if version != VERSION {
             return Some(Err(HeaderError::Version(version)));
         }
         let node = input.u16()?;

@@ -1,171 +1,22 @@
 //! The index in memory: the position of each entry and the state of its recipients.
 //!
-//! Envelopes stay on disk. An entry with one recipient needs at most 110 bytes, including the map.
-//! Only [`super::writer`] changes the index, so it follows the order of the log.
+//! Envelopes stay on disk. An entry with one recipient needs at most 140 bytes, including the map.
+//! Only [`super::writer`] changes the index, so it follows the order of the log. The exception is
+//! [`Index::merge`], for which order does not matter.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::EntryId;
-use super::ends::Ends;
+use mxfleet_cluster::HostId;
+
+use super::changes::Changes;
+use super::entry::{IndexEntry, recipient};
 use super::format::Location;
-use super::hold::{Hold, Small};
 use super::item::UpdateItem;
 use super::record::{EntryChange, Part, RemovalReason};
 use super::segments::{ENTRY_BYTES, Segments, UPDATE_BYTES};
-use super::state::{Outcome, Stats, StatusUpdate};
+use super::state::{Stats, StatusUpdate};
 use super::totals::Totals;
-
-const SECOND_US: u64 = 1_000_000;
-
-/// The state of one recipient.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Slot {
-    /// The record of its latest update; none if the entry's own record has the current state.
-    pub(super) update: Location,
-    /// In seconds since 1970, which is sufficient until 2106.
-    due_s: u32,
-    attempts: u16,
-    pub(super) outcome: Option<Outcome>,
-    pub(super) warned: bool,
-}
-
-impl Slot {
-    pub(super) fn due_us(self) -> u64 {
-        u64::from(self.due_s) * SECOND_US
-    }
-
-    pub(super) fn attempts(self) -> u32 {
-        u32::from(self.attempts)
-    }
-
-    /// The first outcome stands. The only later change is the release of kept mail.
-    fn accepts(self, update: UpdateItem) -> bool {
-        let is_release = matches!(update, UpdateItem::Final { outcome: Outcome::Suppressed, .. });
-        self.outcome.is_none() || (self.is_kept() && is_release)
-    }
-
-    pub(super) fn is_kept(self) -> bool {
-        self.outcome == Some(Outcome::Kept)
-    }
-
-    fn apply(&mut self, update: UpdateItem) {
-        match update {
-            UpdateItem::Final { outcome, .. } => {
-                (self.outcome, self.due_s, self.attempts) = (Some(outcome), 0, 0);
-                self.warned = false;
-            }
-            UpdateItem::Deferred { attempts, due_us, warned, .. } => {
-                self.warned = warned;
-                self.due_s = u32::try_from(due_us / SECOND_US).unwrap_or(u32::MAX);
-                self.attempts = u16::try_from(attempts).unwrap_or(u16::MAX);
-            }
-            UpdateItem::Hold(_) => {}
-        }
-    }
-}
-
-/// The recipients of an entry. Nearly always there is one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Slots {
-    One(Slot),
-    Many(Box<[Slot]>),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct IndexEntry {
-    /// The position of its `Message` or `Commit` record.
-    pub(super) home: Location,
-    /// Size of its text. Larger messages are not accepted.
-    bytes: u32,
-    hold: Small,
-    large: bool,
-    slots: Slots,
-}
-
-impl IndexEntry {
-    /// An entry whose record is at `home`.
-    pub(super) fn new(home: Location, bytes: u64, recipients: usize) -> Self {
-        let slots = match recipients {
-            1 => Slots::One(Slot::default()),
-            count => Slots::Many(vec![Slot::default(); count].into()),
-        };
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Self { home, bytes, hold: Small::default(), large: false, slots }
-    }
-
-    pub(super) fn bytes(&self) -> u64 {
-        u64::from(self.bytes)
-    }
-
-    /// Why the entry is not delivered at the moment.
-    pub(super) fn hold(&self) -> Hold {
-        self.hold.into()
-    }
-
-    pub(super) fn slots(&self) -> &[Slot] {
-        match &self.slots {
-            Slots::One(slot) => std::slice::from_ref(slot),
-            Slots::Many(slots) => slots,
-        }
-    }
-
-    fn slots_mut(&mut self) -> &mut [Slot] {
-        match &mut self.slots {
-            Slots::One(slot) => std::slice::from_mut(slot),
-            Slots::Many(slots) => slots,
-        }
-    }
-
-    /// Size of the text in the entry's own record.
-    pub(super) fn inline_bytes(&self) -> u64 {
-        if self.large { 0 } else { self.bytes() }
-    }
-
-    fn slot_mut(&mut self, recipient: u32) -> Option<&mut Slot> {
-        self.slots_mut().get_mut(usize::try_from(recipient).ok()?)
-    }
-
-    /// Apply the state in the entry's own record.
-    pub(super) fn fold(&mut self, hold: Hold, updates: &[UpdateItem]) {
-        self.hold = hold.into();
-        for update in updates {
-            if let Some(slot) = recipient(*update).and_then(|index| self.slot_mut(index)) {
-                slot.apply(*update);
-            }
-        }
-    }
-
-    /// What it adds to [`Totals`].
-    fn sums(&self) -> (Hold, u64, u64) {
-        (self.hold(), self.pending(), self.bytes())
-    }
-
-    /// Whether a recipient has no outcome yet. Other entries exist only as kept mail.
-    pub(super) fn is_open(&self) -> bool {
-        self.slots().iter().any(|slot| slot.outcome.is_none())
-    }
-
-    fn is_queued(&self) -> bool {
-        self.is_open() && !self.hold().is_copy()
-    }
-
-    fn has_kept(&self) -> bool {
-        self.slots().iter().any(|slot| slot.is_kept())
-    }
-
-    pub(super) fn pending(&self) -> u64 {
-        self.slots().iter().filter(|slot| slot.outcome.is_none()).count() as u64
-    }
-}
-
-fn recipient(update: UpdateItem) -> Option<u32> {
-    match update {
-        UpdateItem::Final { recipient, .. } | UpdateItem::Deferred { recipient, .. } => {
-            Some(recipient)
-        }
-        UpdateItem::Hold(_) => None,
-    }
-}
+use super::{EntryId, Ownership};
 
 /// The effect of an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,21 +30,29 @@ pub(super) struct Applied {
 /// All entries and segments.
 #[derive(Debug, Default)]
 pub(super) struct Index {
+    /// The ID of this host.
+    pub(super) node: HostId,
+    /// The end of the log on stable storage.
+    pub(super) synced: Location,
     entries: BTreeMap<EntryId, IndexEntry>,
     /// The chunks of large messages.
     parts: HashMap<EntryId, Box<[Part]>>,
-    /// The latest change of the hold, for entries with one since their record was written.
-    holds: HashMap<EntryId, Location>,
+    /// The latest change of the ownership, for entries with one since their record was written.
+    ownership_updates: HashMap<EntryId, Location>,
     pub(super) segments: Segments,
-    totals: Totals,
+    pub(super) totals: Totals,
     /// The oldest entry that this host has to deliver.
     oldest: Option<EntryId>,
-    pub(super) ends: Ends,
+    pub(super) changes: Changes,
     /// See [`super::Spool::take_kept_changes`].
     pub(super) kept_changes: BTreeSet<EntryId>,
 }
 
 impl Index {
+    pub(super) fn new(node: HostId) -> Self {
+        Self { node, ..Self::default() }
+    }
+
     pub(super) fn get(&self, id: EntryId) -> Option<&IndexEntry> {
         self.entries.get(&id)
     }
@@ -202,19 +61,30 @@ impl Index {
         self.parts.get(&id).map_or(&[], |parts| parts)
     }
 
-    pub(super) fn hold_of(&self, id: EntryId) -> Option<Location> {
-        self.holds.get(&id).copied()
+    pub(super) fn ownership_update(&self, id: EntryId) -> Option<Location> {
+        self.ownership_updates.get(&id).copied()
     }
 
     pub(super) fn ids(&self) -> Vec<EntryId> {
         self.entries.iter().filter(|(_, entry)| entry.is_open()).map(|(id, _)| *id).collect()
     }
 
-    /// Entries with such a hold.
-    pub(super) fn with_hold(&self, is_wanted: impl Fn(Hold) -> bool) -> Vec<(EntryId, Hold)> {
-        let wanted =
-            self.entries.iter().filter(|(_, entry)| entry.is_open() && is_wanted(entry.hold()));
-        wanted.map(|(id, entry)| (*id, entry.hold())).collect()
+    /// The messages and copies that have not ended, oldest first.
+    pub(super) fn ownerships(&self) -> impl Iterator<Item = (EntryId, Ownership)> {
+        let open = self.entries.iter().filter(|(_, entry)| entry.is_open());
+        open.map(|(id, entry)| (*id, entry.ownership()))
+    }
+
+    /// Merge a version into the ownership of an entry.
+    pub(super) fn merge(&mut self, id: EntryId, ownership: Ownership) {
+        let Some(entry) = self.entries.get_mut(&id) else { return };
+        self.totals.count(self.node, id, entry, -1);
+        entry.merge(ownership);
+        self.totals.count(self.node, id, entry, 1);
+        match entry.is_queued(self.node) {
+            true => self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id))),
+            false => self.leave_queue(id),
+        }
     }
 
     /// The entries whose record is in a segment.
@@ -232,9 +102,9 @@ impl Index {
         if let Some(old) = self.remove(id) {
             self.segments.replaced(old.home.segment, new);
         }
-        self.totals.add(entry.sums());
+        self.totals.count(self.node, id, &entry, 1);
         self.kept_changes.extend(entry.has_kept().then_some(id));
-        if entry.is_queued() {
+        if entry.is_queued(self.node) {
             self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id)));
         }
         entry.large = !parts.is_empty();
@@ -253,32 +123,32 @@ impl Index {
         update: UpdateItem,
         at: Location,
     ) -> Option<Applied> {
+        if let UpdateItem::Ownership(ownership) = update {
+            self.merge(id, ownership);
+        }
         let entry = self.entries.get_mut(&id)?;
-        let (home, sums) = (entry.home.segment, entry.sums());
+        let home = entry.home.segment;
         let (was_open, had_kept) = (entry.is_open(), entry.has_kept());
         let before = match recipient(update) {
             Some(recipient) => {
-                let slot = entry.slot_mut(recipient).filter(|slot| slot.accepts(update))?;
+                entry.slot_mut(recipient).filter(|slot| slot.accepts(update))?;
+                self.totals.count(self.node, id, entry, -1);
+                let slot = entry.slot_mut(recipient)?;
                 slot.apply(update);
-                std::mem::replace(&mut slot.update, at)
+                let before = std::mem::replace(&mut slot.update, at);
+                self.totals.count(self.node, id, entry, 1);
+                before
             }
-            None => {
-                let UpdateItem::Hold(hold) = update else { return None };
-                entry.hold = hold.into();
-                if entry.is_queued() {
-                    self.oldest = Some(self.oldest.map_or(id, |oldest| oldest.min(id)));
-                }
-                self.holds.insert(id, at).unwrap_or_default()
-            }
+            None => self.ownership_updates.insert(id, at).unwrap_or_default(),
         };
-        self.totals.subtract(sums);
-        self.totals.add(entry.sums());
         self.segments.release(before.segment, UPDATE_BYTES);
         self.segments.keep(at.segment, UPDATE_BYTES);
         let (is_open, has_kept) = (entry.is_open(), entry.has_kept());
         self.kept_changes.extend((had_kept || has_kept).then_some(id));
-        if was_open && !is_open {
-            self.ends.add(id);
+        if was_open && matches!(update, UpdateItem::Final { .. }) {
+            self.changes.add(id, entry.ownership(), !is_open);
+        }
+        if !is_open {
             self.leave_queue(id);
         }
         let ends = !is_open && !has_kept;
@@ -291,7 +161,7 @@ impl Index {
     /// Apply a new change whose record is at `at`. `None` if it has no effect.
     ///
     /// Kept mail is no business of other hosts: it has no copy, and no transfer changes it. Recovery
-    /// cannot apply these rules, because compaction changes the order of holds and outcomes.
+    /// cannot apply these rules, because compaction changes the order of updates and outcomes.
     pub(super) fn change(
         &mut self,
         id: EntryId,
@@ -299,7 +169,7 @@ impl Index {
         at: Location,
     ) -> Option<Applied> {
         match change {
-            EntryChange::Update(StatusUpdate::Hold(_))
+            EntryChange::Update(StatusUpdate::Ownership(_))
             | EntryChange::Removal(RemovalReason::Transferred)
                 if !self.get(id)?.is_open() =>
             {
@@ -307,7 +177,10 @@ impl Index {
             }
             EntryChange::Update(update) => {
                 let applied = self.apply(id, UpdateItem::from(update), at)?;
-                if self.get(id).is_none_or(|entry| entry.is_open() || entry.hold().is_ours()) {
+                if self
+                    .get(id)
+                    .is_none_or(|entry| entry.is_open() || entry.ownership().owner() == self.node)
+                {
                     return Some(applied);
                 }
             }
@@ -353,10 +226,10 @@ impl Index {
         true
     }
 
-    /// The latest hold of an entry is now part of its own record.
-    pub(super) fn hold_folded(&mut self, id: EntryId, then: Option<Location>) {
-        if then.is_some() && self.holds.get(&id).copied() == then {
-            self.holds.remove(&id);
+    /// The latest ownership of an entry is now part of its own record.
+    pub(super) fn ownership_folded(&mut self, id: EntryId, then: Option<Location>) {
+        if then.is_some() && self.ownership_updates.get(&id).copied() == then {
+            self.ownership_updates.remove(&id);
             self.segments.release(then.unwrap_or_default().segment, UPDATE_BYTES);
         }
     }
@@ -375,7 +248,7 @@ impl Index {
                 .get_mut(&id)
                 .and_then(|entry| entry.slot_mut(recipient))
                 .map(|slot| &mut slot.update),
-            None => self.holds.get_mut(&id),
+            None => self.ownership_updates.get_mut(&id),
         };
         let Some(place) = place.filter(|place| **place == from) else { return false };
         *place = to;
@@ -392,16 +265,17 @@ impl Index {
                 slot.is_some_and(|slot| slot.update == at)
             }
             Some(Err(_)) => false,
-            None => self.hold_of(id) == Some(at),
+            None => self.ownership_update(id) == Some(at),
         }
     }
 
     /// The statistics, except for the quarantine.
     pub(super) fn stats(&self) -> Stats {
+        let copies = self.totals.copies.values().sum();
         Stats {
-            messages: self.entries.len() as u64 - self.totals.copies - self.totals.kept,
+            messages: self.entries.len() as u64 - copies - self.totals.kept,
             kept: self.totals.kept,
-            copies: self.totals.copies,
+            copies,
             recipients: self.totals.recipients,
             held: self.totals.held,
             bytes: self.totals.bytes,
@@ -416,13 +290,13 @@ impl Index {
         if self.oldest == Some(id) {
             // Entries mostly end in order, so this is close.
             let mut later = self.entries.range(id..);
-            self.oldest = later.find(|(_, entry)| entry.is_queued()).map(|(id, _)| *id);
+            self.oldest = later.find(|(_, entry)| entry.is_queued(self.node)).map(|(id, _)| *id);
         }
     }
 
     fn remove(&mut self, id: EntryId) -> Option<IndexEntry> {
         let entry = self.entries.remove(&id)?;
-        self.totals.subtract(entry.sums());
+        self.totals.count(self.node, id, &entry, -1);
         self.kept_changes.extend(entry.has_kept().then_some(id));
         self.leave_queue(id);
         let parts = if entry.large { self.parts.remove(&id) } else { None };
@@ -430,8 +304,8 @@ impl Index {
         for slot in entry.slots() {
             self.segments.release(slot.update.segment, UPDATE_BYTES);
         }
-        if let Some(hold) = self.holds.remove(&id) {
-            self.segments.release(hold.segment, UPDATE_BYTES);
+        if let Some(update) = self.ownership_updates.remove(&id) {
+            self.segments.release(update.segment, UPDATE_BYTES);
         }
         Some(entry)
     }

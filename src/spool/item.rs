@@ -8,7 +8,7 @@ use super::codec::{Input, count, put_counted};
 use super::format::{Kind, RecordHeader};
 use super::record::{self, EntryMeta, Part};
 use super::state::{Outcome, StatusUpdate};
-use super::{EntryId, Hold};
+use super::{EntryId, Ownership};
 
 /// A record without its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) enum What {
 pub(super) enum UpdateItem {
     Final { recipient: u32, outcome: Outcome },
     Deferred { recipient: u32, attempts: u32, due_us: u64, warned: bool },
-    Hold(Hold),
+    Ownership(Ownership),
 }
 
 impl From<&StatusUpdate> for UpdateItem {
@@ -48,7 +48,7 @@ impl From<&StatusUpdate> for UpdateItem {
             StatusUpdate::Deferred { recipient, attempts, due_us, warned, .. } => {
                 Self::Deferred { recipient, attempts, due_us, warned }
             }
-            StatusUpdate::Hold(hold) => Self::Hold(hold),
+            StatusUpdate::Ownership(ownership) => Self::Ownership(ownership),
         }
     }
 }
@@ -57,7 +57,7 @@ impl From<&StatusUpdate> for UpdateItem {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct EntryItem {
     pub(super) size: u64,
-    pub(super) hold: Hold,
+    pub(super) ownership: Ownership,
     /// The updates up to the time when the record was written.
     pub(super) updates: Vec<UpdateItem>,
     pub(super) parts: Vec<Part>,
@@ -113,7 +113,7 @@ fn read_entry(header: &RecordHeader, meta: &[u8]) -> Option<EntryItem> {
     };
     Some(EntryItem {
         size,
-        hold: meta.hold,
+        ownership: meta.ownership,
         updates: meta.updates.iter().map(UpdateItem::from).collect(),
         parts: meta.parts,
         destinations: envelope.by_destination(|_| true),
@@ -195,9 +195,9 @@ impl UpdateItem {
                 out.extend_from_slice(&attempts.to_le_bytes());
                 out.extend_from_slice(&due_us.to_le_bytes());
             }
-            Self::Hold(hold) => {
+            Self::Ownership(ownership) => {
                 out.push(3);
-                hold.encode(out);
+                ownership.encode(out);
             }
         }
     }
@@ -214,7 +214,7 @@ impl UpdateItem {
                 let (due_us, warned) = (input.u64()?, kind == 4);
                 Self::Deferred { recipient, attempts, due_us, warned }
             }
-            3 => Self::Hold(Hold::decode(input)?),
+            3 => Self::Ownership(Ownership::decode(input)?),
             _ => return None,
         })
     }
@@ -223,7 +223,7 @@ impl UpdateItem {
 impl EntryItem {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.size.to_le_bytes());
-        self.hold.encode(out);
+        self.ownership.encode(out);
         out.extend_from_slice(&count(self.updates.len()).to_le_bytes());
         self.updates.iter().for_each(|update| update.encode(out));
         out.extend_from_slice(&count(self.parts.len()).to_le_bytes());
@@ -247,7 +247,8 @@ impl EntryItem {
     }
 
     fn decode(input: &mut Input<'_>) -> Option<Self> {
-        let mut entry = Self { size: input.u64()?, hold: Hold::decode(input)?, ..Self::default() };
+        let mut entry =
+            Self { size: input.u64()?, ownership: Ownership::decode(input)?, ..Self::default() };
         for _ in 0..input.u32()? {
             entry.updates.push(UpdateItem::decode(input)?);
         }

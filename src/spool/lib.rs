@@ -12,23 +12,26 @@
 //! stable storage of another host as well.
 
 mod active;
+mod changes;
 mod codec;
 mod compact;
 mod copying;
+mod digest;
 mod draft;
-mod ends;
+mod entry;
 mod error;
 mod failure;
 mod format;
 mod fresh;
 mod fs;
-mod hold;
 mod housekeeping;
 mod id;
 mod index;
 mod item;
 mod kept;
+mod merge;
 mod message;
+mod ownership;
 mod quarantine;
 mod queue;
 mod read;
@@ -63,12 +66,15 @@ use mxfleet_cluster::{HostId, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub use changes::RecordChange;
+pub use digest::Digest;
 pub use draft::Draft;
 pub use error::{DiskFault, Full, OpenError, ReadError, SpoolError};
 pub use fs::{OsFs, SpoolFile, SpoolFs};
-pub use hold::Hold;
 pub use id::{EntryId, IdError};
+pub use merge::MessageRecord;
 pub use message::{Message, TextReader};
+pub use ownership::{Hold, Ownership};
 #[cfg(test)]
 pub use reader::{SegmentContent, read_segment};
 pub use recover::RecoveryReport;
@@ -150,7 +156,7 @@ impl Spool {
             io::ErrorKind::WouldBlock => OpenError::InUse(dir.clone()),
             _ => recover::io_error("lock", &dir)(source),
         })?;
-        let found = recover::recover(fs.as_ref(), &dir)?;
+        let found = recover::recover(fs.as_ref(), &dir, config.node_id)?;
         let report = found.report;
         tracing::info!(?report, "spool recovered");
         let quarantined = quarantine::names(fs.as_ref(), &quarantine)

@@ -13,7 +13,7 @@ use super::read::{Care, Fault, OpenSegment, Reader, Snapshot, Stored};
 use super::record::{self, Part};
 use super::shared::Shared;
 use super::state::{RecipientState, RecoveredDestination, RecoveredEntry};
-use super::{EntryId, Hold, quarantine};
+use super::{EntryId, Hold, Ownership, quarantine};
 
 /// Compaction can move an entry while it is read. Then it is read again.
 const TRIES: usize = 4;
@@ -32,6 +32,8 @@ pub struct Message {
     pub received_at_us: u64,
     /// Why it is not delivered at the moment.
     pub hold: Hold,
+    /// Its owner and its holder.
+    pub ownership: Ownership,
     body: Body,
     shared: Arc<Shared>,
 }
@@ -173,7 +175,8 @@ fn assemble(
         states: record::states_after(envelope.recipients.len(), &stored.updates),
         bytes: snapshot.entry.bytes(),
         received_at_us: envelope.origin.received_at_us,
-        hold: snapshot.entry.hold(),
+        hold: snapshot.entry.hold(shared.node_id),
+        ownership: snapshot.entry.ownership(),
         envelope: Arc::new(envelope),
         body,
         shared: Arc::clone(shared),

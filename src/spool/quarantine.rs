@@ -40,7 +40,6 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     METRICS.spool_quarantined_records_total.inc();
     tracing::error!(%id, ?segments, offset = home.offset,
         "entry is damaged on disk; it was set aside in the quarantine");
-    shared.damaged.lock().insert(id);
     let change = EntryChange::Removal(RemovalReason::Quarantined);
     shared.queue.push(Request::Change { id, change });
     Ok(())

@@ -9,16 +9,16 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mxfleet_cluster::HostId;
+
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::entry::IndexEntry;
 use super::error::SpoolError;
 use super::format::{Kind, Location};
-use super::index::IndexEntry;
 use super::record::{EntryChange, Part, RemovalReason};
 use super::state::StatusUpdate;
-use super::{EntryId, Hold};
+use super::{EntryId, Ownership};
 
 /// The writer stops waiting after this number of commits.
 const COMMITS_ENOUGH: usize = 32;
@@ -51,9 +51,6 @@ pub(super) enum Request {
     GiveUp(EntryId),
     /// Append a change of an entry.
     Change { id: EntryId, change: EntryChange },
-    /// The same, if the entry is still a copy of another host's message; of this host, if one is
-    /// named.
-    ChangeCopy { id: EntryId, owner: Option<HostId>, change: EntryChange },
     /// Copy a record for compaction.
     Copy(Box<Copy>),
     /// Seal this segment if it is the active one.
@@ -78,7 +75,7 @@ pub(super) struct Commit {
     pub(super) chunks: usize,
     /// Updates from another host.
     pub(super) updates: Vec<StatusUpdate>,
-    pub(super) hold: Hold,
+    pub(super) ownership: Ownership,
     pub(super) answer: oneshot::Sender<Result<Receipt, SpoolError>>,
     pub(super) room: Room,
 }
@@ -122,7 +119,7 @@ pub(super) enum CopyOf {
     IndexEntry {
         id: EntryId,
         snapshot: IndexEntry,
-        hold: Option<Location>,
+        ownership: Option<Location>,
         updates: Vec<StatusUpdate>,
         envelope: Vec<u8>,
         text: Vec<u8>,

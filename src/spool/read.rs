@@ -8,9 +8,9 @@ use bytes::Bytes;
 use mxfleet_base::smtp::Enhanced;
 
 use super::EntryId;
+use super::entry::{IndexEntry, Slot};
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
 use super::fs::SpoolFile;
-use super::index::{IndexEntry, Slot};
 use super::record::{self, EntryMeta, Part};
 use super::shared::Shared;
 use super::state::StatusUpdate;
@@ -42,14 +42,14 @@ impl From<io::Error> for Fault {
 pub(super) struct Snapshot {
     pub(super) id: EntryId,
     pub(super) entry: IndexEntry,
-    pub(super) hold: Option<Location>,
+    pub(super) ownership: Option<Location>,
 }
 
 impl Snapshot {
     pub(super) fn of(shared: &Shared, id: EntryId) -> Option<Self> {
         let index = shared.index.lock();
         let entry = index.get(id)?.clone();
-        Some(Self { id, entry, hold: index.hold_of(id) })
+        Some(Self { id, entry, ownership: index.ownership_update(id) })
     }
 }
 

@@ -8,14 +8,14 @@ use mxfleet_base::smtp::{Cause, Enhanced, FailureKind, Stage};
 use super::codec::{Input, put_counted};
 use super::format::{Kind, RECORD_HEADER_BYTES, RecordHeader};
 use super::state::{Outcome, RecipientState, StatusUpdate};
-use super::{EntryId, Hold, codec};
+use super::{EntryId, Ownership, codec};
 
 /// Longest reply text in an update. Longer ones are cut.
 const REPLY_BYTES_MAX: usize = 4096;
 
 const TAG_FINAL: u8 = 1;
 const TAG_DEFERRED: u8 = 2;
-const TAG_HOLD: u8 = 3;
+const TAG_OWNERSHIP: u8 = 3;
 /// Like `TAG_DEFERRED`, and the sender was notified of the delay.
 const TAG_WARNED: u8 = 4;
 /// Stage and cause of a failure, followed by `TAG_DEFERRED` or `TAG_WARNED` and its fields.
@@ -32,7 +32,7 @@ pub(super) struct Part {
 /// Meta of a `Message` or `Commit` record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct EntryMeta<'a> {
-    pub(super) hold: Hold,
+    pub(super) ownership: Ownership,
     /// Updates from before this record was written; only copies have them.
     pub(super) updates: Vec<StatusUpdate>,
     /// The chunks of a large message, in order.
@@ -44,7 +44,7 @@ pub(super) struct EntryMeta<'a> {
 impl<'a> EntryMeta<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.envelope.len() + 16 + self.parts.len() * 12);
-        self.hold.encode(&mut out);
+        self.ownership.encode(&mut out);
         out.extend_from_slice(&codec::count(self.updates.len()).to_le_bytes());
         let mut update_bytes = Vec::new();
         for update in &self.updates {
@@ -64,7 +64,7 @@ impl<'a> EntryMeta<'a> {
 
     pub(super) fn decode(meta: &'a [u8]) -> Option<Self> {
         let mut input = Input(meta);
-        let hold = Hold::decode(&mut input)?;
+        let ownership = Ownership::decode(&mut input)?;
         // No memory is allocated for untrusted counts.
         let mut updates = Vec::new();
         for _ in 0..input.u32()? {
@@ -75,7 +75,7 @@ impl<'a> EntryMeta<'a> {
             let (segment, offset, size) = (input.u32()?, input.u32()?, input.u32()?);
             parts.push(Part { segment, offset, size });
         }
-        Some(Self { hold, updates, parts, envelope: input.0 })
+        Some(Self { ownership, updates, parts, envelope: input.0 })
     }
 }
 
@@ -161,7 +161,7 @@ pub(super) fn change_bytes(change: &EntryChange) -> u64 {
 pub(super) fn update_size(update: &StatusUpdate) -> u64 {
     let reply = match update {
         StatusUpdate::Final { reply, .. } | StatusUpdate::Deferred { reply, .. } => reply.len(),
-        StatusUpdate::Hold(_) => 0,
+        StatusUpdate::Ownership(_) => 0,
     };
     // All fields except the reply need at most 40 bytes.
     u64::from(RECORD_HEADER_BYTES) + 40 + reply.min(REPLY_BYTES_MAX) as u64
@@ -194,9 +194,9 @@ fn encode_update(update: &StatusUpdate, out: &mut Vec<u8>) {
             out.extend_from_slice(&due_us.to_le_bytes());
             encode_reply(*dsn, *at_us, reply, out);
         }
-        StatusUpdate::Hold(hold) => {
-            out.push(TAG_HOLD);
-            hold.encode(out);
+        StatusUpdate::Ownership(ownership) => {
+            out.push(TAG_OWNERSHIP);
+            ownership.encode(out);
         }
     }
 }
@@ -238,7 +238,7 @@ fn decode_update(bytes: &[u8]) -> Option<StatusUpdate> {
                 warned,
             })
         }
-        TAG_HOLD => Some(StatusUpdate::Hold(Hold::decode(&mut input)?)),
+        TAG_OWNERSHIP => Some(StatusUpdate::Ownership(Ownership::decode(&mut input)?)),
         _ => None,
     }
 }
@@ -287,7 +287,7 @@ pub(super) fn recipient_of(update: &StatusUpdate) -> Option<usize> {
         StatusUpdate::Final { recipient, .. } | StatusUpdate::Deferred { recipient, .. } => {
             usize::try_from(*recipient).ok()
         }
-        StatusUpdate::Hold(_) => None,
+        StatusUpdate::Ownership(_) => None,
     }
 }
 
@@ -324,16 +324,14 @@ mod tests {
                 failure: Some(FailureKind { stage: Stage::FinalDot, cause: Cause::Timeout }),
                 warned: true,
             },
-            StatusUpdate::Hold(Hold::Operator),
-            StatusUpdate::Hold(Hold::No),
-            StatusUpdate::Hold(Hold::Outgoing { to: 7, held: true }),
+            StatusUpdate::Ownership(Ownership::new(7, Some(300)).with_held(true)),
         ]
     }
 
     #[test]
     fn the_meta_of_an_entry_can_be_decoded() {
         let meta = EntryMeta {
-            hold: Hold::Copy { owner: 2, held: true },
+            ownership: Ownership::new(2, None),
             updates: updates(),
             parts: vec![Part { segment: 1, offset: 4096, size: 65_536 }],
             envelope: b"{}",
@@ -354,7 +352,8 @@ mod tests {
 
     #[test]
     fn a_wrong_count_allocates_no_memory() {
-        let mut meta = vec![0];
+        let mut meta = Vec::new();
+        Ownership::default().encode(&mut meta);
         meta.extend_from_slice(&u32::MAX.to_le_bytes());
         assert_eq!(EntryMeta::decode(&meta), None);
     }

@@ -17,11 +17,11 @@ use std::sync::Arc;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::HostId;
 
-use super::EntryId;
+use super::entry::IndexEntry;
 use super::error::OpenError;
 use super::format::{Cut, HeaderError, Kind, Location, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::fs::{SpoolFile, SpoolFs};
-use super::index::{Index, IndexEntry};
+use super::index::Index;
 use super::item::{self, EntryItem, Item, What};
 use super::kept::Requeued;
 use super::quarantine;
@@ -29,6 +29,7 @@ use super::scan::{Bad, Depth, Scan, ScannedPart, Tail};
 use super::segments::Segment;
 use super::shared::{read_file, segment_path, sidecar_path, write_file};
 use super::sidecar::Sidecar;
+use super::{EntryId, Ownership};
 
 /// The last segments, whose ends the process may not have passed on.
 const SEGMENTS_WITH_NEW_ENDS: usize = 2;
@@ -48,6 +49,8 @@ pub struct RecoveryReport {
     pub quarantined: u64,
     /// The time in the newest ID on the disk: microseconds since 1970, UTC; 0 if there is none.
     pub newest_us: u64,
+    /// Where the log ends; see [`super::Spool::position`].
+    pub position: (u32, u32),
 }
 
 /// The recovered spool.
@@ -64,13 +67,13 @@ pub(super) struct Replayed {
     pub(super) requeued: Requeued,
 }
 
-/// Recover the spool in `dir`, which must be locked.
-pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path) -> Result<Replayed, OpenError> {
+/// Recover the spool in `dir`, which must be locked, for the host `node`.
+pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Replayed, OpenError> {
     let mut recovery = Recovery {
         fs,
         dir,
         quarantine: dir.join("quarantine"),
-        index: Index::default(),
+        index: Index::new(node),
         report: RecoveryReport::default(),
         id_floor: 0,
         cuts: Vec::new(),
@@ -104,8 +107,9 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path) -> Result<Replayed, OpenErro
         let depth = if last == Some(*number) { Depth::Text } else { Depth::Meta };
         let sidecar = recovery.sidecar(header, end, depth)?;
         recovery.replay(&sidecar);
+        recovery.report.position = (*number, sidecar.end);
         if headers.range(*number..).nth(SEGMENTS_WITH_NEW_ENDS).is_some() {
-            recovery.index.ends.take();
+            recovery.index.changes.take();
         }
     }
     recovery.settle()?;
@@ -188,7 +192,7 @@ impl Recovery<'_> {
                     headers.insert(*number, (header, size));
                 }
                 Err(HeaderError::Version(version)) => {
-                    return Err(OpenError::Newer { path, version });
+                    return Err(OpenError::Version { path, version });
                 }
                 Ok(_) | Err(HeaderError::Damaged) => self.without_header(&path)?,
             }
@@ -389,7 +393,7 @@ impl Recovery<'_> {
                     let applied = self.index.apply(id, update, here);
                     if ends && !applied.is_some_and(|applied| applied.ends) {
                         self.ended(id, number, home);
-                        self.index.ends.add(id);
+                        self.index.changes.add(id, Ownership::default(), true);
                     }
                 }
                 What::Removal { home } => self.ended(id, number, home),
@@ -463,7 +467,7 @@ pub(super) fn stored_sidecar(
 
 fn indexed(item: &EntryItem, home: Location) -> IndexEntry {
     let mut entry = IndexEntry::new(home, item.size, item.recipients());
-    entry.fold(item.hold, &item.updates);
+    entry.fold(item.ownership, &item.updates);
     entry
 }
 

@@ -8,9 +8,9 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::HostId;
 
 use super::EntryId;
+use super::entry::Slot;
 use super::error::ReadError;
 use super::format::Location;
-use super::index::Slot;
 use super::item::{Item, What};
 use super::message;
 use super::recover::{RecoveryReport, stored_sidecar};
@@ -82,7 +82,7 @@ impl Recovered {
         let entry = index.get(item.id).filter(|entry| entry.home == home && entry.is_open())?;
         Some(RecoveredEntry {
             id: item.id,
-            hold: entry.hold(),
+            hold: entry.hold(index.node),
             bytes: entry.bytes(),
             generated: found.generated,
             destinations: destinations(found.destinations, entry.slots()),

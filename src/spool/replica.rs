@@ -1,10 +1,12 @@
 //! Copies new messages to another host before they are acknowledged.
 
+use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use mxfleet_base::smtp::Envelope;
 use mxfleet_cluster::HostId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -12,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::SpoolError;
 use super::state::Queued;
-use super::{EntryId, Spool};
+use super::{EntryId, Ownership, Spool};
 
 /// How long a client waits for a slow host while it sends a message. Then the rest of the text
 /// follows when it is complete.
@@ -24,11 +26,15 @@ pub trait Replica: Send + Sync {
     /// later, or not at all.
     fn stream(&self, id: EntryId) -> Option<TextStream>;
 
+    /// The holder that the first record of a message names.
+    fn holder_for(&self, envelope: &Envelope, text: Option<&TextStream>) -> Option<HostId>;
+
     /// Copy a message. If its text is in memory, it may not be on stable storage here yet. After
     /// an error the message is deleted here, and the client sends it again.
     fn copy<'a>(
         &'a self,
         queued: &'a Queued,
+        ownership: Ownership,
         text: Option<TextStream>,
     ) -> BoxFuture<'a, Result<(), SpoolError>>;
 }
@@ -43,7 +49,7 @@ pub struct TextStream {
     /// The length of the beginning of the text that `pieces` has received.
     pub sent_bytes: u64,
     /// The call that carries the pieces. It ends when the host has them all, or with its error.
-    pub call: AbortOnDropHandle<Result<(), String>>,
+    pub call: AbortOnDropHandle<io::Result<()>>,
 }
 
 impl TextStream {

@@ -21,7 +21,7 @@ use super::index::Index;
 use super::queue::Queue;
 use super::replica::Replica;
 use super::space::Space;
-use super::{EntryId, STALL_AFTER, SpoolConfig};
+use super::{EntryId, Ownership, STALL_AFTER, SpoolConfig};
 
 /// Offsets have 32 bits, and the last record may exceed the size.
 const SEGMENT_BYTES_MAX: u64 = 2 << 30;
@@ -41,8 +41,6 @@ pub(super) struct Shared {
     pub(super) quarantined: AtomicU64,
     /// Writes and syncs that have failed since the start.
     pub(super) errors: AtomicU64,
-    /// Entries that were moved to the quarantine since the start.
-    pub(super) damaged: Mutex<HashSet<EntryId>>,
     /// Copies new messages to another host.
     pub(super) replica: OnceLock<Weak<dyn Replica>>,
     /// Messages that are being stored here and copied at the same time.
@@ -52,8 +50,6 @@ pub(super) struct Shared {
     pub(super) handing_out: AtomicBool,
     pub(super) index: Mutex<Index>,
     writable: AtomicBool,
-    /// See [`super::Spool::take_skipped`].
-    pub(super) has_skipped: AtomicBool,
     /// When the writer began its present round; `None` while it waits for work.
     pub(super) busy_since: Mutex<Option<Instant>>,
     /// The lock of the directory, released by [`super::Spool::close`].
@@ -78,14 +74,12 @@ impl Shared {
             fresh: FreshCache::new(limits.fresh_cache_bytes_max),
             quarantined: AtomicU64::new(quarantined.len() as u64),
             errors: AtomicU64::new(0),
-            damaged: Mutex::new(quarantined.iter().filter_map(|id| id.parse().ok()).collect()),
             replica: OnceLock::new(),
             storing: Mutex::default(),
             housekeeping: Bell::default(),
             handing_out: AtomicBool::new(true),
             index: Mutex::new(index),
             writable: AtomicBool::new(false),
-            has_skipped: AtomicBool::new(false),
             busy_since: Mutex::default(),
             lock: Mutex::new(Some(lock)),
             dir,
@@ -99,9 +93,9 @@ impl Shared {
     }
 
     /// Note that a message is being stored, until the result is dropped.
-    pub(super) fn storing(self: &Arc<Self>, id: EntryId) -> Storing {
+    pub(super) fn storing(self: &Arc<Self>, id: EntryId, ownership: Ownership) -> Storing {
         self.storing.lock().insert(id);
-        Storing { shared: Arc::clone(self), id, is_stored: false }
+        Storing { shared: Arc::clone(self), id, ownership, is_stored: false }
     }
 
     pub(super) fn is_storing(&self, id: EntryId) -> bool {
@@ -157,13 +151,14 @@ impl Shared {
 pub(super) struct Storing {
     shared: Arc<Shared>,
     id: EntryId,
+    ownership: Ownership,
     pub(super) is_stored: bool,
 }
 
 impl Drop for Storing {
     fn drop(&mut self) {
         if !self.is_stored {
-            self.shared.index.lock().ends.add(self.id);
+            self.shared.index.lock().changes.add(self.id, self.ownership, true);
         }
         self.shared.storing.lock().remove(&self.id);
     }

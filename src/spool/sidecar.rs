@@ -5,7 +5,7 @@ use super::codec::Input;
 use super::item::Item;
 
 const MAGIC: &[u8; 8] = b"mxfindex";
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
 const CRC_BYTES: usize = 4;
 
 /// The content of a sidecar, with encoded items.

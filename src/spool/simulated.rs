@@ -12,7 +12,7 @@ use super::queue::CommitRate;
 use super::recover::recover;
 use super::sim_fs::SimFs;
 use super::writer::Writer;
-use super::{EntryId, Hold, OpenError, Recovered, Spool, SpoolConfig, SpoolFs};
+use super::{EntryId, OpenError, Ownership, Recovered, Spool, SpoolConfig, SpoolFs};
 
 /// A message or a copy that would be in a spool after a power loss.
 #[derive(Debug, Clone)]
@@ -30,13 +30,15 @@ pub struct DurableEntry {
 impl Spool {
     /// Recover what is synced of the spool in `dir`, without changing it. Fails like [`Spool::open`].
     pub fn durable_entries(fs: &SimFs, dir: &Path) -> Result<Vec<DurableEntry>, OpenError> {
-        let index = recover(&fs.synced(), dir)?.index;
-        let durable = |(id, hold): (EntryId, Hold)| {
+        let found = recover(&fs.synced(), dir, 0)?;
+        let (index, node) = (found.index, found.writers.last().copied().unwrap_or_default());
+        let durable = |(id, ownership): (EntryId, Ownership)| {
+            let hold = ownership.hold_on(node);
             let is_open =
                 index.get(id)?.slots().iter().map(|slot| slot.outcome.is_none()).collect();
             Some(DurableEntry { id, is_owned: hold.is_ours(), is_held: hold.is_held(), is_open })
         };
-        Ok(index.with_hold(|_| true).into_iter().filter_map(durable).collect())
+        Ok(index.ownerships().filter_map(durable).collect())
     }
 
     /// Like [`Spool::open`], without threads.

@@ -7,10 +7,10 @@ use mxfleet_base::smtp::{Destination, Enhanced, Envelope, FailureKind, Generated
 use mxfleet_base::system::queue_clock::QueueTime;
 use serde::{Deserialize, Serialize};
 
-use super::{EntryId, Hold};
+use super::{EntryId, Hold, Ownership};
 
 /// The final outcome of a recipient. Each accepted recipient gets exactly one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// The next hop accepted the message.
@@ -61,8 +61,8 @@ pub enum StatusUpdate {
         /// The sender was notified of the delay.
         warned: bool,
     },
-    /// The hold of the entry has changed.
-    Hold(Hold),
+    /// A version of the ownership, which is merged into that of the entry.
+    Ownership(Ownership),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -104,7 +104,7 @@ impl RecipientState {
                 (self.attempts, self.due_us, self.warned) = (*attempts, *due_us, *warned);
                 self.set_reply(*dsn, reply, *at_us);
             }
-            StatusUpdate::Hold(_) => {}
+            StatusUpdate::Ownership(_) => {}
         }
     }
 
@@ -135,8 +135,8 @@ pub struct MessageCopy {
     pub envelope: Envelope,
     /// The state of each recipient.
     pub states: Vec<RecipientState>,
-    /// Why it is not delivered at the moment.
-    pub hold: Hold,
+    /// Its owner and its holder.
+    pub ownership: Ownership,
 }
 
 /// A recovered entry with the data that scheduling needs. [`super::Spool::load`] reads the rest.

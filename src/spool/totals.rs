@@ -1,48 +1,48 @@
 //! Sums over the entries of a spool.
 
-use super::Hold;
+use std::collections::BTreeMap;
+
+use mxfleet_cluster::HostId;
+
+use super::EntryId;
+use super::digest::{self, Digest};
+use super::entry::IndexEntry;
 
 /// Sums over all entries that are not copies of other hosts' messages.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
-    /// The number of copies.
-    pub(super) copies: u64,
+    /// The number of copies, by their owner.
+    pub(super) copies: BTreeMap<HostId, u64>,
     /// The number of entries that have ended, and are kept.
     pub(super) kept: u64,
     /// Recipients without an outcome.
     pub(super) recipients: u64,
     pub(super) bytes: u64,
     pub(super) held: u64,
+    /// For each other host, the records that name both it and this host. Copies are included.
+    pub(super) digests: BTreeMap<HostId, Digest>,
 }
 
 impl Totals {
-    /// Add an entry with this hold, number of recipients and size.
-    pub(super) fn add(&mut self, (hold, recipients, bytes): (Hold, u64, u64)) {
-        if hold.is_copy() {
-            self.copies += 1;
-            return;
+    /// Add an entry of the host `node` if `sign` is 1, and subtract it if that is -1.
+    pub(super) fn count(&mut self, node: HostId, id: EntryId, entry: &IndexEntry, sign: i32) {
+        let add = |sum: &mut u64, value: u64| {
+            *sum = sum.wrapping_add_signed(value.cast_signed() * i64::from(sign));
+        };
+        if !entry.is_open() {
+            return add(&mut self.kept, 1);
         }
-        if recipients == 0 {
-            self.kept += 1;
-            return;
+        if let Some(partner) = entry.ownership().partner_of(node) {
+            let is_open = entry.slots().iter().map(|slot| slot.outcome.is_none());
+            let checksum = digest::checksum(id, entry.ownership(), is_open);
+            let digest = self.digests.entry(partner).or_default();
+            digest.add(digest::bucket(id), checksum.wrapping_mul(sign.cast_unsigned()));
         }
-        self.recipients += recipients;
-        self.bytes += bytes;
-        self.held += u64::from(hold.is_held());
-    }
-
-    /// Subtract an entry.
-    pub(super) fn subtract(&mut self, (hold, recipients, bytes): (Hold, u64, u64)) {
-        if hold.is_copy() {
-            self.copies -= 1;
-            return;
+        if entry.hold(node).is_copy() {
+            return add(self.copies.entry(entry.ownership().owner()).or_default(), 1);
         }
-        if recipients == 0 {
-            self.kept -= 1;
-            return;
-        }
-        self.recipients -= recipients;
-        self.bytes -= bytes;
-        self.held -= u64::from(hold.is_held());
+        add(&mut self.recipients, entry.pending());
+        add(&mut self.bytes, entry.bytes());
+        add(&mut self.held, u64::from(entry.ownership().is_held()));
     }
 }

@@ -3,15 +3,15 @@
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
 
-use std::sync::atomic::Ordering;
-
+use mxfleet_base::smtp::Enhanced;
 use mxfleet_cluster::HostId;
 
-use super::index::IndexEntry;
+use super::entry::IndexEntry;
+use super::index::Index;
 use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
-use super::state::{RecipientState, StatusUpdate, updates_for};
-use super::{Draft, EntryId, Full, Hold, Spool, SpoolError};
+use super::state::{Outcome, RecipientState, StatusUpdate, updates_for};
+use super::{Digest, Draft, EntryId, Full, Hold, MessageRecord, Ownership, Spool, SpoolError};
 
 impl Spool {
     /// Begin a copy with `bytes` of text from another host.
@@ -21,8 +21,6 @@ impl Spool {
             return Err(Full);
         }
         shared.space.check(bytes)?;
-        // Another host has it, so it is not lost any more.
-        shared.damaged.lock().remove(&id);
         Ok(Draft::new(shared, id, None))
     }
 
@@ -36,13 +34,23 @@ impl Spool {
 
     /// Why an entry is not delivered at the moment; `None` if there is none with this ID.
     pub fn hold_of(&self, id: EntryId) -> Option<Hold> {
+        Some(self.ownership_of(id)?.hold_on(self.handle.shared.node_id))
+    }
+
+    /// The owner and the holder of an entry; `None` if there is none, or if it has ended.
+    pub fn ownership_of(&self, id: EntryId) -> Option<Ownership> {
         self.handle
             .shared
             .index
             .lock()
             .get(id)
             .filter(|entry| entry.is_open())
-            .map(IndexEntry::hold)
+            .map(IndexEntry::ownership)
+    }
+
+    /// The record of an entry; `None` if there is none with this ID.
+    pub fn record_of(&self, id: EntryId) -> Option<MessageRecord> {
+        self.handle.shared.index.lock().get(id).map(IndexEntry::record)
     }
 
     /// Whether a new message is being stored and copied. Its client has no reply yet.
@@ -56,58 +64,109 @@ impl Spool {
         self.is_storing(id) || self.hold_of(id).is_some_and(Hold::is_ours)
     }
 
-    /// The number of an entry's recipients without an outcome; 0 if there is no such entry.
-    pub fn open_recipients(&self, id: EntryId) -> u64 {
-        self.handle.shared.index.lock().get(id).map_or(0, IndexEntry::pending)
+    /// The messages and copies that are wanted, oldest first. `is_wanted` must not use the spool.
+    pub fn select(
+        &self,
+        is_wanted: impl Fn(EntryId, Ownership) -> bool,
+    ) -> Vec<(EntryId, Ownership)> {
+        self.handle
+            .shared
+            .index
+            .lock()
+            .ownerships()
+            .filter(|(id, it)| is_wanted(*id, *it))
+            .collect()
     }
 
-    /// Change the hold of an entry. Durable after [`Spool::flush`].
-    pub fn set_hold(&self, id: EntryId, hold: Hold) {
-        self.record(id, vec![StatusUpdate::Hold(hold)]);
+    /// Merge the record of another host into that of an entry. `states` may be empty, and adds the
+    /// replies and the times of the next attempts.
+    ///
+    /// The ownership changes at once. After [`Spool::flush`], the outcomes are visible too, and all of
+    /// it is durable. A copy stays unchanged while the disk fails: its outcomes would pile up in memory.
+    pub fn merge(
+        &self,
+        id: EntryId,
+        other: &MessageRecord,
+        states: &[RecipientState],
+    ) -> Result<(), Full> {
+        let shared = &self.handle.shared;
+        let (is_writable, mut index) = (shared.is_writable(), shared.index.lock());
+        let Some(old) = index.get(id).map(IndexEntry::record) else { return Ok(()) };
+        if !is_writable && !old.is_owned_by(index.node) {
+            return Err(Full);
+        }
+        let merged = old.merge(other);
+        let end = |recipient: u32| {
+            // A tombstone has no outcomes. They are in the trace of the host that has ended the message.
+            let outcome =
+                (*merged.outcomes().get(recipient as usize).unwrap_or(&Some(Outcome::Removed)))?;
+            let (dsn, reply) = (Enhanced(2, 0, 0), String::new());
+            Some(StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: 0 })
+        };
+        // Outcomes go first, because a parked record claims to have them all.
+        self.record(
+            id,
+            updates_for(states).into_iter().chain(old.open().filter_map(end)).collect(),
+        );
+        self.merge_ownership(&mut index, id, |old| merged.ownership().unwrap_or(old));
+        Ok(())
     }
 
-    /// Remove an entry whose message has ended on another host. Durable after [`Spool::flush`].
+    /// Merge the version that this host derives from the present one, and return the result; `None`
+    /// if there is no such entry, or no change. Durable after [`Spool::flush`].
+    pub fn revise(
+        &self,
+        id: EntryId,
+        next: impl FnOnce(Ownership) -> Ownership,
+    ) -> Option<Ownership> {
+        self.merge_ownership(&mut self.handle.shared.index.lock(), id, next)
+    }
+
+    /// Hold or release a message for an operator. Durable after [`Spool::flush`].
+    pub fn set_held(&self, id: EntryId, is_held: bool) {
+        let mut index = self.handle.shared.index.lock();
+        if let Some(ownership) = self.merge_ownership(&mut index, id, |old| old.with_held(is_held))
+        {
+            index.changes.add(id, ownership, false);
+        }
+    }
+
+    /// The update is queued under the lock, so that the last one in the log includes all others.
+    fn merge_ownership(
+        &self,
+        index: &mut Index,
+        id: EntryId,
+        next: impl FnOnce(Ownership) -> Ownership,
+    ) -> Option<Ownership> {
+        let old = index.get(id).filter(|entry| entry.is_open())?.ownership();
+        let new = Some(old.merge(next(old))).filter(|new| *new != old)?;
+        index.merge(id, new);
+        self.record(id, vec![StatusUpdate::Ownership(new)]);
+        Some(new)
+    }
+
+    /// Remove an entry that other hosts have. Durable after [`Spool::flush`].
     pub fn remove_copy(&self, id: EntryId) {
         let change = EntryChange::Removal(RemovalReason::Transferred);
         self.handle.shared.queue.push(Request::Change { id, change });
     }
 
-    /// The entries with such a hold, oldest first.
-    pub fn with_hold(&self, is_wanted: impl Fn(Hold) -> bool) -> Vec<(EntryId, Hold)> {
-        self.handle.shared.index.lock().with_hold(is_wanted)
+    /// The hosts of whose messages this one has copies. Cheap.
+    pub fn owners(&self) -> Vec<HostId> {
+        let index = self.handle.shared.index.lock();
+        index.totals.copies.iter().filter(|(_, count)| **count > 0).map(|(host, _)| *host).collect()
     }
 
-    /// Record the present state of a copy, if it still is one. `owner`: the host that it must
-    /// belong to; `None` for any. Durable after [`Spool::flush`].
-    pub fn update_copy(
-        &self,
-        id: EntryId,
-        owner: Option<HostId>,
-        states: &[RecipientState],
-        hold: Hold,
-    ) {
-        for update in updates_for(states).into_iter().chain([StatusUpdate::Hold(hold)]) {
-            let change = EntryChange::Update(update);
-            self.handle.shared.queue.push(Request::ChangeCopy { id, owner, change });
-        }
+    /// The digest of the records that name both this host and another one. Cheap.
+    pub fn digest(&self, host: HostId) -> Digest {
+        self.handle.shared.index.lock().totals.digests.get(&host).cloned().unwrap_or_default()
     }
 
-    /// Remove the copy of a message of this host, if it still is one.
-    pub fn release_copy(&self, id: EntryId, owner: HostId) {
-        let change = EntryChange::Removal(RemovalReason::Transferred);
-        let owner = Some(owner);
-        self.handle.shared.queue.push(Request::ChangeCopy { id, owner, change });
-    }
-
-    /// Whether changes of copies were skipped since the last call, because the disk was full or
-    /// failing. Their owners must repeat them.
-    pub fn take_skipped(&self) -> bool {
-        self.handle.shared.has_skipped.swap(false, Ordering::Relaxed)
-    }
-
-    /// Whether an entry was damaged on the disk, so that it left the queue without a result.
-    pub fn is_damaged(&self, id: EntryId) -> bool {
-        self.handle.shared.damaged.lock().contains(&id)
+    /// The end of the log on stable storage, as a segment and an offset. Recovery finds less only if
+    /// the disk has lost data. Both are 0 until the first sync of this process.
+    pub fn position(&self) -> (u32, u32) {
+        let end = self.handle.shared.index.lock().synced;
+        (end.segment, end.offset)
     }
 
     /// Number of messages being received from clients or other hosts.

@@ -10,23 +10,22 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use mxfleet_cluster::HostId;
 use tokio::sync::oneshot;
 
 use super::active::Active;
+use super::entry::IndexEntry;
 use super::error::SpoolError;
 use super::format::{Cut, Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
-use super::index::{Applied, Index, IndexEntry};
+use super::index::{Applied, Index};
 use super::item::UpdateItem;
 use super::queue::{Commit, CommitRate, CopyOf, Receipt, Request};
 use super::record::{self, EntryChange, EntryMeta, Part};
 use super::shared::Shared;
 use super::state::StatusUpdate;
-use super::{EntryId, Hold, codec};
+use super::{EntryId, codec};
 
 /// Changes are synced after this time if no message is.
 const SYNC_AFTER: Duration = Duration::from_secs(1);
@@ -186,7 +185,6 @@ impl Writer {
             }
             Request::GiveUp(id) => self.give_up(id),
             Request::Change { id, change } => self.change(id, change),
-            Request::ChangeCopy { id, owner, change } => self.change_copy(id, owner, change),
             Request::Copy(copy) => self.copy(*copy),
             Request::Seal { segment, answer } => {
                 if self.active.as_ref().is_none_or(|active| active.segment == segment) {
@@ -231,7 +229,7 @@ impl Writer {
 
     fn commit(&mut self, commit: Commit) {
         let Commit { id, envelope, recipients, text, text_crc, chunks, updates, .. } = commit;
-        let (hold, answer, _room) = (commit.hold, commit.answer, commit.room);
+        let (ownership, answer, _room) = (commit.ownership, commit.answer, commit.room);
         // Make room first: it can make a segment fail, with chunks of this message.
         let updates_bytes: u64 = updates.iter().map(record::update_size).sum();
         if let Err(error) = self.place(entry_bytes(&envelope, &text, chunks) + updates_bytes) {
@@ -245,7 +243,7 @@ impl Writer {
             let _ = answer.send(Err(SpoolError::Incomplete));
             return;
         }
-        let meta = EntryMeta { hold, updates, parts, envelope: &envelope };
+        let meta = EntryMeta { ownership, updates, parts, envelope: &envelope };
         let bytes = meta.encode();
         let text_crc = (codec::count(text.len()), text_crc);
         let header = record::header_with(entry_kind(chunks), id, &bytes, text_crc);
@@ -255,7 +253,7 @@ impl Writer {
             _ => meta.parts.iter().map(|part| u64::from(part.size)).sum(),
         };
         let mut entry = IndexEntry::new(at, size, recipients);
-        entry.fold(hold, &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>());
+        entry.fold(ownership, &meta.updates.iter().map(UpdateItem::from).collect::<Vec<_>>());
         self.unsynced.push(Unsynced::Commit { id, entry, parts: meta.parts, answer });
         self.sync_needed = true;
     }
@@ -292,22 +290,6 @@ impl Writer {
         }
     }
 
-    fn change_copy(&mut self, id: EntryId, owner: Option<HostId>, change: EntryChange) {
-        let hold = self.shared.index.lock().get(id).map(IndexEntry::hold);
-        let is_copy = hold.and_then(Hold::owner).is_some_and(|of| owner.is_none_or(|o| o == of));
-        if let EntryChange::Update(StatusUpdate::Hold(new)) = &change
-            && hold == Some(*new)
-        {
-            return; // it would need disk space and memory for nothing
-        }
-        // A change that waits for the disk may have ended the copy already.
-        if is_copy && self.redo.is_empty() {
-            self.change(id, change);
-        } else if is_copy {
-            self.shared.has_skipped.store(true, Ordering::Relaxed);
-        }
-    }
-
     /// Append the record of a change at the reserved position.
     pub(super) fn put_change(
         &mut self,
@@ -338,7 +320,10 @@ impl Writer {
         }
         let Some(active) = self.active.as_mut() else { return };
         match active.sync() {
-            Ok(()) => self.synced(),
+            Ok(()) => {
+                self.shared.index.lock().synced = active.next();
+                self.synced();
+            }
             Err(error) => self.fail(&error, true),
         }
     }

@@ -5,7 +5,6 @@ import fcntl
 import http.client
 import json
 import os
-import re
 import shutil
 import signal
 import socket
@@ -163,16 +162,7 @@ class Node:
         if not wait_for(umount, 30):
             raise RuntimeError(f"{self.disk} stays busy")
         self.mount()
-        self.reboot()
         self.start_at = time.time() + restart_in
-
-    def reboot(self):
-        """Let the next process find that its machine has restarted."""
-        with contextlib.suppress(FileNotFoundError), \
-                open(os.path.join(self.disk, "data", "copies", "running.json"), "r+") as file:
-            text = file.read()
-            file.seek(0)
-            file.write(re.sub(r'"boot":"[^"]', '"boot":"x', text))
 
     def thread_states(self):
         for thread in os.listdir(f"/proc/{self.process.pid}/task"):
@@ -227,7 +217,6 @@ class Node:
         data = os.path.join(self.disk, "data")
         shutil.rmtree(data)
         subprocess.run(["cp", "-a", "--sparse=never", image, data], check=True)
-        self.reboot()
         subprocess.run(["sync", "--file-system", data], check=True)
 
     def truncate_spool(self, random_):

@@ -26,7 +26,7 @@ const OTHER_PLACES: [&str; 9] = [
 /// No file uses a type of a later one of these folders.
 const LAYERS: [&str; 5] = ["cluster/", "src/", "src/admin/", "src/web/", "src/cli/"];
 /// The spool encodes these without serde.
-const WITHOUT_SERDE: [&str; 3] = ["Hold", "RemovalReason", "StatusUpdate"];
+const WITHOUT_SERDE: [&str; 2] = ["RemovalReason", "StatusUpdate"];
 
 struct Declarations {
     path: String,

@@ -42,8 +42,6 @@ pub(crate) struct Host {
 #[derive(Default)]
 pub(crate) struct HostState {
     disk: Disk,
-    /// Changes when the machine loses power.
-    pub(crate) boot: u64,
     pub(crate) clock_offset_us: i64,
     /// The faults that stall the disk.
     pub(crate) stalls: u32,
@@ -198,7 +196,6 @@ impl Host {
         let state = &mut *self.state.lock();
         state.disk.files = state.disk.files.crash(number(0..u64::MAX));
         state.disk.raft_log = state.disk.raft_log.crash();
-        state.boot += 1;
         state.end_process(injected::begin(self, Effect::PoweredOff));
     }
 

@@ -117,7 +117,7 @@ impl Node {
             node: id,
             dir: "/copies".into(),
             trace: Arc::<Trace>::clone(&trace),
-            boot_id: host.state.lock().boot.to_string(),
+
             ended_bytes_max: limits.ended_bytes_max,
         };
         let copies = Copies::new(parts, &recovered);

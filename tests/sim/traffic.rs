@@ -7,7 +7,7 @@ use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::testing::envelope;
 use mxfleet_delivery::matcher::Matcher;
-use mxfleet_spool::{EntryId, Hold, SpoolError};
+use mxfleet_spool::{EntryId, SpoolError};
 
 use crate::chance::{one_of, percent, wait};
 use crate::history::now;
@@ -82,7 +82,7 @@ pub(crate) async fn operate() {
         let Some(node) = host.node().filter(|node| !node.stop.is_cancelled()) else {
             continue;
         };
-        let own = node.spool.with_hold(Hold::is_ours);
+        let own = node.spool.select(|_, it| it.owner() == node.id);
         if !own.is_empty() && TERMINAL.try_lock().is_ok() {
             let (id, hold) = one_of(&own);
             let change = if hold.is_held() { Order::Release } else { Order::Hold };
@@ -112,7 +112,8 @@ async fn carry_out(host: &'static Host, node: Arc<Node>, id: EntryId, order: Ord
 pub(crate) async fn release_all() {
     drop(TERMINAL.lock().await);
     let held = |host: &'static Host| {
-        let own = host.node()?.spool.with_hold(|hold| hold.is_ours() && hold.is_held());
+        let node = host.node()?;
+        let own = node.spool.select(|_, it| it.owner() == node.id && it.is_held());
         own.into_iter().find(|(id, _)| oracle::may_be_held(*id)).map(|(id, _)| (host, id))
     };
     while let Some((host, id)) = HOSTS.iter().find_map(held) {

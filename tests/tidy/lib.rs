@@ -173,7 +173,7 @@ fn mail_parser_stays_behind_one_file() {
 #[test]
 fn only_decoders_bypass_the_cluster_version() {
     let allowed =
-        ["cluster/src/state/hosts/version.rs", "src/spool/record.rs", "src/spool/hold.rs"];
+        ["cluster/src/state/hosts/version.rs", "src/spool/record.rs", "src/spool/ownership.rs"];
     let mut users = sources();
     users.retain(|source| !is_test(source) && !allowed.contains(&source.path.as_str()));
     users.retain(|source| source.text.contains("Since") && source.text.contains("::decoded("));

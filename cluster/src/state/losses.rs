@@ -43,7 +43,8 @@ impl Losses {
         Arc::make_mut(&mut self.successors).extend(rows);
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (HostId, u64)> {
+    /// The lost hosts, including removed ones, each with the epoch of its loss.
+    pub fn iter(&self) -> impl Iterator<Item = (HostId, u64)> {
         self.rows.iter().map(|(host, epoch)| (*host, *epoch))
     }
 

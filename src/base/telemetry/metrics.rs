@@ -253,7 +253,8 @@ declare! {
     message_copies: gauge(), "Copies that this host has of other hosts' queued messages";
     message_copies_total: counters(&["event"]),
         "Copies of queued messages on other hosts, by event: stored, failed, refused, repeated \
-         (sent twice and stored once), updated, released, taken_over, possible_duplicate";
+         (sent twice and stored once), parked, unparked, updated, released, taken_over, \
+         possible_duplicate";
     messages_without_copy: gauge(),
         "Queued messages that have no copy on another host, if spool.copies is not off";
     messages_accepted_without_copy_total: counter(),

@@ -28,9 +28,6 @@ pub struct Jobs<I> {
     repeated: HashSet<u32>,
     /// The slots of jobs with [`Ticket::is_separate`].
     pub(super) separate: HashSet<u32>,
-    /// Messages whose delivery began since [`Jobs::take_active`] was last called, with the number
-    /// of the destination; `None` before the first call.
-    started: Option<HashSet<(I, u32)>>,
     /// The slot at which [`Jobs::sweep`] continues.
     pub(super) sweep_cursor: u32,
 }
@@ -46,7 +43,7 @@ impl<I: Id> Jobs<I> {
             running: HashSet::new(),
             repeated: HashSet::new(),
             separate: HashSet::new(),
-            started: None,
+
             sweep_cursor: 0,
         }
     }
@@ -122,9 +119,7 @@ impl<I: Id> Jobs<I> {
         };
         self.place(slot, Lane::Running);
         self.running.insert(slot);
-        if let Some(started) = &mut self.started {
-            started.insert((ticket.id, self.slab[slot].destination));
-        }
+
         ticket
     }
 
@@ -196,36 +191,16 @@ impl<I: Id> Jobs<I> {
         true
     }
 
-    /// The messages that were being delivered at any time since the last call, and those that are
-    /// probably next: at each destination, twice the number that has started since then.
-    /// Only destinations that are `wanted` count.
-    pub fn take_active(
-        &mut self,
-        now: Instant,
-        wanted: impl Fn(&Destination) -> bool,
-    ) -> HashSet<I> {
-        let running = self.running.iter().map(|slot| &self.slab[*slot]);
-        let (mut jobs, mut ahead) = (Vec::new(), HashMap::new());
-        for job in running {
-            jobs.push((job.id, job.destination));
-            ahead.insert(job.destination, 1);
-        }
-        for (id, destination) in self.started.replace(HashSet::new()).into_iter().flatten() {
-            jobs.push((id, destination));
-            *ahead.entry(destination).or_default() += 2;
-        }
-        let destinations = &self.destinations;
-        ahead.retain(|number, _| {
-            destinations.get(*number).is_some_and(|to| wanted(&to.destination))
-        });
-        jobs.retain(|(_, number)| ahead.contains_key(number));
-        let mut active: HashSet<I> = jobs.into_iter().map(|(id, _)| id).collect();
-        for (number, count) in ahead {
-            let Some(destination) = self.destinations.get(number) else { continue };
-            let next = destination.upcoming(&self.slab, self.epoch.floor(now), count);
-            active.extend(next.map(|slot| self.slab[slot].id));
-        }
-        active
+    /// The messages with an attempt in progress.
+    pub fn running_ids(&self) -> HashSet<I> {
+        self.running.iter().map(|slot| self.slab[*slot].id).collect()
+    }
+
+    /// The messages that are probably next at a destination: up to `count` of each lane.
+    pub fn upcoming(&self, to: &Destination, now: Instant, count: usize) -> Vec<I> {
+        let queue = self.numbers.get(to).and_then(|number| self.destinations.get(*number));
+        let slots = queue.map(|queue| queue.upcoming(&self.slab, self.epoch.floor(now), count));
+        slots.into_iter().flatten().map(|slot| self.slab[slot].id).collect()
     }
 
     /// The number of messages for a destination, by the host that accepted them.

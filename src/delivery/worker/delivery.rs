@@ -19,8 +19,7 @@ use tokio::sync::oneshot;
 use super::maintenance::maintenance;
 use super::servers::{Open, Servers, Tried};
 use super::state::{Job, Next};
-use super::transfer::mark;
-use super::{DeliveryPermit, Engine};
+use super::{Engine, QueueManager};
 use crate::attempt::{self, Attempt, AttemptResults, LoadedMessage, NextStep, Progress};
 use crate::client::Hop;
 use crate::route::RouteInUse;
@@ -146,7 +145,7 @@ impl Engine {
         let mut last: Option<(Attempt, AttemptResults)> = None;
         let origin = &message.envelope.origin;
         while let Some(server) = servers.next(self, permit, origin, &mut tried).await {
-            if last.is_none() && !self.declare_intent(permit, &job, &message).await {
+            if last.is_none() && !self.declare_intent(permit, &job).await {
                 let sent = servers.reusable(&tried, messages_max);
                 return self.skip(permit, job, &LoadError::NoPermit, sent);
             }
@@ -258,11 +257,11 @@ impl Engine {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),
         };
-        if !self.declare_intent(permit, &job, &message).await {
+        if !self.declare_intent(permit, &job).await {
             return drop(self.skip(permit, job, &LoadError::NoPermit, None));
         }
         let (began, id) = (clock::now(), job.ticket.id);
-        let queue = super::QueueManager { engine: Arc::clone(self) };
+        let queue = QueueManager { engine: Arc::clone(self) };
         let recipients = job.ticket.recipients.as_slice();
         let relay = Some(Arc::from(LOCAL_RELAY));
         match self.parts.local.deliver(&queue, id, &message, recipients).await {
@@ -298,14 +297,9 @@ impl Engine {
     }
 
     /// A message is about to be sent. Returns `false` if it must wait.
-    async fn declare_intent(&self, permit: &Permit, job: &Job, message: &LoadedMessage) -> bool {
-        let (id, recipients) = (job.ticket.id, job.ticket.recipients.as_slice());
-        match self.parts.holders.declare_intent(id, permit.destination()).await {
-            DeliveryPermit::Send => {}
-            DeliveryPermit::Mark(cause) => mark(self, id, &message.envelope, recipients, cause),
-            DeliveryPermit::Wait => return false,
-        }
-        true
+    async fn declare_intent(self: &Arc<Self>, permit: &Permit, job: &Job) -> bool {
+        let queue = QueueManager { engine: Arc::clone(self) };
+        self.parts.holders.declare_intent(&queue, job.ticket.id, permit.destination()).await
     }
 
     /// The message of a job, from memory or from the spool.
@@ -362,7 +356,6 @@ impl Engine {
         relay: Option<Arc<str>>,
         failure: Failure,
     ) {
-        self.parts.holders.unreachable(permit.destination());
         let message = match self.load(&mut job).await {
             Ok(message) => message,
             Err(error) => return drop(self.skip(permit, job, &error, None)),

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Destination, Envelope, Failure};
-use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 
 use super::QueueManager;
@@ -116,28 +115,16 @@ pub trait ConnectionShares: Send + Sync + 'static {
 /// and the hosts with copies.
 pub trait Holders: Send + Sync + 'static {
     /// A server has accepted a connection, and a message is about to be sent over it. Completes
-    /// when the holders know that, or do not answer.
+    /// when the holders know that, or do not answer. `false`: the message must wait, because
+    /// another host may deliver it.
     fn declare_intent<'a>(
         &'a self,
+        queue: &'a QueueManager,
         id: EntryId,
         to: &'a Destination,
-    ) -> BoxFuture<'a, DeliveryPermit>;
-
-    /// No server of a destination has accepted a connection.
-    fn unreachable(&self, destination: &Destination);
+    ) -> BoxFuture<'a, bool>;
 
     /// How often the node has ended while processing these messages. Completes when the other hosts
     /// know that, or do not answer.
     fn report_crashes(&self, counts: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()>;
-}
-
-/// Whether a message may be sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DeliveryPermit {
-    /// No other host delivers it.
-    Send,
-    /// It is sent, and marked as a possible duplicate.
-    Mark(DuplicateCause),
-    /// Another host may deliver it.
-    Wait,
 }

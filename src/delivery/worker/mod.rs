@@ -66,8 +66,7 @@ use expiry::Expiry;
 
 pub use crashes::{Crashes, Exit};
 pub use interface::{
-    ConnectionShares, DelayReport, Delayed, DeliveryPermit, Holders, LocalDelivery, Recovery,
-    Reported, Reporter,
+    ConnectionShares, DelayReport, Delayed, Holders, LocalDelivery, Recovery, Reported, Reporter,
 };
 pub use operate::OperateError;
 pub use results::excerpt;
@@ -256,10 +255,14 @@ impl QueueManager {
         state.schedule.counts().connections - state.idle_connections()
     }
 
-    /// The messages that were being delivered at any time since the last call, and those that are
-    /// probably next, at the destinations that are `wanted`.
-    pub fn take_active(&self, wanted: impl Fn(&Destination) -> bool) -> HashSet<EntryId> {
-        self.engine.lock().schedule.jobs.take_active(clock::now(), wanted)
+    /// The messages with an attempt in progress.
+    pub fn running(&self) -> HashSet<EntryId> {
+        self.engine.lock().schedule.jobs.running_ids()
+    }
+
+    /// The messages that are probably next at a destination: up to `count` of each lane.
+    pub fn upcoming(&self, to: &Destination, count: usize) -> Vec<EntryId> {
+        self.engine.lock().schedule.jobs.upcoming(to, clock::now(), count)
     }
 
     pub fn spool(&self) -> &Spool {

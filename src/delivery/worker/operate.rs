@@ -7,7 +7,7 @@ use mxfleet_base::smtp::{Destination, Enhanced, Failure};
 use mxfleet_base::system::clock::wall_us;
 use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::{
-    EntryId, Hold, Message, Outcome, ReadError, RecoveredEntry, SpoolError, StatusUpdate,
+    EntryId, Message, Outcome, ReadError, RecoveredEntry, SpoolError, StatusUpdate,
 };
 
 use super::state::QueueState;
@@ -96,7 +96,7 @@ impl QueueManager {
             state.drop_fresh(id);
             state.schedule.jobs.hold(id, to)
         };
-        let is_changed = self.engine.for_each_destination(id, Some(Hold::Operator), each).await?;
+        let is_changed = self.engine.for_each_destination(id, Some(true), each).await?;
         if is_changed {
             self.log(id, "held", by);
         }
@@ -105,7 +105,7 @@ impl QueueManager {
 
     /// Whether a message is held.
     pub fn is_held(&self, id: EntryId) -> bool {
-        self.spool().hold_of(id).is_some_and(Hold::is_held)
+        self.spool().hold_of(id).is_some_and(|hold| hold.is_held())
     }
 
     /// Release a held message. Returns `false` if it was not held.
@@ -114,7 +114,7 @@ impl QueueManager {
             self.crashes().release(id);
             state.schedule.release(id, to, now)
         };
-        let is_changed = self.engine.for_each_destination(id, Some(Hold::No), each).await?;
+        let is_changed = self.engine.for_each_destination(id, Some(false), each).await?;
         if is_changed {
             self.log(id, "released", by);
         }
@@ -186,14 +186,14 @@ impl Engine {
         message.ok_or(OperateError::NotFound(id))
     }
 
-    /// Change the message's job at each destination, and with `hold` its record in the spool.
+    /// Change the message's job at each destination, and with `is_held` its record in the spool.
     /// Returns whether a job changed.
     ///
     /// **Invariant:** a message without jobs is not this host's to change: it is being transferred.
     async fn for_each_destination(
         self: &Arc<Self>,
         id: EntryId,
-        hold: Option<Hold>,
+        is_held: Option<bool>,
         each: impl Fn(&mut QueueState, &Destination, Instant) -> bool,
     ) -> Result<bool, OperateError> {
         let message = self.find(id).await?;
@@ -203,9 +203,9 @@ impl Engine {
                 return Err(OperateError::InTransfer(id));
             }
             let changed = destinations.iter().filter(|(to, _)| each(state, to, now)).count();
-            if let Some(hold) = hold {
+            if let Some(is_held) = is_held {
                 // Under the same lock, so that a transfer that follows finds it.
-                self.parts.spool.set_hold(id, hold);
+                self.parts.spool.set_held(id, is_held);
             }
             Ok(changed > 0)
         })

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mxfleet_base::smtp::Enhanced;
 use mxfleet_base::telemetry::delivery_log::Status;
-use mxfleet_spool::{EntryId, Hold};
+use mxfleet_spool::EntryId;
 
 use super::crashes::{CRASH, Crashes, POISON};
 use super::{Engine, QueueManager};
@@ -61,7 +61,7 @@ impl Engine {
             return false;
         }
         tracing::error!(%id, "{REASON}; follow the runbook PoisonMessage");
-        self.parts.spool.set_hold(id, Hold::Operator);
+        self.parts.spool.set_held(id, true);
         let engine = Arc::clone(self);
         let record = async move {
             // Only after the hold is durable, since even this may be what ends the node.

@@ -5,7 +5,7 @@ use mxfleet_base::smtp::{Destination, Failure};
 use mxfleet_spool::EntryId;
 
 use super::QueueManager;
-use super::interface::{DeliveryPermit, Holders, LocalDelivery};
+use super::interface::{Holders, LocalDelivery};
 use crate::attempt::{AttemptResults, LoadedMessage};
 
 /// There are no other hosts, and no local addresses.
@@ -14,13 +14,12 @@ pub struct Absent;
 impl Holders for Absent {
     fn declare_intent<'a>(
         &'a self,
+        _: &'a QueueManager,
         _: EntryId,
         _: &'a Destination,
-    ) -> BoxFuture<'a, DeliveryPermit> {
-        Box::pin(async { DeliveryPermit::Send })
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async { true })
     }
-
-    fn unreachable(&self, _: &Destination) {}
 
     fn report_crashes(&self, _: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()> {
         Box::pin(async {})

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mxfleet_base::smtp::{Enhanced, Envelope};
-use mxfleet_base::system::clock::{micros, wall_us};
+use mxfleet_base::system::clock::micros;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, Delays, DuplicateCause, EarlierResult, Status,
 };
@@ -57,6 +57,13 @@ impl QueueManager {
         read
     }
 
+    /// Take a message out of the schedule, if it is there. Returns `false` if it is busy. The spool
+    /// must be flushed before the message is read for [`QueueManager::adopt`].
+    pub fn withdraw(&self, message: &Message) -> bool {
+        let is_recovered = self.engine.lock().is_recovered;
+        is_recovered && !matches!(unschedule(&self.engine, message), Err(OperateError::Running(_)))
+    }
+
     /// Record that a message which was taken goes to another host.
     pub fn log_move(&self, message: &Message, host: &str) {
         let text = format!("moved to {host}, because this host cannot deliver it");
@@ -80,14 +87,9 @@ impl QueueManager {
         self.engine.schedule(&message.pending());
     }
 
-    /// Log that this host delivers the message of another one. `was_active`: that host may have been
-    /// delivering it. Returns whether a recipient may have received it already.
-    pub fn log_takeover(&self, message: &Message, host: &str, was_active: bool) -> bool {
-        // In its last seconds, the host may have begun what was due.
-        let was_due = |state: &RecipientState| {
-            state.outcome.is_none() && state.attempts > 0 && state.due_us <= wall_us()
-        };
-        let is_possible = was_active || message.states.iter().any(was_due);
+    /// Log that this host delivers the message of another one. `is_possible`: a recipient may
+    /// have received it already.
+    pub fn log_takeover(&self, message: &Message, host: &str, is_possible: bool) {
         let also = if is_possible { ", which may have delivered it already" } else { "" };
         for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
             let (status, text) =
@@ -100,7 +102,6 @@ impl QueueManager {
                 is_possible.then_some(DuplicateCause::Takeover),
             );
         }
-        is_possible
     }
 
     /// Record that the open recipients of a message may receive it twice.
@@ -112,7 +113,7 @@ impl QueueManager {
 }
 
 /// Record in the log and the trace that recipients may receive a message twice.
-pub(super) fn mark(
+fn mark(
     engine: &Engine,
     id: EntryId,
     envelope: &Arc<Envelope>,
@@ -157,7 +158,8 @@ fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierR
         Some(Outcome::Suppressed | Outcome::Kept) => Status::Failed,
         Some(Outcome::Removed) => Status::Removed,
     };
-    let (at_us, dsn, reply) = (state.at_us?, state.dsn?, state.last_reply.as_deref()?);
+    let (at_us, dsn, reply) =
+        (state.at_us.filter(|at_us| *at_us > 0)?, state.dsn?, state.last_reply.as_deref()?);
     Some(EarlierResult { recipient, at_us, dsn, status, reply })
 }
 

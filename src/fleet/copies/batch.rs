@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mxfleet_cluster::{Cluster, HostId, timers};
+use mxfleet_cluster::{Cluster, HostId, PeerError, timers};
 use mxfleet_spool::{EntryId, Message, TextStream};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -17,8 +17,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::messages::{Call, CallAnswer, Copied, first_part};
-use crate::messages::{PIECES, SentMessage, send_text};
+use super::error::{CopyError, CopyRefusal};
+use super::messages::{Call, Copied, Ends, Refusals, first_part};
+use super::texts::{PIECES, SentMessage, send_text};
 
 /// The text in a call that messages share. It takes 0.4 seconds on the slowest supported path.
 pub(crate) const BATCH_BYTES_MAX: u64 = 256 << 10;
@@ -51,10 +52,10 @@ pub(crate) enum Source {
 pub(crate) enum NotStored {
     /// The host failed, or cannot store any copies.
     #[error("{0}")]
-    Host(String),
+    Host(Arc<CopyError>),
     /// The host cannot store this one.
     #[error("{0}")]
-    Message(String),
+    Message(CopyRefusal),
 }
 
 /// The copies that wait for the next call to their holder.
@@ -107,7 +108,7 @@ struct Pending {
 }
 
 /// The messages of a call that the host could not store, with the reason; or why the call failed.
-type Refused = Result<Vec<(EntryId, String)>, String>;
+type Refused = Result<Refusals, Arc<CopyError>>;
 
 impl Batcher {
     pub(crate) fn new(cluster: Cluster) -> Arc<Self> {
@@ -119,11 +120,11 @@ impl Batcher {
         self: &Arc<Self>,
         holder: HostId,
         message: SentMessage,
-        is_at_rest: bool,
+        ends: Ends,
         source: Source,
     ) -> Result<(), NotStored> {
-        let stops = || Err(NotStored::Message("the node stops".to_owned()));
-        let copied = Copied { message, has_text: matches!(source, Source::Stream(..)), is_at_rest };
+        let stops = || Err(NotStored::Message(CopyRefusal::Stopping));
+        let copied = Copied { message, has_text: matches!(source, Source::Stream(..)), ends };
         if copied.has_text || copied.message.bytes > BATCH_BYTES_MAX {
             let call = self.runtime.spawn(Arc::clone(self).send_alone(holder, copied, source));
             return AbortOnDropHandle::new(call).await.unwrap_or_else(|_| stops());
@@ -173,15 +174,15 @@ impl Batcher {
                 send_text(message, sent_bytes, &pieces).await?;
             }
             drop(pieces);
-            call.await.map_err(|error| error.to_string())??;
+            call.await.map_err(std::io::Error::from)??;
             sleep(timers::STALL).await;
-            Err("it does not answer".to_owned())
+            Err(CopyError::Network(PeerError::Stalled))
         };
-        let store = Call::Store { messages: vec![copied] };
+        let store = Call::Store(vec![copied]);
         tokio::select! {
             biased;
-            failure = text => failure,
-            reply = store.send(&self.cluster, to, None, Duration::MAX) => refused(reply?),
+            failure = text => Ok(failure?),
+            reply = store.send(&self.cluster, to, None, Duration::MAX) => Ok(reply?),
         }
     }
 
@@ -235,18 +236,13 @@ impl Batcher {
             }
             Ok(())
         };
-        let store = Call::Store { messages };
-        refused(tokio::try_join!(send, store.send(&self.cluster, holder, Some(tail), patience))?.1)
+        let store = Call::Store(messages);
+        Ok(tokio::try_join!(send, store.send(&self.cluster, holder, Some(tail), patience))?.1)
     }
 }
 
-fn refused(reply: CallAnswer) -> Refused {
-    let CallAnswer::Stored { failed } = reply else { return Err(reply.unexpected()) };
-    Ok(failed)
-}
-
 fn result_of(id: EntryId, refused: &Refused) -> Result<(), NotStored> {
-    let refused = refused.as_ref().map_err(|why| NotStored::Host(why.clone()))?;
+    let refused = refused.as_ref().map_err(|why| NotStored::Host(Arc::clone(why)))?;
     let own = refused.iter().find(|(of, _)| *of == id);
     own.map_or(Ok(()), |(_, why)| Err(NotStored::Message(why.clone())))
 }

@@ -1,150 +1,165 @@
-//! What all tasks share: the two roles, the disk, and the fleet.
+//! What all tasks share: the tracker, the disk, and the fleet.
 //!
-//! **Invariant:** the lock of a role is held for one event, never during I/O and never together
-//! with that of the other role. An event may read the index of the spool, but must not call the
-//! queue manager.
+//! **Invariant:** the tracker is locked for one event, and never during I/O. An event may use the
+//! index of the spool, but must not call the queue manager.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::random::random_u64;
-use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, block_in_place, timers};
-use mxfleet_spool::{EntryId, Hold, Spool};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::settings::CopyRule;
+use mxfleet_cluster::{Cluster, Host, HostId, HostState, State, settings, timers};
+use mxfleet_spool::{EntryId, Ownership, Spool};
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use super::Parts;
 use super::batch::Batcher;
 use super::disk::folder::Folder;
-use super::disk::intents::IntentLog;
 use super::disk::tombstones::Tombstones;
+use super::error::CopyError;
 use super::exclusive::Exclusive;
-use super::holder::Holder;
-use super::messages::{Call, CallAnswer};
-use super::owner::placement::{Candidate, candidates};
-use super::owner::{Owner, Wake};
-use super::previous::{Previous, Running};
+use super::messages::{Call, Heartbeat};
+use super::placement::{Candidate, candidates};
 use super::trace::TraceSink;
+use super::tracker::Tracker;
 
 /// How long a call without texts may make no progress.
 pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
-/// A host that takes longer for its status counts as down.
+/// A host that takes longer for its status counts as silent.
 pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER;
+/// With fewer hosts, no quorum can declare this one lost while it is cut off.
+const HOSTS_MIN: usize = 3;
+/// The longest sleep of an idle host. It then learns the clocks and the free space of the others.
+const IDLE_MAX: Duration = Duration::from_mins(1);
 
 pub(crate) struct Context {
-    owner: Mutex<Owner>,
-    holder: Mutex<Holder>,
+    tracker: Mutex<Tracker>,
     pub(crate) wake: Wakers,
     /// The ID of this host.
     pub(crate) node: HostId,
+    /// The IDs under which the spool was written. A removed host may join again with its disk.
+    pub(crate) writers: BTreeSet<HostId>,
+    /// The first heartbeat of this process.
+    pub(crate) start: Heartbeat,
     pub(crate) cluster: Cluster,
     pub(crate) batcher: Arc<Batcher>,
     /// The messages that are being copied.
-    pub(crate) copying: Exclusive,
+    pub(crate) copying: Arc<Exclusive>,
+    /// Locked while messages are verified, so that each is scheduled once.
+    pub(crate) verifying: tokio::sync::Mutex<()>,
     pub(crate) spool: Spool,
     pub(crate) trace: Arc<dyn TraceSink>,
-    pub(crate) previous: Arc<Previous>,
     pub(crate) tombstones: Tombstones,
-    intents: Mutex<IntentLog>,
-    /// Locked from the moment when a record is taken from its role until it is written.
-    pub(crate) records: tokio::sync::Mutex<Folder>,
+    pub(crate) dir: Folder,
 }
 
-/// Carries out a [`Wake`].
+/// The events that tasks wait for.
 #[derive(Default)]
 pub(crate) struct Wakers {
-    pub(crate) anti_entropy: Notify,
-    pub(crate) reporter: Notify,
-    pub(crate) deliveries: Notify,
+    /// Ends every [`Context::pause`] of an idle host.
+    pub(crate) work: Notify,
+    /// Lets every [`Context::until`] check its condition.
+    pub(crate) progress: Notify,
+    /// Messages may need a copy.
+    pub(crate) repair: Notify,
+    /// A host needs a test.
+    pub(crate) probe: Notify,
 }
 
 impl Context {
-    /// `newest_us`: the time of the newest message on the disk. `writers`: the hosts that wrote it.
-    pub(crate) fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<HostId>) -> Self {
-        let Parts { cluster, spool, node, dir, trace, boot_id: boot, ended_bytes_max } = parts;
+    pub(crate) fn open(parts: Parts, writers: BTreeSet<HostId>, position: (u32, u32)) -> Self {
+        let Parts { cluster, spool, node, dir, trace, ended_bytes_max } = parts;
         let dir = Folder { fs: spool.fs(), path: dir };
-        let (intents, interrupted) = IntentLog::open(&dir, node);
-        let tombstones = Tombstones::new(dir.join("ended"), node, ended_bytes_max);
-        let (crashed, last_ends) = (dir.load(), spool.take_ended());
-        match crashed {
-            Some(_) => drop(tombstones.add(|| last_ends)),
-            None => dir.save(&Running { boot: boot.clone(), ..Running::default() }),
-        }
-        let gap_us = newest_us..spool.newest_id_time().us + 1;
-        let former = former_hosts(&cluster.view(), &dir, node, writers);
-        let is_log_damaged = intents.was_damaged;
-        let previous =
-            Arc::new(Previous { boot, crashed, interrupted, is_log_damaged, gap_us, former });
-        let cx = Self {
-            owner: Mutex::new(Owner::new(Arc::clone(&previous))),
-            holder: Mutex::new(Holder::new(node, dir.load().unwrap_or_default())),
+        let tombstones = Tombstones::new(dir.join("ended"), ended_bytes_max);
+        tombstones.add(spool.take_changes().iter().filter(|it| it.has_ended).map(|it| it.id));
+        let (losses, takeovers) = (dir.load(), dir.load());
+        Self {
+            tracker: Mutex::new(Tracker { node, losses, takeovers, ..Tracker::default() }),
             wake: Wakers::default(),
+            start: Heartbeat { process: random_u64(), position_at_start: position, position },
             batcher: Batcher::new(cluster.clone()),
-            copying: Exclusive::default(),
-            intents: intents.into(),
-            records: dir.into(),
+            copying: Arc::default(),
+            verifying: tokio::sync::Mutex::default(),
             node,
+            writers,
             cluster,
             spool,
             trace,
-            previous,
             tombstones,
-        };
-        cx.forget_activity();
-        cx
-    }
-
-    /// Pass an event to the owner, and wake the tasks that have work because of it.
-    pub(crate) fn owner<T>(&self, event: impl FnOnce(&mut Owner) -> T) -> T {
-        let mut owner = self.owner.lock();
-        let result = event(&mut owner);
-        let Wake { anti_entropy, reporter, deliveries } = owner.take_wake();
-        drop(owner);
-        if anti_entropy {
-            self.wake.anti_entropy.notify_one();
-        }
-        if reporter {
-            self.wake.reporter.notify_one();
-        }
-        if deliveries {
-            self.wake.deliveries.notify_waiters();
-        }
-        result
-    }
-
-    /// Pass an event to the holder.
-    pub(crate) fn holder<T>(&self, event: impl FnOnce(&mut Holder) -> T) -> T {
-        event(&mut self.holder.lock())
-    }
-
-    /// Use the log of delivery intents. Other tasks go on if its disk hangs.
-    pub(crate) fn intents<T>(&self, work: impl FnOnce(&mut IntentLog) -> T) -> T {
-        block_in_place(|| work(&mut self.intents.lock()))
-    }
-
-    /// The entries of the spool with such a hold, in order.
-    pub(crate) fn entries(&self, is_wanted: impl Fn(Hold) -> bool) -> Vec<EntryId> {
-        self.spool.with_hold(is_wanted).into_iter().map(|(id, _)| id).collect()
-    }
-
-    /// Wait until the changes of the spool are on stable storage.
-    pub(crate) async fn flush(&self) -> Result<(), String> {
-        self.spool.flush().await.map_err(|error| error.to_string())
-    }
-
-    /// Add tombstones for the messages that have ended in the spool, and let their holders know.
-    pub(crate) fn collect_ends(&self) {
-        let ids = self.tombstones.add(|| self.spool.take_ended());
-        if !ids.is_empty() {
-            self.owner(|owner| owner.ended(&ids, &self.candidates()));
+            dir,
         }
     }
 
-    /// This host may have missed reports. The owners repeat them for all their copies.
-    pub(crate) fn forget_activity(&self) {
-        let copies = self.entries(Hold::is_copy);
-        self.holder(|holder| holder.forget_activity(copies, random_u64()));
+    /// Pass an event to the tracker.
+    pub(crate) fn track<T>(&self, event: impl FnOnce(&mut Tracker) -> T) -> T {
+        event(&mut self.tracker.lock())
+    }
+
+    /// Wait for a condition that a call or a verification can bring about.
+    pub(crate) async fn until(&self, is_reached: impl Fn(&mut Tracker) -> bool) {
+        loop {
+            let progress = self.wake.progress.notified();
+            if self.track(&is_reached) {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    /// The pause of a periodic task. On a host without mail, it lasts until something happens.
+    pub(crate) async fn pause(&self, time: Duration) {
+        let (work, mut state) = (self.wake.work.notified(), self.cluster.watch());
+        state.mark_unchanged();
+        sleep(time).await;
+        let (stats, others) = (self.spool.stats(), self.others());
+        let agrees =
+            |host: &HostId| self.track(|it| !it.peer(*host).is_silent() && it.peer(*host).agrees());
+        let has_mail = stats.messages + stats.copies > 0 || !self.track(|it| it.active.is_empty());
+        if !has_mail && self.is_sole_owner() && others.iter().all(agrees) {
+            tokio::select! {
+                () = work => {}
+                Ok(()) = state.changed() => {}
+                () = sleep(IDLE_MAX) => {}
+            }
+        }
+    }
+
+    /// The messages of this host that are wanted, oldest first.
+    pub(crate) fn own(&self, is_wanted: impl Fn(Ownership) -> bool) -> Vec<EntryId> {
+        let own = self.spool.select(|_, it| it.owner() == self.node && is_wanted(it));
+        own.into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// Pass on what deliveries and operators have changed in the spool, and add the tombstones.
+    pub(crate) fn collect_changes(&self) {
+        self.track(|tracker| {
+            let changes = self.spool.take_changes();
+            self.tombstones.add(changes.iter().filter(|it| it.has_ended).map(|it| it.id));
+            let unwitnessed =
+                Vec::from_iter(changes.iter().filter(|it| tracker.changed(**it)).map(|it| it.id));
+            if !unwitnessed.is_empty() {
+                tracker.send_to_witness(&unwitnessed, &self.candidates());
+            }
+        });
+    }
+
+    /// Whether no other host can be taking over messages of this one.
+    pub(crate) fn is_sole_owner(&self) -> bool {
+        // In this order: a state that was read before may lack the loss of this host.
+        let is_current = self.cluster.is_current();
+        let state = self.cluster.view();
+        state.loss(self.node).is_none()
+            && (is_current || !self.can_be_outvoted() || !wants_copies(&state))
+    }
+
+    /// Whether the other hosts can declare this one lost.
+    pub(crate) fn can_be_outvoted(&self) -> bool {
+        self.cluster.view().hosts().iter().count() >= HOSTS_MIN
     }
 
     /// The hosts that may store copies for this one.
@@ -157,11 +172,32 @@ impl Context {
         self.cluster.path(host).map(|path| path.round_trip)
     }
 
+    /// All other hosts.
+    pub(crate) fn members(&self) -> Vec<HostId> {
+        self.cluster
+            .view()
+            .hosts()
+            .iter()
+            .map(|host| host.id)
+            .filter(|id| *id != self.node)
+            .collect()
+    }
+
     /// The other hosts, except those that are lost or may be switched off.
     pub(crate) fn others(&self) -> Vec<HostId> {
         let state = self.cluster.view();
         let ids = state.hosts().iter().filter(|host| !has_left(host)).map(|host| host.id);
         ids.filter(|id| *id != self.node && state.losses().epoch(*id).is_none()).collect()
+    }
+
+    /// Whether there is another host in service.
+    pub(crate) fn has_others(&self) -> bool {
+        let state = self.cluster.view();
+        state.hosts().iter().any(|host| host.id != self.node && host.is_in_service())
+    }
+
+    pub(crate) fn is_in_service(&self, host: HostId) -> bool {
+        self.cluster.view().hosts().get(host).is_some_and(Host::is_in_service)
     }
 
     /// The name of a host, or its ID if it was removed.
@@ -170,9 +206,18 @@ impl Context {
         name.unwrap_or_else(|| format!("host {id}"))
     }
 
-    pub(crate) async fn ask(&self, host: HostId, call: &Call) -> Result<CallAnswer, String> {
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        host: HostId,
+        call: &Call,
+    ) -> Result<T, CopyError> {
         call.send(&self.cluster, host, None, CALL_TIMEOUT).await
     }
+}
+
+/// Count events in `message_copies_total`.
+pub(crate) fn count(event: &str, times: u64) {
+    METRICS.message_copies_total.with_label_values(&[event]).inc_by(times);
 }
 
 /// Whether a host was retired without mail. Other hosts have the tombstones of its messages.
@@ -180,18 +225,14 @@ pub(crate) fn has_left(host: &Host) -> bool {
     matches!(host.state, HostState::Retired { empty: true, .. })
 }
 
-/// The removed hosts that had this disk. They are recorded, because the spool will be rewritten.
-fn former_hosts(
-    state: &State,
-    dir: &Folder,
-    node: HostId,
-    writers: &BTreeSet<HostId>,
-) -> BTreeSet<HostId> {
-    let mut former = writers | &dir.load().unwrap_or_default();
-    // A disk from another fleet may have the number of a host that has not been removed.
-    former.retain(|host| *host < node && state.hosts().presence(*host) == Presence::RemovedLost);
-    if !former.is_empty() {
-        dir.save(&former);
-    }
-    former
+/// The default rule, with an empty name, and the domains that have their own.
+pub(crate) fn copy_rules(state: &State) -> impl Iterator<Item = (&str, CopyRule)> {
+    let own =
+        state.domains().iter().filter_map(|row| Some((row.name.as_str(), row.options.copies?)));
+    std::iter::once(("", state.settings().get(settings::spool::COPIES))).chain(own)
+}
+
+/// Whether any mail is copied.
+pub(crate) fn wants_copies(state: &State) -> bool {
+    copy_rules(state).any(|(_, rule)| rule != CopyRule::Off)
 }

@@ -1,6 +1,7 @@
 //! A lock for each message. A transfer may take minutes, and a second one must not begin meanwhile.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
@@ -14,14 +15,14 @@ pub(crate) struct Exclusive {
 }
 
 /// Unlocks a message when it is dropped.
-pub(crate) struct Guard<'a>(&'a Exclusive, EntryId);
+pub(crate) struct Guard(Arc<Exclusive>, EntryId);
 
 impl Exclusive {
-    pub(crate) async fn lock(&self, id: EntryId) -> Guard<'_> {
+    pub(crate) async fn lock(self: &Arc<Self>, id: EntryId) -> Guard {
         loop {
             let unlocked = self.unlocked.notified();
             if self.ids.lock().insert(id) {
-                return Guard(self, id);
+                return Guard(Arc::clone(self), id);
             }
             unlocked.await;
         }
@@ -32,7 +33,7 @@ impl Exclusive {
     }
 }
 
-impl Drop for Guard<'_> {
+impl Drop for Guard {
     fn drop(&mut self) {
         self.0.ids.lock().remove(&self.1);
         self.0.unlocked.notify_waiters();

@@ -1,116 +1,131 @@
-//! Calls between owner and holder, in JSON.
+//! The calls between hosts, in JSON. Each answer is a `Result` with a [`CopyRefusal`] as its error.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mxfleet_cluster::{Cluster, HostId, Topic, UnixTime};
 use mxfleet_reports::trace::FinalResults;
-use mxfleet_spool::{EntryId, RecipientState};
+use mxfleet_spool::{Digest, EntryId, MessageRecord, RecipientState};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use super::evidence::{Activity, Found};
-use crate::messages::SentMessage;
+use super::error::{CopyError, CopyRefusal};
+use super::texts::SentMessage;
 
-/// Messages in one call that changes them, so that it is answered in time.
-pub(crate) const IDS_MAX: usize = 1000;
 /// Recipients in one call. Their addresses and states must fit into its body.
-const RECIPIENTS_MAX: usize = 4000;
+pub(crate) const RECIPIENTS_MAX: usize = 4000;
 
-/// A call from the owner of messages to a host that has copies, or will have them.
+/// A call to another host. Without a remark, its answer is `()`.
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(tag = "call", rename_all = "snake_case")]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Call {
-    /// Store these copies. Their texts follow in this order, except those sent before.
-    Store { messages: Vec<Copied> },
+    /// Store these copies. Their texts follow in this order, except those sent before. The answer
+    /// is [`Refusals`].
+    Store(Vec<Copied>),
     /// The text of a large message follows while it arrives. `Store` comes later.
-    Text { id: EntryId },
+    Text(EntryId),
     /// Could you store a copy now? A text follows.
     Test,
-    /// These messages wait, and this is their state.
-    Update { messages: Vec<Waiting> },
-    /// The caller delivers these messages now. Of which do you have no copy?
-    Active { ids: Vec<EntryId> },
-    /// Delete the copies of `ids`, which the caller has, and of messages that have `ended`. Record
-    /// these ends, also of messages without a copy, and witness their `results`.
-    Release {
-        ids: Vec<EntryId>,
-        ended: Vec<EntryId>,
-        #[serde(default)]
-        results: Option<FinalResults>,
-    },
-    /// An operator has changed these messages. Answer when that is on stable storage.
-    Operated { held: Vec<EntryId>, released: Vec<EntryId>, ended: Vec<EntryId> },
+    /// Merge these records into yours. The answer is [`Merged`].
+    Merge { rows: Vec<RecordRow>, ends: Ends, assurance: Assurance },
     /// How often the caller has ended while processing these messages.
-    Crashed { counts: Vec<(EntryId, u8)> },
-    /// No host has these messages: deliver them. `is_possible`: they may have been delivered.
-    Deliver { ids: Vec<EntryId>, is_possible: bool },
-    /// These messages belong to another host now: keep the copies for it.
-    Assign { to: HostId, ids: Vec<EntryId> },
-    /// These messages are yours, and the caller has their copies. Which do you lack?
-    HandOver { messages: Vec<Waiting>, is_due: bool },
-    /// Which copies of the caller's messages do you have, after this one?
-    List { after: Option<EntryId> },
-    /// Take over your copies of `host`, which was lost in this epoch. The caller has the disk of
-    /// that host (`is_owner`), or takes over its own copies next.
-    TakeOver { host: HostId, epoch: u64, is_owner: bool },
-    /// What do you know about these messages of `owner`?
-    Find { owner: HostId, ids: Vec<EntryId> },
-    /// Has a message ended that the caller accepted in this period?
-    HasEnded { period_us: Range<u64> },
-    /// Which of your messages lack a copy, and what have you taken over recently?
-    Status,
-    /// How many messages do only you have?
+    Crashed(Vec<(EntryId, u8)>),
+    /// The heartbeat. The answer is [`Status`].
+    Status(Heartbeat),
+    /// How many messages do only you have? The answer is a `u64`.
     Exposure,
-    /// Can you reach this host?
-    Reach { host: HostId },
+    /// Can you reach this host? The answer is a `bool`.
+    Reach(HostId),
 }
 
 /// A message to copy.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Copied {
     pub(crate) message: SentMessage,
     /// The text came with `Call::Text`.
     pub(crate) has_text: bool,
-    /// Its delivery will be announced. Otherwise it may begin at once.
-    pub(crate) is_at_rest: bool,
+    /// The ends of earlier messages travel with this one, which saves a call.
+    pub(crate) ends: Ends,
 }
 
-/// The state of a message that is not being delivered.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Waiting {
-    pub(crate) id: EntryId,
-    /// An operator holds it.
-    pub(crate) held: bool,
-    /// Empty if only the hold is reported.
-    pub(crate) states: Vec<RecipientState>,
+/// The copies that were not stored. All others survive a power loss.
+pub(crate) type Refusals = Vec<(EntryId, CopyRefusal)>;
+
+/// The short form of records that are `Ended`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Ends {
+    pub(crate) ids: Vec<EntryId>,
+    /// The outcomes in this call as lines of the trace, in case the caller loses its disk.
+    pub(crate) results: Option<FinalResults>,
 }
 
-/// A copy in the answer to `Call::List`.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Listed {
-    pub(crate) id: EntryId,
-    pub(crate) activity: Activity,
-    /// Its recipients without an outcome.
-    pub(crate) open: u64,
-    /// The holder is about to hand the message over to the caller.
-    pub(crate) is_outgoing: bool,
+/// The record of a message. The states are empty, or add replies and the times of next attempts.
+pub(crate) type RecordRow = (EntryId, MessageRecord, Vec<RecipientState>);
+
+/// What the answer to `Call::Merge` must guarantee.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Assurance {
+    /// The answer includes all that the host knows.
+    Read,
+    /// The records are on stable storage.
+    Synced,
+    /// The host has also verified the checksums of its texts.
+    Intact,
+}
+
+/// The answer to `Call::Merge`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Merged {
+    /// One for each row.
+    pub(crate) replies: Vec<RowReply>,
+    /// As in [`Ends`].
+    pub(crate) results: Option<FinalResults>,
+    /// The Raft index that the host has applied.
+    pub(crate) applied: u64,
+    /// The caller is lost in that state, so the host may take its messages over at any time.
+    pub(crate) is_caller_lost: bool,
+}
+
+/// What a host has of one message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RowReply {
+    /// The text, and nothing that the caller lacks.
+    Same,
+    /// A record from which the caller can learn.
+    Newer(MessageRecord),
+    /// Neither the text nor a tombstone.
+    Missing,
+    /// It is storing or transferring the message.
+    Busy,
+}
+
+/// The process of the caller, and two values of [`mxfleet_spool::Spool::position`].
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    /// A random number that changes with each start.
+    pub(crate) process: u64,
+    pub(crate) position_at_start: (u32, u32),
+    pub(crate) position: (u32, u32),
 }
 
 /// The state of a host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Status {
-    /// A random number that changes with each start.
+    /// As in [`Heartbeat`].
     pub(crate) process: u64,
-    /// Changes when it has copies of which their owner does not know.
-    pub(crate) version: u64,
-    /// The hosts whose copies it has compared with its queue, with their `process` at that time.
-    pub(crate) listed: Vec<(HostId, u64)>,
+    /// The records that name both this host and the caller.
+    pub(crate) digest: Digest,
+    /// The disk of the caller lacks something that it had synced.
+    pub(crate) has_lost_data: bool,
     /// Free space for mail.
     pub(crate) room_bytes: u64,
     /// The time in its newest queue ID.
     pub(crate) queue_time_us: u64,
+    /// The number of its messages.
+    pub(crate) queued: u64,
     /// The number of its messages that lack a copy.
     pub(crate) without_copy: u64,
     pub(crate) takeovers: Vec<Takeover>,
@@ -130,77 +145,19 @@ pub struct Takeover {
     pub possible_duplicates: u64,
 }
 
-/// The answer.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(tag = "reply", rename_all = "snake_case")]
-pub(crate) enum CallAnswer {
-    /// The call was carried out.
-    Done,
-    /// The copies survive a power loss, except these, with the reason.
-    Stored {
-        failed: Vec<(EntryId, String)>,
-    },
-    /// The call was carried out, except for the messages that are `missing`. `queued`: the number
-    /// of messages in the queue, after `Call::HandOver`.
-    Missing {
-        missing: Vec<EntryId>,
-        queued: u64,
-    },
-    /// Copies, in order. None: there are no more.
-    Listed {
-        copies: Vec<Listed>,
-    },
-    /// The messages of which something is known.
-    Found {
-        found: Vec<(EntryId, Found)>,
-        /// Those that the host is handing over. They may have no owner at the moment.
-        #[serde(default)]
-        in_transfer: Vec<EntryId>,
-    },
-    /// The answer to a question.
-    Answer {
-        yes: bool,
-    },
-    /// A number of messages.
-    Count {
-        messages: u64,
-    },
-    Status(Status),
-    /// Nothing was changed.
-    Refused {
-        why: String,
-    },
-}
-
 impl Call {
     /// Call a host. `texts` follow the call. It is an error if the host refuses, or if the call makes
     /// no progress for `patience`.
-    pub(crate) async fn send(
+    pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         cluster: &Cluster,
         host: HostId,
         texts: Option<mpsc::Receiver<Bytes>>,
         patience: Duration,
-    ) -> Result<CallAnswer, String> {
-        let call = serde_json::to_vec(self).map_err(|error| error.to_string())?;
-        let answer = cluster.ask_peer(host, Topic::COPIES, call, texts, patience).await;
-        match serde_json::from_slice(&answer.map_err(|error| error.to_string())?) {
-            Ok(CallAnswer::Refused { why }) => Err(why),
-            answer => answer.map_err(|error| error.to_string()),
-        }
-    }
-}
-
-impl CallAnswer {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        // Serializing plain values does not fail; an empty body would be rejected.
-        serde_json::to_vec(self).unwrap_or_default()
-    }
-
-    /// The error if this is not the answer to the call.
-    pub(crate) fn unexpected(&self) -> String {
-        tracing::debug!(reply = ?self, "unexpected reply");
-        "the reply is of another kind".to_owned()
+    ) -> Result<T, CopyError> {
+        let call = serde_json::to_vec(self)?;
+        let answer = cluster.ask_peer(host, Topic::COPIES, call, texts, patience).await?;
+        Ok(serde_json::from_slice::<Result<T, CopyRefusal>>(&answer)??)
     }
 }
 

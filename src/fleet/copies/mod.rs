@@ -1,37 +1,29 @@
 //! Copies of queued messages on other hosts, so that no mail is lost with a host.
 //!
 //! The host that accepts a message is its *owner*. Before the client receives 250, the owner stores
-//! a copy on another host, the *holder*. When the message has ended, the copy is released. If the
-//! fleet declares the owner lost, the holder delivers the message. A host that starts or returns
-//! first asks the others what they know about its messages. A drain swaps the two roles.
+//! a copy on another host, the *holder*. Each host with the message has its versioned record
+//! ([`mxfleet_spool::MessageRecord`]). A transfer, a takeover and a repair each write a new version,
+//! and one exchange merges the records of two hosts. `ops/docs/design/copies.md` has the design.
 //!
-//! `owner` and `holder` have all state and do no I/O. `tasks` pass events to them, and carry out
-//! what they return.
-//!
-//! **Invariant:** a copy is deleted only if a host has recorded the end of its message, or if its
-//! owner has the message and does not need this copy.
-//!
-//! **Invariant:** a holder delivers a copy only while its owner is lost or removed in the
-//! replicated state, or if the owner asks for it. An owner that is lost, or cut off from the
-//! holder, does not deliver the message, except after `spool.isolation_wait` or `queue retry`.
+//! `rules` has the decisions, `tracker` the state in memory, and `tasks` the I/O.
 
 mod batch;
 mod context;
 mod disk;
-mod evidence;
+mod error;
 mod exclusive;
-mod findings;
-mod holder;
 mod messages;
 #[cfg(test)]
 mod model;
-mod owner;
-mod previous;
-mod protocol;
+mod peer;
+mod placement;
+mod rules;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod texts;
 mod trace;
+mod tracker;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -41,17 +33,20 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::CopyRule;
 use mxfleet_cluster::{Cluster, HostId, Topic};
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{EntryId, Hold, Recovered, Replica, Spool};
+use mxfleet_spool::{EntryId, Recovered, Replica, Spool};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::context::Context;
 use self::tasks::replicate::Replicator;
-use self::tasks::report::Reporter;
 use self::tasks::transfer::Transfer;
-use self::tasks::{Responder, anti_entropy, bulk, checkpoint, isolation, probe};
+use self::tasks::{
+    Responder, anti_entropy, isolation, parking, probe, repair, report, surplus, takeover,
+};
+use self::tracker::{Cause, Jobs};
 
+pub use self::error::{CopyError, CopyRefusal};
 pub use self::messages::Takeover;
 pub use self::tasks::status::CopyStatus;
 pub use self::tasks::transfer::Move;
@@ -72,7 +67,7 @@ pub struct Copies {
 pub struct Parts {
     /// The replicated state, and calls to other hosts.
     pub cluster: Cluster,
-    /// This host's messages, and the copies of others. It must not have assigned an ID yet.
+    /// This host's messages, and the copies of others.
     pub spool: Spool,
     /// The ID of this host.
     pub node: HostId,
@@ -80,29 +75,21 @@ pub struct Parts {
     pub dir: PathBuf,
     /// Has the results of ended messages, and witnesses those of others.
     pub trace: Arc<dyn TraceSink>,
-    /// Changes when the machine starts; empty if it is unknown.
-    pub boot_id: String,
     /// The limit `ended_bytes_max`.
     pub ended_bytes_max: u64,
 }
 
 impl Copies {
-    #[cfg(any(test, feature = "testing"))]
-    pub(super) fn surveyed(self) -> Self {
-        self.cx.owner(|owner| owner.surveyed(true, false));
-        self
-    }
-
     /// Copies of the messages in a spool that was just `recovered`.
     pub fn new(parts: Parts, recovered: &Recovered) -> Self {
-        Self::open(parts, recovered.report().newest_us, recovered.writers())
+        Self::open(parts, recovered.writers().clone(), recovered.report().position)
     }
 
-    /// `newest_us`: the time of the newest message on the disk. `writers`: the hosts that wrote it.
-    pub(crate) fn open(parts: Parts, newest_us: u64, writers: &BTreeSet<HostId>) -> Self {
+    /// `writers`: the hosts that wrote the spool. `position`: where its log ended at the start.
+    pub(crate) fn open(parts: Parts, writers: BTreeSet<HostId>, position: (u32, u32)) -> Self {
         // An alert needs the value before the first increase.
         METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
-        let cx = Arc::new(Context::open(parts, newest_us, writers));
+        let cx = Arc::new(Context::open(parts, writers, position));
         let replicator = Arc::new(Replicator::new(Arc::clone(&cx)));
         let replica: Weak<Replicator> = Arc::downgrade(&replicator);
         let replica: Weak<dyn Replica> = replica;
@@ -111,41 +98,26 @@ impl Copies {
     }
 
     /// Schedule the messages that were in the spool at start, unless another host may have taken
-    /// them over. Then they wait until this host has asked.
+    /// them over. None is delivered before this host has asked the others.
     pub fn recover(&self, queue: &QueueManager, recovered: Recovered) {
-        if self.cx.is_sole_owner() {
+        let cx = &self.cx;
+        let (was_lost, is_alone) =
+            (cx.track(|tracker| tracker.losses.is_some()), cx.members().is_empty());
+        let jobs = if cx.is_sole_owner() && !was_lost { Jobs::Scheduled } else { Jobs::Withdrawn };
+        let ids = cx.own(|it| !(is_alone && it.is_parked() && jobs == Jobs::Scheduled));
+        let cause = if was_lost { Cause::Loss } else { Cause::Start };
+        cx.track(|tracker| ids.iter().for_each(|id| _ = tracker.doubt(*id, cause, jobs)));
+        if jobs == Jobs::Scheduled {
             queue.recover(recovered);
-            return;
-        }
-        drop(recovered);
-        let ids = self.cx.entries(Hold::is_ours);
-        if !ids.is_empty() {
+        } else if !ids.is_empty() {
             tracing::warn!("{} messages wait until this host has reached the fleet", ids.len());
         }
-        self.cx.owner(|owner| owner.suspended.extend(ids));
-    }
-
-    /// The queued messages that are not scheduled because others may have taken them over, in order.
-    pub fn suspended(&self) -> Vec<EntryId> {
-        let mut ids = self.cx.owner(|owner| Vec::from_iter(owner.suspended.iter().copied()));
-        ids.sort_unstable();
-        ids
-    }
-
-    /// The number of these messages, unless they have only just begun to wait. Cheap.
-    pub fn isolated(&self) -> usize {
-        self.cx.owner(|owner| owner.isolated())
-    }
-
-    /// Schedule suspended messages on the order of an operator. Their deliveries are marked as
-    /// possible duplicates.
-    pub async fn end_wait(&self, queue: &QueueManager, ids: Vec<EntryId>) {
-        bulk::schedule(&self.cx, queue, &self.cx.owner(|owner| owner.end_wait(ids))).await;
     }
 
     /// Whether a queued message has no copy, although there are other hosts.
     pub fn lacks_copy(&self, id: EntryId) -> bool {
-        self.cx.owner(|owner| owner.holders_of(id)).is_empty() && self.cx.has_others()
+        self.cx.spool.ownership_of(id).is_some_and(|it| it.holder().is_none())
+            && self.cx.has_others()
     }
 
     /// Whether no other host can store the copy of a new message.
@@ -153,10 +125,13 @@ impl Copies {
         self.cx.choose_holder(&[], CopyRule::Prefer).is_none()
     }
 
-    /// Whether no host that answers has a copy about which this one has yet to decide. Until then,
+    /// Whether each host that answers has the same records as this one. Until then,
     /// an empty queue does not show that this host can leave.
     pub fn is_settled(&self) -> bool {
-        self.cx.owner(|owner| owner.is_settled())
+        self.cx.collect_changes();
+        let others = self.cx.others();
+        self.cx
+            .track(|it| others.iter().all(|host| it.peer(*host).is_down || it.peer(*host).agrees()))
     }
 
     /// Start the tasks. The messages of lost hosts are added to `queue`. Until `stop`, the messages
@@ -172,8 +147,8 @@ impl Copies {
         stop: CancellationToken,
     ) {
         // In a task of its own: deliveries wait for reports, and the others scan the whole queue.
-        let (cx, reported) = (Arc::clone(&self.cx), queue.clone());
-        self.spawn(async move { Reporter { cx: &cx, queue: &reported }.run().await });
+        let cx = Arc::clone(&self.cx);
+        self.spawn(async move { report::run(&cx).await });
         let (cx, replicator) = (Arc::clone(&self.cx), Arc::clone(&self.replicator));
         self.spawn(async move {
             let responder = Responder::new(Arc::clone(&cx), queue.clone());
@@ -181,12 +156,15 @@ impl Copies {
             cx.cluster.answer_peers(Topic::COPIES, handler);
             tokio::join!(
                 anti_entropy::run(&cx, &queue),
+                parking::run(&cx, &queue),
+                isolation::run(&cx, &queue),
+                repair::run(&cx),
+                surplus::run(&cx),
+                takeover::run(&cx, &queue),
                 stop.run_until_cancelled(Transfer::new(&cx, &queue).run(is_leaving, moves)),
                 probe::run(&cx),
-                checkpoint::run(&cx, &queue),
-                isolation::run(&cx, &queue),
                 cx.watch_hosts(),
-                responder.watch_owners(),
+                responder.tidy_up(),
             );
             drop(replicator); // copies are made until here
         });
@@ -199,10 +177,11 @@ impl Copies {
     /// End the tasks, and report and record the last results. Deliveries must have stopped, and the
     /// spool must be open.
     pub async fn finish(&self, queue: &QueueManager) {
+        parking::finish(&self.cx, queue).await;
+        report::finish(&self.cx).await;
         self.finishing.cancel();
         self.tasks.close();
         self.tasks.wait().await;
-        Reporter { cx: &self.cx, queue }.finish().await;
-        checkpoint::finish(&self.cx, queue).await;
+        report::write_tombstones(&self.cx, true).await;
     }
 }

@@ -19,7 +19,7 @@ use mxfleet_base::smtp::envelope::Origin;
 use mxfleet_base::smtp::{Address, BodyType, Envelope, Recipient};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{
-    EntryId, Hold, MessageCopy, OsFs, Outcome, RecipientState, Recovered, Spool, SpoolConfig,
+    EntryId, MessageCopy, OsFs, Outcome, Ownership, RecipientState, Recovered, Spool, SpoolConfig,
     StatusUpdate,
 };
 
@@ -243,7 +243,7 @@ async fn hold_copies(dir: &Path, copies: u64) {
         task.await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(12)).await; // the allocator returns unused memory
-    let held = spool.with_hold(Hold::is_copy).len() as u64;
+    let held = spool.stats().copies;
     let bytes = (resident_kib() - before) * 1024 / held;
     println!("{held} copies: {bytes} bytes of memory each");
     spool.close().await.unwrap();
@@ -254,8 +254,8 @@ async fn hold_copy(spool: &Spool, number: u64) {
     let mut draft = spool.begin_copy(id, BACKLOG_BYTES as u64).unwrap();
     draft.push(&[b'x'; BACKLOG_BYTES]).await.unwrap();
     let (envelope, states) = (envelope(number), vec![RecipientState::default()]);
-    let hold = Hold::Copy { owner: 2, held: false };
-    draft.commit_copy(MessageCopy { envelope, states, hold }).await.unwrap();
+    let ownership = Ownership::new(2, Some(1));
+    draft.commit_copy(MessageCopy { envelope, states, ownership }).await.unwrap();
 }
 
 fn restart(dir: &Path) {

@@ -1,6 +1,7 @@
 //! The index, and its accounts of live bytes.
 
 use super::*;
+use crate::Outcome;
 use crate::segments::Segment;
 
 fn id(micros: u64) -> EntryId {
@@ -29,7 +30,7 @@ const LATER: UpdateItem =
 
 #[test]
 fn an_entry_with_one_recipient_is_small() {
-    assert!(size_of::<EntryId>() + size_of::<IndexEntry>() <= 56);
+    assert!(size_of::<EntryId>() + size_of::<IndexEntry>() <= 72);
 }
 
 #[test]
@@ -83,10 +84,12 @@ fn a_moved_entry_keeps_later_updates() {
 fn holds_are_counted_once() {
     let mut index = index();
     index.insert(id(1), IndexEntry::new(at(1, 4096), 5, 1), &[]);
-    let (on, off) = (Hold::Operator, Hold::No);
-    let handed = Hold::Outgoing { to: 2, held: false };
-    for (hold, count) in [(on, 1), (on, 1), (off, 0), (on, 1), (handed, 0)] {
-        index.apply(id(1), UpdateItem::Hold(hold), at(2, 1)).unwrap();
+    let on = Ownership::new(0, None).with_held(true);
+    let (off, again) = (on.with_held(false), on.with_held(false).with_held(true));
+    for (ownership, count) in
+        [(on, 1), (on, 1), (off, 0), (on, 0), (again, 1), (again.with_owner(2), 0)]
+    {
+        index.apply(id(1), UpdateItem::Ownership(ownership), at(2, 1)).unwrap();
         assert_eq!(index.stats().held, count);
         assert_eq!(live(&index)[1], UPDATE_BYTES);
     }
@@ -104,9 +107,9 @@ fn kept_mail_has_ended_and_stays_only_with_its_owner() {
         reply,
         at_us: 1,
     });
-    for (hold, count) in [(Hold::Operator, 1), (Hold::Copy { owner: 2, held: false }, 0)] {
+    for (owner, count) in [(0, 1), (2, 0)] {
         let (mut index, mut entry) = (index(), IndexEntry::new(at(1, 4096), 5, 1));
-        entry.fold(hold, &[]);
+        entry.fold(Ownership::new(owner, Some(0)).with_held(true), &[]);
         index.insert(id(1), entry, &[]);
         index.change(id(1), &kept, at(2, 1)).unwrap();
         assert_eq!(
@@ -114,6 +117,6 @@ fn kept_mail_has_ended_and_stays_only_with_its_owner() {
             None
         );
         assert_eq!(index.stats(), Stats { kept: count, segments: 3, ..Stats::default() });
-        assert_eq!((index.ends.take(), index.with_hold(|_| true)), (vec![id(1)], vec![]));
+        assert!(index.changes.take()[0].has_ended && index.ownerships().next().is_none());
     }
 }

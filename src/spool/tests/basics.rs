@@ -7,7 +7,7 @@ use mxfleet_base::smtp::{DsnKind, Envelope, Generated, GeneratedKind};
 
 use super::support::*;
 use crate::sim_fs::SimFs;
-use crate::{Hold, OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
+use crate::{OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
 
 #[tokio::test]
 async fn a_committed_message_is_loaded_unchanged() {
@@ -44,7 +44,7 @@ async fn entries_survive_a_restart_with_their_updates() {
     draft.commit(report).await.unwrap();
     spool.record(one.id, vec![delivered(0), deferred(2, 3, 77_000_000)]);
     spool.record(gone.id, vec![delivered(0)]);
-    spool.set_hold(two.id, Hold::Operator);
+    spool.set_held(two.id, true);
     spool.close().await.unwrap();
 
     let (spool, recovered) = open(&fs.kill());

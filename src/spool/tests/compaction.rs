@@ -18,7 +18,7 @@ async fn mostly_done(spool: &Spool) -> Vec<(EntryId, Vec<u8>)> {
         let queued = put(spool, &["a@one.test", "b@two.test"], &text).await.unwrap();
         if number % 13 == 5 || number % 11 == 7 {
             spool.record(queued.id, vec![delivered(0), deferred(1, 4, 9_000_000)]);
-            spool.set_hold(queued.id, Hold::Operator);
+            spool.set_held(queued.id, true);
             kept.push((queued.id, text));
         } else {
             spool.record(queued.id, vec![delivered(0), delivered(1)]);
@@ -184,7 +184,7 @@ async fn a_segment_is_removed_only_after_its_replacement_is_durable() {
     // In the second is what became of the two so far, and nothing else that is needed.
     spool.record(last, vec![delivered(0)]);
     spool.record(two.id, vec![delivered(0)]);
-    spool.set_hold(handed.id, Hold::Outgoing { to: 9, held: false });
+    spool.revise(handed.id, |it| it.with_owner(9));
     while full(&spool, 2) {
         number += 1;
         let queued = put(&spool, &["c@three.test"], &text(number, 7000)).await.unwrap();
@@ -206,7 +206,7 @@ async fn a_segment_is_removed_only_after_its_replacement_is_durable() {
             let outcome = message.states[0].outcome;
             assert_eq!(outcome, Some(Outcome::Delivered), "seed {seed}: delivered once more");
         }
-        let hold = spool.hold_of(handed.id).unwrap_or(Hold::Outgoing { to: 9, held: false });
+        let hold = spool.hold_of(handed.id).unwrap_or(Hold::Copy { held: false });
         assert!(!hold.is_ours(), "seed {seed}: delivered by both nodes");
     }
 }

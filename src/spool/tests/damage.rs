@@ -164,11 +164,15 @@ async fn a_segment_with_a_damaged_header_is_quarantined() {
 }
 
 #[tokio::test]
-async fn a_spool_of_a_newer_version_is_rejected() {
-    let (fs, _) = three().await;
-    fs.damage(&segments(&fs)[0], |content| (content[8], content[8 + 2048]) = (9, 9));
-    let opened = Spool::open_quiet(config(limits()), Arc::new(fs));
-    assert!(matches!(opened, Err(OpenError::Newer { version: 9, .. })));
+async fn a_spool_of_another_version_is_rejected() {
+    for format in [1, 9] {
+        let (fs, _) = three().await;
+        fs.damage(&segments(&fs)[0], |content| (content[8], content[8 + 2048]) = (format, format));
+        let opened = Spool::open_quiet(config(limits()), Arc::new(fs));
+        assert!(
+            matches!(opened, Err(OpenError::Version { version, .. }) if version == u16::from(format))
+        );
+    }
 }
 
 #[tokio::test]

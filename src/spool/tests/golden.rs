@@ -9,11 +9,11 @@ use crate::record::{
     EntryMeta, Part, RemovalReason, encode_removal_meta, encode_update_meta, header,
 };
 use crate::sidecar::Sidecar;
-use crate::{EntryId, Hold, StatusUpdate, read_segment};
+use crate::{EntryId, Ownership, StatusUpdate, read_segment};
 
 const SALT: u64 = 0x0123_4567_89ab_cdef;
-const SEGMENT: &[u8] = include_bytes!("golden/segment-v1.bin");
-const SIDECAR: &[u8] = include_bytes!("golden/sidecar-v2.bin");
+const SEGMENT: &[u8] = include_bytes!("golden/segment-v2.bin");
+const SIDECAR: &[u8] = include_bytes!("golden/sidecar-v3.bin");
 
 fn id(number: u64) -> EntryId {
     EntryId::new(1_780_000_000_000_000 + number, 3).unwrap()
@@ -29,14 +29,15 @@ fn segment_and_sidecar() -> (Vec<u8>, Vec<u8>) {
     let updates = vec![delivered(0), deferred(1, 4, 9_000_000)];
     let parts = vec![Part { segment: 7, offset: 4096, size: 5 }];
     let whole = EntryMeta { envelope: &json, ..EntryMeta::default() };
-    let large = EntryMeta { hold: Hold::Operator, updates, parts, envelope: &json };
+    let ownership = Ownership::new(2, None).with_owner(3).with_parked(true).with_held(true);
+    let large = EntryMeta { ownership, updates, parts, envelope: &json };
     let update = |update: StatusUpdate| encode_update_meta(7, &update);
     let records: [(_, _, _, _, &[u8]); 7] = [
         (Kind::Chunk, false, 1, Vec::new(), b"chunk"),
         (Kind::Commit, false, 1, large.encode(), b""),
         (Kind::Message, false, 2, whole.encode(), b"Subject: hi\r\n\r\n..text\r\n"),
         (Kind::Update, false, 2, update(deferred(0, 1, 5_000_000)), b""),
-        (Kind::Update, false, 2, update(StatusUpdate::Hold(Hold::Operator)), b""),
+        (Kind::Update, false, 2, update(StatusUpdate::Ownership(ownership)), b""),
         (Kind::Update, true, 3, update(delivered(0)), b""),
         (Kind::Removal, true, 4, encode_removal_meta(6, RemovalReason::Abandoned), b""),
     ];

@@ -5,6 +5,7 @@ mod compaction;
 mod damage;
 mod faults;
 mod golden;
+mod merge;
 mod model;
 mod support;
 mod transfer;

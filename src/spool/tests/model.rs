@@ -11,7 +11,7 @@ use mxfleet_base::smtp::Enhanced;
 
 use super::support::*;
 use crate::sim_fs::{EIO, ENOSPC, Fault, Random, SimFs};
-use crate::{EntryId, Hold, Outcome, RecipientState, Spool, StatusUpdate};
+use crate::{EntryId, Outcome, RecipientState, Spool, StatusUpdate};
 
 /// One recipient: the states it has had since it was last surely durable, oldest first.
 type History = Vec<RecipientState>;
@@ -200,7 +200,7 @@ impl Life {
         }
         let held = self.random.below(2) == 0;
         known.held.push(held);
-        self.spool.set_hold(id, if held { Hold::Operator } else { Hold::No })
+        self.spool.set_held(id, held);
     }
 
     async fn flush(&mut self) {

@@ -6,18 +6,25 @@ use futures_util::future::BoxFuture;
 
 use super::support::*;
 use crate::sim_fs::{EIO, SimFs};
-use crate::{EntryId, Hold, Message, MessageCopy, Queued, Replica, Spool, SpoolError, TextStream};
+use crate::{
+    EntryId, Hold, Message, MessageCopy, MessageRecord, Ownership, Queued, Replica, Spool,
+    SpoolError, TextStream,
+};
 
 fn foreign(number: u64) -> EntryId {
     EntryId::new(1_780_000_000_000_000 + number, 9).unwrap()
 }
 
+fn take_ended(spool: &Spool) -> Vec<EntryId> {
+    spool.take_changes().iter().filter(|change| change.has_ended).map(|change| change.id).collect()
+}
+
 /// Store a copy of `message` under its id.
-async fn copy(spool: &Spool, message: &Message, hold: Hold) {
+async fn copy(spool: &Spool, message: &Message, ownership: Ownership) {
     let mut draft = spool.begin_copy(message.id, message.bytes).unwrap();
     draft.push(&text_of(message).await).await.unwrap();
     let (envelope, states) = (message.envelope.as_ref().clone(), message.states.clone());
-    draft.commit_copy(MessageCopy { envelope, states, hold }).await.unwrap();
+    draft.commit_copy(MessageCopy { envelope, states, ownership }).await.unwrap();
 }
 
 /// Another host that stores messages of even sizes only.
@@ -28,9 +35,14 @@ impl Replica for OtherHost {
         None
     }
 
+    fn holder_for(&self, _: &mxfleet_base::smtp::Envelope, _: Option<&TextStream>) -> Option<u16> {
+        Some(9)
+    }
+
     fn copy<'a>(
         &'a self,
         queued: &'a Queued,
+        _: Ownership,
         _: Option<TextStream>,
     ) -> BoxFuture<'a, Result<(), SpoolError>> {
         Box::pin(async {
@@ -54,7 +66,7 @@ async fn a_message_exists_while_it_is_copied_and_only_if_that_succeeds() {
         spool.flush().await.unwrap();
         spool.flush().await.unwrap();
         assert_eq!(spool.ids(), [copied.id]);
-        let ended = spool.take_ended();
+        let ended = take_ended(&spool);
         assert!(ended.len() == 1 && ended[0] > copied.id, "the refused one has ended: {ended:?}");
         spool.remove_copy(copied.id);
     }
@@ -69,12 +81,12 @@ async fn a_message_ends_with_its_last_outcome_and_a_restart_repeats_that() {
     spool.record(id, vec![delivered(0)]);
     spool.remove_copy(removed);
     spool.flush().await.unwrap();
-    assert_eq!((spool.take_ended(), spool.open_recipients(id)), (vec![], 1));
+    assert_eq!(take_ended(&spool), []);
     spool.record(id, vec![delivered(1)]);
     spool.flush().await.unwrap();
-    spool.ended().await;
-    assert_eq!(spool.take_ended(), [id]);
-    assert_eq!(open(&fs.kill()).0.take_ended(), [id]);
+    spool.changed().await;
+    assert_eq!(take_ended(&spool), [id]);
+    assert_eq!(take_ended(&open(&fs.kill()).0), [id]);
 }
 
 #[tokio::test]
@@ -87,10 +99,10 @@ async fn a_copy_keeps_its_id_text_and_recipient_states() {
         sender.record(queued.id, vec![delivered(0), deferred(1, 4, 9_000_000)]);
     }
     sender.flush().await.unwrap();
-    let hold = Hold::Copy { owner: 3, held: false };
+    let hold = Hold::Copy { held: false };
     let (receiver, _) = open(&to);
     for id in sender.ids() {
-        copy(&receiver, &sender.load(id).unwrap().unwrap(), hold).await;
+        copy(&receiver, &sender.load(id).unwrap().unwrap(), Ownership::new(9, Some(3))).await;
     }
     let check = async |receiver: &Spool, context: &str| {
         assert_eq!(receiver.ids(), sender.ids(), "{context}");
@@ -122,11 +134,11 @@ async fn a_transferred_entry_is_kept_until_it_is_removed() {
     let fs = SimFs::new();
     let (spool, _) = open(&fs);
     let id = put(&spool, &["a@one.test"], &text(1, 300)).await.unwrap().id;
-    spool.set_hold(id, Hold::Outgoing { to: 300, held: false });
+    spool.revise(id, |it| it.with_owner(300));
     spool.flush().await.unwrap();
     spool.close().await.unwrap();
     let (spool, _) = open(&fs);
-    assert_eq!(spool.with_hold(Hold::is_copy), [(id, Hold::Outgoing { to: 300, held: false })]);
+    assert_eq!(spool.select(|_, _| true), [(id, Ownership::new(3, None).with_owner(300))]);
     spool.remove_copy(id);
     spool.flush().await.unwrap();
     spool.close().await.unwrap();
@@ -143,12 +155,12 @@ async fn an_entry_can_be_transferred_back() {
         let message = other.load(original.id).unwrap().unwrap();
         // Another entry keeps the first segment.
         put(&spool, &["stays@one.test"], &text(8, 40_000)).await.unwrap();
-        copy(&spool, &message, Hold::No).await;
+        copy(&spool, &message, message.ownership).await;
         fill(&spool).await;
         spool.remove_copy(message.id);
         spool.flush().await.unwrap();
         fill(&spool).await;
-        copy(&spool, &message, Hold::No).await;
+        copy(&spool, &message, message.ownership).await;
         fill(&spool).await;
         housekeeping(&spool);
         assert!(spool.hold_of(message.id).is_some());
@@ -168,31 +180,59 @@ async fn an_update_that_changes_nothing_is_not_written() {
     let (other, _) = open(&SimFs::new());
     let original = put(&other, &["a@one.test"], &text(7, 300)).await.unwrap();
     let message = other.load(original.id).unwrap().unwrap();
-    let hold = Hold::Copy { owner: 9, held: false };
-    copy(&spool, &message, hold).await;
+    let first = Ownership::new(9, Some(3));
+    copy(&spool, &message, first.with_parked(true)).await;
+    let merge =
+        |it| spool.merge(message.id, &MessageRecord::new(it, vec![None]), &message.states).unwrap();
     let written = async || {
         spool.flush().await.unwrap();
         fs.names().iter().map(|path| fs.content(path)).collect::<Vec<_>>()
     };
     let before = written().await;
-    spool.update_copy(message.id, Some(9), &message.states, hold);
+    [first, first.with_parked(true)].into_iter().for_each(merge);
     assert!(written().await == before);
-    spool.update_copy(message.id, Some(9), &message.states, Hold::Copy { owner: 9, held: true });
+    merge(first.with_held(true));
     assert!(written().await != before);
 }
 
 #[tokio::test]
-async fn a_release_that_a_failing_disk_skips_is_reported_once() {
+async fn a_failing_disk_refuses_to_change_a_copy() {
     let fs = SimFs::new();
     let ((spool, _), (other, _)) = (open(&fs), open(&SimFs::new()));
     let id = put(&other, &["a@one.test"], &text(7, 300)).await.unwrap().id;
-    copy(&spool, &other.load(id).unwrap().unwrap(), Hold::Copy { owner: 9, held: false }).await;
+    copy(&spool, &other.load(id).unwrap().unwrap(), Ownership::new(9, Some(3))).await;
     fs.fail_syncs(Some(EIO));
-    spool.update_copy(id, Some(9), &[], Hold::Copy { owner: 9, held: true });
-    assert!(spool.flush().await.is_err() && !spool.take_skipped(), "this change waits");
-    spool.release_copy(id, 9);
+    spool.set_held(id, true);
     assert!(spool.flush().await.is_err());
-    assert_eq!([spool.take_skipped(), spool.take_skipped()], [true, false]);
+    assert!(spool.merge(id, &MessageRecord::Ended, &[]).is_err());
+}
+
+#[tokio::test]
+async fn the_digests_of_two_hosts_differ_until_they_have_merged_their_records() {
+    let (owner, _) = open(&SimFs::new());
+    let config = crate::SpoolConfig {
+        dir: "/spool".into(),
+        node_id: 9,
+        limits: Arc::clone(&owner.handle.shared.limits),
+    };
+    let (holder, _) = Spool::open(config, Arc::new(SimFs::new())).unwrap();
+    let id = put(&owner, &["a@one.test", "b@one.test"], &text(7, 300)).await.unwrap().id;
+    copy(&holder, &owner.load(id).unwrap().unwrap(), Ownership::new(3, None)).await;
+    let changes: [&dyn Fn(); 4] = [
+        &|| _ = owner.revise(id, |it| it.with_holder(Some(9))),
+        &|| owner.set_held(id, true),
+        &|| owner.record(id, vec![delivered(1)]),
+        &|| owner.record(id, vec![delivered(0)]),
+    ];
+    for change in changes {
+        change();
+        owner.flush().await.unwrap();
+        assert!(owner.digest(9).difference(&holder.digest(3)).may_contain(id));
+        holder.merge(id, &owner.record_of(id).unwrap_or(MessageRecord::Ended), &[]).unwrap();
+        holder.flush().await.unwrap();
+        assert_eq!(owner.digest(9), holder.digest(3));
+    }
+    assert!(holder.digest(3).is_empty() && holder.ids().is_empty());
 }
 
 /// Store and deliver enough mail to fill a segment.
@@ -209,7 +249,9 @@ async fn a_copy_without_undelivered_recipients_is_rejected() {
     let (spool, _) = open(&SimFs::new());
     let mut draft = spool.begin_copy(foreign(1), 5).unwrap();
     draft.push(b"text\r\n").await.unwrap();
-    let (envelope, hold) = (envelope(&["a@one.test"]), Hold::No);
-    assert!(draft.commit_copy(MessageCopy { envelope, states: Vec::new(), hold }).await.is_err());
+    let (envelope, ownership) = (envelope(&["a@one.test"]), Ownership::default());
+    assert!(
+        draft.commit_copy(MessageCopy { envelope, states: Vec::new(), ownership }).await.is_err()
+    );
     assert!(spool.ids().is_empty());
 }

@@ -75,14 +75,11 @@ fn a_result_that_a_crash_has_lost_is_not_reported_as_a_rollback() {
     stalls.store(true, Ordering::Relaxed);
     queue.open();
     queue.send(0, 1..=1);
-    let journals = ["sending.0", "sending.1"].map(|name| Path::new("copies").join(name));
-    let folder = data(&queue.fleet.nodes[0]);
-    let has_entry = |file| std::fs::read(folder.join(file)).unwrap().iter().any(|byte| *byte != 0);
-    eventually("the attempt", SOON, || journals.iter().any(has_entry));
+    eventually("the attempt", SOON, || queue.server.open() == 1);
     let image = snapshot(&mut queue.fleet.nodes[0]);
     stalls.store(false, Ordering::Relaxed);
-    queue.deliver_once(&[0], 1);
-    queue.await_copies(&[1], 0);
+    let is_released = || count(&queue.fleet.nodes[1], "released") > 0.0;
+    eventually("the end", SOON, is_released);
     revert(&mut queue.fleet.nodes[0], &image);
     queue.begin(0);
     queue.deliver_once(&[0], 1);
@@ -145,6 +142,8 @@ fn a_takeover_marks_no_message_whose_server_never_accepted_a_connection() {
     fleet.nodes[0].serve("acme.test", &free_address().to_string());
     fleet.nodes[0].admin(&["settings", "set", "spool.copies", "require"]);
     (1..=MESSAGES).for_each(|number| deliver(&fleet.nodes[0], number, &["jane@acme.test"]));
+    let parked = || sum(&[&fleet.nodes[1], &fleet.nodes[2]], |node| count(node, "updated"));
+    eventually("the promises not to send them", SOON, || parked() >= MESSAGES as f64);
     fleet.nodes[0].kill();
     let others = [&fleet.nodes[1], &fleet.nodes[2]];
     let retire = ["host", "retire", "mx1", "--force"];

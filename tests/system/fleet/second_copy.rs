@@ -45,12 +45,12 @@ fn a_host_that_was_frozen_asks_the_fleet_before_it_delivers() {
     }
     queue.fleet.nodes[0].admin(&["settings", "set", "queue.retry_min", "30s"]);
     queue.send(0, 1..=10);
-    // A message that is announced at the freeze would be sent, as a marked duplicate.
+    // A message that is not parked at the freeze would be sent, as a marked duplicate.
     eventually("the first attempts", SOON, || {
         let list = queue.fleet.nodes[0].json(&["queue", "list"]);
         list.as_array().unwrap().iter().all(|entry| entry["recipients"][0]["attempts"] == 1)
     });
-    std::thread::sleep(Duration::from_secs(3)); // they count as announced for another second
+    std::thread::sleep(Duration::from_secs(3)); // they are parked after another second
     let updated = || sum(&queue.nodes(&[1, 2]), |node| count(node, "updated"));
     eventually("their states", SOON, || updated() >= 10.0);
     queue.fleet.nodes[0].process().signal("STOP");
@@ -115,6 +115,6 @@ fn a_lost_host_returns_while_the_one_that_has_taken_over_its_mail_is_down() {
     let isolated = |node: &Node| node.admin(&["queue", "list"]).matches("isolated").count();
     assert_eq!(isolated(&queue.fleet.nodes[0]), 1);
     queue.begin(holder);
-    eventually("the end of the dispute", SOON, || isolated(&queue.fleet.nodes[0]) == 0);
+    eventually("the end of the isolation", SOON, || isolated(&queue.fleet.nodes[0]) == 0);
     queue.deliver_once(&[0, 1, 2], 3);
 }

@@ -3,21 +3,15 @@
 use super::*;
 
 #[test]
-fn the_next_messages_of_busy_destinations_count_as_active() {
+fn the_next_messages_of_a_destination_are_those_that_are_due_and_not_running() {
     let mut world = World::new(1);
-    let active = |world: &mut World| {
-        let active: BTreeSet<u32> =
-            world.schedule.jobs.take_active(world.now, |_| true).into_iter().collect();
-        Vec::from_iter(active)
-    };
-    world.fresh("a.test", 9);
+    world.fresh("a.test", 4);
     world.fresh("b.test", 9);
     world.add("a.test", Due::At(world.now + Duration::from_hours(1)));
-    assert_eq!(active(&mut world), [0_u32; 0]);
-    let (permit, ticket) = world.open_one();
-    assert_eq!(active(&mut world), [0, 1, 2, 3]);
-    assert_eq!(active(&mut world), [0, 1], "the server is slow");
-    assert!(world.schedule.jobs.take_active(world.now, |_| false).is_empty());
-    world.delivered(&permit, ticket);
-    assert_eq!(active(&mut world), [0_u32; 0]);
+    let (permit, _ticket) = world.open_one();
+    let next = |count| {
+        BTreeSet::from_iter(world.schedule.jobs.upcoming(permit.destination(), world.now, count))
+    };
+    assert_eq!(world.schedule.jobs.running_ids(), [0].into());
+    assert_eq!((next(2), next(9)), ([1, 2].into(), [1, 2, 3].into()));
 }

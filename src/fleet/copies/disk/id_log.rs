@@ -1,111 +1,52 @@
-//! An append-only file of queue IDs: 16 bytes each, with a checksum.
-//!
-//! Each entry is valid by itself, so damage affects no other. The checksum includes the ID of the
-//! host that wrote it, so the entries of another host are invalid.
+//! An append-only file of queue IDs. Each entry has its own checksum, so damage affects no other.
 
 use std::io;
 use std::sync::Arc;
 
-use mxfleet_cluster::HostId;
 use mxfleet_spool::{EntryId, SpoolFile};
 
 use super::folder::Folder;
 
-/// The size of an entry: time, host of the queue ID, host that wrote it, and CRC-32.
+/// The size of an entry: time, host, two bytes of padding, and CRC-32.
 pub(crate) const BYTES: usize = 16;
 
 /// A file that is open for writing. All calls block.
 pub(crate) struct IdLog {
     file: Arc<dyn SpoolFile>,
-    /// The ID of this host.
-    writer: HostId,
     /// The end of its entries.
-    bytes: u64,
-}
-
-/// What a file had when it was opened.
-#[derive(Debug, Default)]
-pub(crate) struct Contents {
-    pub(crate) ids: Vec<EntryId>,
-    /// The number of entries that another host wrote.
-    pub(crate) foreign: u64,
-    pub(crate) damaged: u64,
+    pub(crate) bytes: u64,
 }
 
 impl IdLog {
-    /// Open a file, or create it.
-    pub(crate) fn open(dir: &Folder, name: &str, writer: HostId) -> io::Result<(Self, Contents)> {
-        let (file, mut contents, mut bytes) = (dir.open(name)?, Contents::default(), 0);
-        for (count, entry) in (1..).zip(dir.read(name)?.as_chunks().0) {
-            match decode(entry, writer) {
-                IdSlot::Valid(id) => contents.ids.push(id),
-                IdSlot::Unused => continue,
-                IdSlot::Foreign => contents.foreign += 1,
-                IdSlot::Damaged => contents.damaged += 1,
-            }
-            bytes = count * BYTES as u64;
-        }
-        Ok((Self { file, writer, bytes }, contents))
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// Reserve space, so that entries can be written on a full disk.
-    pub(crate) fn reserve(&self, bytes: u64) {
-        let _ = self.file.preallocate(bytes); // some file systems cannot
-    }
-
-    /// Write entries to the page cache, where they survive the process.
-    pub(crate) fn append(&mut self, ids: &[EntryId]) -> io::Result<()> {
-        let entries: Vec<u8> = ids.iter().flat_map(|id| encode(*id, self.writer)).collect();
-        self.file.write_at(self.bytes, &entries)?;
-        self.bytes += entries.len() as u64;
-        Ok(())
+    /// Open a file, or create it. Also returns its IDs, and the number of damaged entries.
+    pub(crate) fn open(dir: &Folder, name: &str) -> io::Result<(Self, Vec<EntryId>, u64)> {
+        let (file, content) = (dir.open(name)?, dir.read(name)?);
+        let (entries, ids) = (content.as_chunks::<BYTES>().0, search(&content, |_| true));
+        // Zeros are what a power loss leaves of a write.
+        let damaged = entries.iter().filter(|entry| **entry != [0; BYTES]).count() - ids.len();
+        Ok((Self { file, bytes: (entries.len() * BYTES) as u64 }, ids, damaged as u64))
     }
 
     /// Write entries to stable storage. After an error, the next ones take their place.
-    pub(crate) fn append_synced(&mut self, ids: &[EntryId]) -> io::Result<()> {
-        let start = self.bytes;
-        self.append(ids)?;
-        self.file.sync_data().inspect_err(|_| self.bytes = start)
-    }
-
-    /// Erase all entries, and keep their space.
-    pub(crate) fn clear(&mut self) -> io::Result<()> {
-        let bytes = usize::try_from(std::mem::take(&mut self.bytes)).map_err(io::Error::other)?;
-        self.file.write_at(0, &vec![0; bytes])
+    pub(crate) fn append(&mut self, ids: &[EntryId]) -> io::Result<()> {
+        let entries: Vec<u8> = ids.iter().flat_map(|id| encode(*id)).collect();
+        self.file.write_at(self.bytes, &entries)?;
+        self.file.sync_data()?;
+        self.bytes += entries.len() as u64;
+        Ok(())
     }
 }
 
 /// The valid IDs in the content of a file that are wanted. Only their checksums are computed.
-pub(crate) fn search(
-    file: &[u8],
-    writer: HostId,
-    is_wanted: impl Fn(EntryId) -> bool,
-) -> Vec<EntryId> {
-    let wanted = |entry| peek(entry).filter(|id| is_wanted(*id) && encode(*id, writer) == *entry);
+pub(crate) fn search(file: &[u8], is_wanted: impl Fn(EntryId) -> bool) -> Vec<EntryId> {
+    let wanted = |entry| peek(entry).filter(|id| is_wanted(*id) && encode(*id) == *entry);
     file.as_chunks().0.iter().filter_map(wanted).collect()
 }
 
-/// An entry that was read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum IdSlot {
-    Valid(EntryId),
-    /// Zeros: the space is reserved, or a power loss has interrupted the write.
-    Unused,
-    /// Another host wrote it, for example one that had this disk before.
-    Foreign,
-    Damaged,
-}
-
-/// The entry of a queue ID. `writer`: the ID of this host.
-fn encode(id: EntryId, writer: HostId) -> [u8; BYTES] {
+fn encode(id: EntryId) -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     bytes[..8].copy_from_slice(&id.micros().to_le_bytes());
     bytes[8..10].copy_from_slice(&id.node().to_le_bytes());
-    bytes[10..12].copy_from_slice(&writer.to_le_bytes());
     let checksum = crc32fast::hash(&bytes[..12]);
     bytes[12..].copy_from_slice(&checksum.to_le_bytes());
     bytes
@@ -119,32 +60,18 @@ fn peek(bytes: &[u8; BYTES]) -> Option<EntryId> {
     )
 }
 
-/// Check an entry that the host `writer` should have written.
-fn decode(bytes: &[u8; BYTES], writer: HostId) -> IdSlot {
-    match peek(bytes) {
-        _ if *bytes == [0; BYTES] => IdSlot::Unused,
-        Some(id) if encode(id, writer) == *bytes => IdSlot::Valid(id),
-        Some(id) if encode(id, u16::from_le_bytes([bytes[10], bytes[11]])) == *bytes => {
-            IdSlot::Foreign
-        }
-        Some(_) | None => IdSlot::Damaged,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_invalid_if_any_bit_differs_or_another_host_wrote_it() {
+    fn an_entry_is_invalid_if_any_bit_differs() {
         let id = EntryId::new(1_780_000_000_000_000, 3).unwrap();
-        assert_eq!(decode(&encode(id, 2), 2), IdSlot::Valid(id));
-        assert_eq!(decode(&encode(id, 2), 1), IdSlot::Foreign);
-        assert_eq!(decode(&[0; BYTES], 2), IdSlot::Unused);
+        assert_eq!(search(&[[0; BYTES], encode(id)].concat(), |_| true), [id]);
         for bit in 0..8 * BYTES {
-            let mut bytes = encode(id, 2);
+            let mut bytes = encode(id);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode(&bytes, 2), IdSlot::Damaged, "bit {bit}");
+            assert_eq!(search(&bytes, |_| true), [], "bit {bit}");
         }
     }
 }

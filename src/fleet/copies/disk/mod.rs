@@ -2,6 +2,5 @@
 
 pub(super) mod folder;
 mod id_log;
-pub(super) mod intents;
-pub(super) mod records;
+mod records;
 pub(super) mod tombstones;

@@ -1,211 +1,152 @@
-//! The holder answers the calls of the owners of its copies.
-
-use std::sync::Arc;
+//! Answers the calls of other hosts.
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, PeerHandler, PeerTail, spawn_blocking};
-use mxfleet_spool::{EntryId, Hold};
+use mxfleet_cluster::{HostId, PeerHandler, PeerTail};
+use mxfleet_spool::{DiskFault, EntryId, Full, MessageRecord, ReadError};
+use serde::Serialize;
 
-use super::{Responder, find, status};
-use crate::copies::holder::Holder;
-use crate::copies::messages::{Call, CallAnswer, Listed, Waiting};
-use crate::messages::Texts;
-
-/// Messages in one answer.
-const LISTED_MAX: usize = 10_000;
+use super::{Responder, status};
+use crate::copies::context::count;
+use crate::copies::error::CopyRefusal;
+use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow, RowReply};
+use crate::copies::texts::Texts;
 
 impl PeerHandler for Responder {
     fn answer<'a>(&'a self, from: HostId, body: Vec<u8>, tail: PeerTail) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
-            let reply = match self.this.upgrade() {
-                Some(this) => this.reply(from, &body, Texts::new(tail)).await,
-                None => Err("the node stops".to_owned()),
-            };
-            let reply = reply.unwrap_or_else(|why| {
-                METRICS.message_copies_total.with_label_values(&["refused"]).inc();
-                CallAnswer::Refused { why }
-            });
-            reply.encode()
+            match serde_json::from_slice(&body) {
+                Ok(call) => self.carry_out(from, call, Texts::new(tail)).await,
+                Err(error) => encode::<()>(&Err(CopyRefusal::Invalid(error.to_string()))),
+            }
         })
     }
 }
 
-/// Do work that must not end when its caller gives up: messages would not be scheduled.
-async fn complete(
-    work: impl Future<Output = Result<CallAnswer, String>> + Send + 'static,
-) -> Result<CallAnswer, String> {
-    tokio::spawn(work).await.map_err(|error| error.to_string())?
+fn encode<T: Serialize>(answer: &Result<T, CopyRefusal>) -> Vec<u8> {
+    if answer.is_err() {
+        count("refused", 1);
+    }
+    // Serializing plain values does not fail; an empty body would be rejected.
+    serde_json::to_vec(answer).unwrap_or_default()
 }
 
 impl Responder {
-    pub(crate) async fn reply(
-        self: Arc<Self>,
-        owner: HostId,
-        body: &[u8],
-        texts: Texts,
-    ) -> Result<CallAnswer, String> {
-        let (call, cx) = (serde_json::from_slice(body), Arc::clone(&self.cx));
-        match call.map_err(|error| format!("the call is invalid: {error}"))? {
-            Call::Store { messages } => self.store(owner, messages, texts).await,
-            Call::Text { id } => self.keep_text(owner, id, texts).await.map(|()| CallAnswer::Done),
-            Call::Test => self.test(owner, texts).await,
-            Call::Update { mut messages } => {
-                messages.retain(|message| self.is_copy_of(owner, message.id));
-                messages.into_iter().for_each(|message| self.update(owner, message));
-                Ok(CallAnswer::Done)
+    async fn carry_out(&self, caller: HostId, call: Call, texts: Texts) -> Vec<u8> {
+        let cx = &self.cx;
+        match call {
+            Call::Store(messages) => encode(&self.store(caller, messages, texts).await),
+            Call::Text(id) => encode(&self.keep_text(caller, id, texts).await),
+            Call::Test => encode(&self.test(caller, texts).await),
+            Call::Merge { rows, ends, assurance } => {
+                self.learn_ends(caller, ends);
+                encode(&self.merge(caller, &rows, assurance).await)
             }
-            Call::Active { ids } => self.activate(owner, ids),
-            Call::Release { ids, ended, results } => {
-                if let Some(results) = results {
-                    cx.trace.witness(owner, results);
-                }
-                self.release_all(owner, ids, ended).await
-            }
-            Call::Operated { held, released, ended } => {
-                self.operated(owner, [held, released, ended]).await
-            }
-            Call::Crashed { counts } => {
+            Call::Crashed(counts) => {
                 counts.into_iter().for_each(|(id, count)| self.queue.crashes().merge(id, count));
-                Ok(CallAnswer::Done)
+                encode(&Ok(()))
             }
-            Call::Deliver { ids, is_possible } => {
-                complete(self.rescue(owner, ids, is_possible)).await
-            }
-            Call::Assign { to, ids } => {
-                self.assign(owner, to, ids);
-                cx.flush().await.map(|()| CallAnswer::Done)
-            }
-            Call::HandOver { messages, is_due } => {
-                complete(async move { self.accept(owner, messages, is_due).await }).await
-            }
-            Call::List { after } => self.list(owner, after).await,
-            Call::TakeOver { host, epoch, is_owner } => {
-                let work = async move { self.take_over_for((host, epoch), is_owner).await };
-                complete(async { work.await.map(|()| CallAnswer::Done) }).await
-            }
-            Call::Find { owner: of, ids } => Ok(find::answer(&cx, owner, of, ids).await),
-            Call::HasEnded { period_us } => {
-                let search =
-                    move || CallAnswer::Answer { yes: cx.tombstones.has_any(owner, &period_us) };
-                spawn_blocking(search).await.map_err(|error| error.to_string())
-            }
-            Call::Status => Ok(CallAnswer::Status(cx.status())),
-            Call::Exposure => Ok(CallAnswer::Count { messages: status::exposure(&cx).await }),
-            Call::Reach { host } => Ok(CallAnswer::Answer { yes: cx.reaches(host).await }),
+            Call::Status(heartbeat) => encode(&Ok(cx.answer_heartbeat(caller, heartbeat))),
+            Call::Exposure => encode(&Ok(status::exposure(cx).await)),
+            Call::Reach(host) => encode(&Ok(cx.reaches(host).await)),
         }
     }
 
-    async fn test(&self, owner: HostId, texts: Texts) -> Result<CallAnswer, String> {
-        texts.skip().await;
-        self.check_ready(owner)?;
-        self.cx
-            .spool
-            .test_disk()
-            .await
-            .map(|()| CallAnswer::Done)
-            .map_err(|error| error.to_string())
-    }
-
-    /// The messages of `owner` of which this host has a copy, in order.
-    pub(crate) fn copies_of(&self, owner: HostId) -> Vec<EntryId> {
-        self.cx.entries(|hold| hold.owner() == Some(owner))
-    }
-
-    pub(crate) fn is_copy_of(&self, owner: HostId, id: EntryId) -> bool {
-        self.cx.spool.hold_of(id).and_then(Hold::owner) == Some(owner)
-    }
-
-    async fn list(&self, owner: HostId, after: Option<EntryId>) -> Result<CallAnswer, String> {
-        if after.is_none() {
-            // Copies may be changing their owner. The list is valid on a full disk, too.
-            let _ = self.cx.spool.flush().await;
+    pub(super) fn learn_ends(&self, caller: HostId, ends: Ends) {
+        ends.results.into_iter().for_each(|results| self.cx.trace.witness(caller, results));
+        for id in ends.ids {
+            let _ = self.cx.learn(id, &MessageRecord::Ended, &[]); // it has a tombstone in any case
         }
-        let copies = self.cx.spool.with_hold(|hold| hold.owner() == Some(owner)).into_iter();
-        let listed = |(id, hold)| Listed {
-            id,
-            activity: self.cx.holder(|holder| holder.activity(id)),
-            open: self.cx.spool.open_recipients(id),
-            is_outgoing: matches!(hold, Hold::Outgoing { .. }),
-        };
-        let page = copies.filter(|(id, _)| Some(*id) > after).take(LISTED_MAX).map(listed);
-        Ok(CallAnswer::Listed { copies: page.filter(|copy| copy.open > 0).collect() })
     }
 
-    fn activate(&self, owner: HostId, ids: Vec<EntryId>) -> Result<CallAnswer, String> {
-        // The owner may not know yet that its messages were taken over.
-        self.check_not_lost(owner)?;
-        let missing = self.cx.holder(|holder| holder.intents(ids, |id| self.is_copy_of(owner, id)));
-        Ok(CallAnswer::Missing { missing, queued: 0 })
-    }
-
-    pub(crate) fn update(&self, owner: HostId, message: Waiting) {
-        let Waiting { id, held, states } = message;
-        self.cx.spool.update_copy(id, Some(owner), &states, Hold::Copy { owner, held });
-        self.cx.holder(|holder| holder.settle(id));
-        METRICS.message_copies_total.with_label_values(&["updated"]).inc();
-    }
-
-    async fn release_all(
+    async fn merge(
         &self,
-        owner: HostId,
-        surplus: Vec<EntryId>,
-        ended: Vec<EntryId>,
-    ) -> Result<CallAnswer, String> {
-        // A copy that its owner does not want any more may still be on its way to the disk.
-        if !surplus.iter().all(|id| self.is_copy_of(owner, *id)) {
-            self.cx.flush().await?;
+        caller: HostId,
+        rows: &[RecordRow],
+        assurance: Assurance,
+    ) -> Result<Merged, CopyRefusal> {
+        let cx = &self.cx;
+        // Before the records are read: a takeover that this state rules out is then in them.
+        let state = cx.cluster.view();
+        self.store_records(rows, assurance).await?;
+        let mut replies = Vec::from_iter(rows.iter().map(|row| self.reply(caller, row, assurance)));
+        // In this order, because a message has a tombstone when it has left the spool.
+        let missing = rows.iter().zip(&replies).filter(|(_, reply)| **reply == RowReply::Missing);
+        let ended = cx.ended(missing.map(|(row, _)| row.0).collect()).await;
+        let mut with_outcome = Vec::new();
+        for ((id, ..), reply) in rows.iter().zip(&mut replies) {
+            if ended.contains(id) {
+                *reply = RowReply::Newer(MessageRecord::Ended);
+            }
+            with_outcome
+                .extend(matches!(reply, RowReply::Newer(it) if it.has_outcome()).then_some(*id));
         }
-        surplus.into_iter().for_each(|id| self.release(owner, id));
-        self.release_ended(owner, ended);
-        Ok(CallAnswer::Done)
+        let (results, is_caller_lost) =
+            (cx.trace.final_results(&with_outcome), state.loss(caller).is_some());
+        Ok(Merged { replies, results, applied: state.applied_index(), is_caller_lost })
     }
 
-    /// Add the tombstones of messages, and delete their copies.
-    pub(crate) fn release_ended(&self, owner: HostId, ids: Vec<EntryId>) {
-        self.cx.tombstones.add(|| ids).into_iter().for_each(|id| self.release(owner, id));
-    }
-
-    fn release(&self, owner: HostId, id: EntryId) {
-        if self.is_copy_of(owner, id) {
-            self.cx.spool.release_copy(id, owner);
-            self.cx.holder(|holder| holder.settle(id));
-            METRICS.message_copies_total.with_label_values(&["released"]).inc();
-        }
-    }
-
-    /// Deliver messages that their owner has lost.
-    async fn rescue(
-        self: Arc<Self>,
-        owner: HostId,
-        ids: Vec<EntryId>,
-        is_possible: bool,
-    ) -> Result<CallAnswer, String> {
-        let _turn = self.turn.lock().await;
-        self.check_not_lost(self.cx.node)?; // others would not find the messages here
-        let (unmarked, marked) = if is_possible { (Vec::new(), ids) } else { (ids, Vec::new()) };
-        self.deliver(owner, unmarked, marked).await;
-        Ok(CallAnswer::Done)
-    }
-
-    /// Hold copies of `former` for another owner.
-    pub(crate) fn assign(&self, former: HostId, owner: HostId, ids: Vec<EntryId>) {
-        for id in ids {
-            if let Some(hold) =
-                self.cx.spool.hold_of(id).filter(|hold| hold.owner() == Some(former))
+    async fn store_records(
+        &self,
+        rows: &[RecordRow],
+        assurance: Assurance,
+    ) -> Result<(), CopyRefusal> {
+        let spool = &self.cx.spool;
+        // An end may have left the index already, and not be synced yet.
+        let is_concerned = rows
+            .iter()
+            .any(|(id, record, _)| *record == MessageRecord::Ended || spool.hold_of(*id).is_some());
+        let mut stored = Ok(());
+        for (id, record, states) in rows {
+            let was_held = self.queue.is_held(*id);
+            stored = stored.and(self.cx.learn(*id, record, states));
+            if was_held && !self.queue.is_held(*id) {
+                self.queue.crashes().release(*id);
+            }
+            if assurance == Assurance::Intact
+                && let Err(error @ ReadError::Io { .. }) = self.read_text(*id).await
             {
-                self.cx.holder(|holder| holder.reassigned(id));
-                let hold = Hold::Copy { owner, held: hold.is_held() };
-                self.cx.spool.update_copy(id, Some(former), &[], hold);
+                return Err(CopyRefusal::Spool(error.to_string()));
             }
         }
-        self.cx.holder(Holder::request_listing);
+        if !rows.is_empty() && spool.fault() == Some(DiskFault::Stalled) {
+            return Err(Full.into());
+        }
+        let synced = if is_concerned { spool.flush().await } else { Ok(()) };
+        let updated = rows.iter().filter(|(.., states)| !states.is_empty()).count();
+        count("updated", updated as u64);
+        if assurance > Assurance::Read {
+            stored?;
+            synced?;
+        }
+        Ok(())
     }
 
-    pub(crate) fn check_not_lost(&self, host: HostId) -> Result<(), String> {
-        match self.cx.cluster.view().losses().epoch(host) {
-            Some(_) => Err(format!("the fleet has declared {} lost", self.cx.name_of(host))),
-            None => Ok(()),
-        }
+    fn reply(&self, caller: HostId, (id, theirs, _): &RecordRow, assurance: Assurance) -> RowReply {
+        self.cx.track(|tracker| {
+            // In this order, because an entry is in the index before its storing ends.
+            let (is_storing, ours) = (self.cx.spool.is_storing(*id), self.cx.spool.record_of(*id));
+            tracker.note_copy(caller, *id, ours.as_ref().and_then(MessageRecord::ownership));
+            match ours {
+                Some(ours) if tracker.is_tentative(*id, &ours) => RowReply::Busy,
+                Some(ours) if !theirs.includes(&ours) => RowReply::Newer(ours),
+                // The verification needs the record that the caller is about to delete.
+                Some(_)
+                    if assurance == Assurance::Intact && tracker.unverified.contains_key(id) =>
+                {
+                    RowReply::Busy
+                }
+                Some(_) => RowReply::Same,
+                None if is_storing => RowReply::Busy,
+                None => RowReply::Missing,
+            }
+        })
+    }
+
+    /// Read a message to its end. If it is damaged, that moves it to the quarantine.
+    async fn read_text(&self, id: EntryId) -> Result<(), ReadError> {
+        let Some(message) = self.queue.read(id).await? else { return Ok(()) };
+        let mut text = message.text();
+        while text.next_chunk().await?.is_some() {}
+        Ok(())
     }
 }

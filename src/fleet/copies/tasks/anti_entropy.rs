@@ -1,179 +1,109 @@
-//! The owner compares its queue with the copies every few seconds, and replaces missing ones. So no
-//! failure of either side needs a procedure of its own.
+//! Keeps in touch with each other host. Heartbeats carry digests, so a difference between the records
+//! of two hosts is found whatever has caused it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::system::queue_clock::QueueTime;
-use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{Host, HostId, Presence, State, settings};
+use mxfleet_base::telemetry::metrics::METRICS;
+use mxfleet_cluster::{HostId, Presence};
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{EntryId, Hold};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use mxfleet_spool::{EntryId, Ownership};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{listing, verify};
+use super::report;
 use crate::copies::context::Context;
 use crate::copies::messages::Status;
-use crate::copies::owner::Owner;
+use crate::copies::peer::{LANES, Lane};
 
-/// How often the other hosts are asked whether they have restarted.
-const SURVEY_EVERY: Duration = Duration::from_secs(2);
-/// The shortest pause between two rounds, since each one reads the whole index.
-const PAUSE: Duration = Duration::from_millis(250);
-/// How often the queue is compared with the copies if nothing has happened.
-const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// How often the holders are asked which copies they have.
-const LIST_EVERY: Duration = Duration::from_secs(600);
-/// How long one round waits for missing copies. Their transfers continue during the next survey.
-const REPLACE_FOR: Duration = Duration::from_secs(4);
-/// Missing copies that are stored at the same time: new mail comes first.
-const REPLACED_AT_ONCE: usize = 16;
-/// Messages that are looked up under one lock.
-const AT_ONCE: usize = 1000;
+/// The pause between two heartbeats to a host.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
+/// The same while a host that should answer does not, or its records are being compared.
+const HEARTBEAT_SOON: Duration = Duration::from_millis(500);
 
-/// Which mail is copied.
-#[derive(PartialEq, Eq)]
-struct Rules {
-    default: CopyRule,
-    /// Domains with their own rule.
-    domains: Vec<(String, CopyRule)>,
-}
-
-impl Rules {
-    fn of(state: &State) -> Self {
-        let own =
-            state.domains().iter().filter_map(|row| Some((row.name.clone(), row.options.copies?)));
-        Self { default: state.settings().get(settings::spool::COPIES), domains: own.collect() }
-    }
-
-    fn want_copies(&self) -> bool {
-        let own = self.domains.iter().map(|(_, rule)| *rule);
-        own.chain([self.default]).any(|rule| rule != CopyRule::Off)
-    }
-}
-
-/// Compare until the node stops.
+/// Run the tasks for each other host until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
-    let (mut rules, mut hosts) = (Rules::of(&cx.cluster.view()), Vec::new());
-    let (mut compared, mut listed, mut is_due) = (Instant::now(), Instant::now(), true);
-    let mut copying = JoinSet::new();
+    let (mut links, mut changes, first) = (BTreeMap::new(), cx.cluster.watch(), cx.members());
     loop {
-        if listed.elapsed() >= LIST_EVERY {
-            listed = Instant::now();
-            cx.owner(Owner::list_all_again);
-            cx.owner(|owner| owner.keep_exempt(|id| cx.spool.owns(id)));
+        let (members, state) = (cx.members(), cx.cluster.view());
+        links.retain(|host, _| members.contains(host));
+        let exists =
+            |host| matches!(state.hosts().presence(host), Presence::Member | Presence::Unknown);
+        // The takeover from a removed host needs to know when their records were compared.
+        let owners = cx.spool.owners();
+        cx.track(|tracker| tracker.peers.retain(|host, _| exists(*host) || owners.contains(host)));
+        cx.wake.progress.notify_waiters();
+        for host in members {
+            links.entry(host).or_insert_with(|| {
+                // A new host may have the disk of a removed one, with results that nobody has got.
+                if !first.contains(&host) {
+                    compare(cx, host, cx.own(Ownership::has_moved));
+                }
+                AbortOnDropHandle::new(tokio::spawn(link(Arc::clone(cx), queue.clone(), host)))
+            });
         }
-        is_due |= survey(cx, queue, &mut hosts).await;
-        verify::check(cx, queue, &cx.owner(|owner| Vec::from_iter(owner.unverified().clone())))
-            .await;
-        if is_due || compared.elapsed() >= COMPARE_EVERY {
-            compared = Instant::now();
-            if std::mem::replace(&mut rules, Rules::of(&cx.cluster.view())) != rules {
-                cx.owner(|owner| owner.keep_exempt(|_| false));
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn link(cx: Arc<Context>, queue: QueueManager, host: HostId) {
+    let heartbeats = async {
+        loop {
+            let sent = Instant::now();
+            match cx.status_of(host).await {
+                Some(status) => answered(&cx, &queue, host, &status),
+                None => cx.track(|tracker| tracker.peer(host).missed(sent, Instant::now())),
             }
-            is_due = compare(cx, &rules, &hosts, &mut copying).await;
+            cx.wake.progress.notify_waiters();
+            let is_open =
+                cx.track(|it| it.peer(host).is_silent() || it.peer(host).compared_at.is_none());
+            let is_urgent = is_open && cx.others().contains(&host);
+            cx.pause(if is_urgent { HEARTBEAT_SOON } else { HEARTBEAT_EVERY }).await;
         }
-        sleep(PAUSE).await;
-        is_due = is_due || timeout(SURVEY_EVERY, cx.wake.anti_entropy.notified()).await.is_ok();
-    }
-}
-
-/// Find the `hosts` that can store copies, and list the copies that may have changed. Returns
-/// whether anything is new.
-async fn survey(cx: &Arc<Context>, queue: &QueueManager, hosts: &mut Vec<HostId>) -> bool {
-    let state = cx.cluster.view();
-    let others: Vec<&Host> = state.hosts().iter().filter(|host| host.id != cx.node).collect();
-    let answers = join_all(others.iter().map(|host| cx.status_of(host.id))).await;
-    let is_cut_off = answers.iter().all(Option::is_none) && !cx.cluster.is_current();
-    if is_cut_off && cx.owner(Owner::cut_off) {
-        cx.forget_activity();
-    }
-    let (before, mut is_new, mut is_complete) = (std::mem::take(hosts), false, true);
-    for (host, status) in others.into_iter().zip(answers) {
-        let Some(Status { process, version, queue_time_us, .. }) = status else { continue };
-        queue.clock().follow(QueueTime { us: queue_time_us });
-        if let Some(listing) = cx.owner(|owner| owner.answered(host.id, process, version)) {
-            is_new = true;
-            if let Err(why) = listing::list(cx, listing).await {
-                tracing::debug!(host = host.name, "cannot compare its copies yet: {why}");
-                cx.owner(|owner| owner.list_again(host.id));
-                is_complete = false;
-                continue;
-            }
-            is_complete &= cx.owner(|owner| owner.reconciled(host.id, process));
-        }
-        hosts.extend(host.is_in_service().then_some(host.id));
-    }
-    verify::check_start(cx, queue).await;
-    cx.owner(|owner| owner.surveyed(is_complete, is_cut_off));
-    is_new || *hosts != before
-}
-
-/// Compare all messages with their copies, and store those that are missing on `hosts`. Returns
-/// whether there is more to store.
-async fn compare(
-    cx: &Arc<Context>,
-    rules: &Rules,
-    hosts: &[HostId],
-    copying: &mut JoinSet<bool>,
-) -> bool {
-    let state = cx.cluster.view();
-    let is_gone =
-        |id| matches!(state.hosts().presence(id), Presence::RemovedEmpty | Presence::RemovedLost);
-    cx.owner(|owner| owner.forget_hosts(is_gone));
-    cx.owner(|owner| owner.forget_older(|id| cx.spool.owns(id)));
-    let copied = resolve_departed(cx).await;
-    // Whether a domain wants no copies is found out when its message is read.
-    let mut wanted = if rules.want_copies() { cx.entries(Hold::is_ours) } else { copied };
-    wanted.retain(|id| !cx.spool.is_storing(*id));
-    let lacking = |ids| cx.owner(|owner| owner.lacking(ids, hosts));
-    let lacking = wanted.chunks(AT_ONCE).flat_map(lacking).collect();
-    // A fleet of one host has nowhere to copy them.
-    let is_alarming = rules.want_copies() && cx.has_others();
-    let missing = cx.owner(|owner| owner.recount(lacking, |id| is_alarming && cx.spool.owns(id)));
-    let has_more = !hosts.is_empty() && replace(cx, &missing, copying).await;
-    let can_hold = |id| state.hosts().get(id).is_some_and(Host::is_in_service);
-    let is_alone = !cx.others().into_iter().any(can_hold);
-    cx.owner(|owner| owner.release_others(hosts, |id| is_alone && !can_hold(id)));
-    has_more
-}
-
-/// Decide about the copies of messages that have left this host without a tombstone. Returns the
-/// other messages with copies.
-async fn resolve_departed(cx: &Arc<Context>) -> Vec<EntryId> {
-    let copied = cx.owner(|owner| owner.held_elsewhere(&[]));
-    let (copied, departed): (Vec<_>, Vec<_>) =
-        copied.into_iter().partition(|id| cx.spool.owns(*id));
-    cx.collect_ends();
-    // One may have come back since.
-    let departed = departed.into_iter().filter(|id| !cx.spool.owns(*id));
-    for (holder, ids) in cx.owner(|owner| owner.departed(departed)) {
-        if listing::resolve_orphans(cx, holder, &ids).await.is_err() {
-            cx.owner(|owner| owner.list_again(holder));
-        }
-    }
-    copied
-}
-
-/// Store missing copies. Returns whether more are missing, and hosts can store them.
-async fn replace(cx: &Arc<Context>, missing: &[EntryId], copying: &mut JoinSet<bool>) -> bool {
-    // A transfer of an earlier round may end during this one, and must not be repeated then.
-    let missing: Vec<EntryId> =
-        missing.iter().copied().filter(|id| !cx.copying.is_locked(*id)).collect();
-    let round = async {
-        for id in missing {
-            if copying.len() >= REPLACED_AT_ONCE
-                && matches!(copying.join_next().await, Some(Ok(false)))
-            {
-                break;
-            }
-            let cx = Arc::clone(cx);
-            // It may be delivered in the meantime.
-            copying.spawn(async move { cx.copy_stored(id).await || !cx.spool.owns(id) });
-        }
-        while copying.join_next().await.is_some() {}
     };
-    timeout(REPLACE_FOR, round).await.is_err()
+    tokio::join!(heartbeats, join_all(LANES.map(|lane| report::send(&cx, host, lane))));
+}
+
+fn answered(cx: &Context, queue: &QueueManager, host: HostId, status: &Status) {
+    queue.clock().follow(QueueTime { us: status.queue_time_us });
+    let difference = cx.spool.digest(host).difference(&status.digest);
+    let (is_back, buckets) =
+        cx.track(|tracker| tracker.peer(host).answer(status.process, difference));
+    if is_back || !buckets.is_empty() {
+        let shared = cx.spool.select(|id, it| match it.partner_of(cx.node) {
+            Some(partner) => partner == host && buckets.may_contain(id),
+            // No digest has a surplus copy, and it may be the only text by now.
+            None => is_back && it.owner() == host,
+        });
+        compare(cx, host, shared.into_iter().map(|(id, _)| id).collect());
+    }
+    let applied = cx.cluster.view().applied_index();
+    let is_first_loss = cx.track(|tracker| {
+        tracker.placement.measured(host, status.room_bytes, status.process);
+        let peer = tracker.peer(host);
+        peer.queued = status.queued;
+        if peer.outbox(Lane::Comparisons).is_empty() {
+            peer.compared_at = Some(applied);
+        }
+        status.has_lost_data && !std::mem::replace(&mut tracker.has_lost_data, true)
+    });
+    if is_first_loss {
+        METRICS.disk_rollbacks_total.inc();
+        tracing::error!(
+            "the disk of this host has gone back in time or lost data: {} knows of writes that it \
+             lacks. Mail that has a copy is delivered, and possible duplicates are marked",
+            cx.name_of(host)
+        );
+    }
+}
+
+fn compare(cx: &Context, host: HostId, ids: Vec<EntryId>) {
+    // The copy of a new message may still be on its way.
+    for id in ids.into_iter().filter(|id| !cx.spool.is_storing(*id)) {
+        cx.track(|tracker| tracker.peer(host).outbox(Lane::Comparisons).add(id));
+    }
 }

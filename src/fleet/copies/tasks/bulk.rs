@@ -1,5 +1,6 @@
 //! Reads many messages in few blocking calls. On a busy host, each call waits for its turn.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
@@ -8,8 +9,8 @@ use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Message, ReadError, Spool};
 
 use crate::copies::context::{CALL_TIMEOUT, Context};
-use crate::copies::messages::Waiting;
 use crate::copies::trace::TraceSink;
+use crate::copies::tracker::{Cause, Jobs};
 
 /// Messages in one blocking call, which a shutdown waits for.
 const MESSAGES_AT_ONCE: usize = 1000;
@@ -61,44 +62,29 @@ fn flush(trace: &dyn TraceSink) {
 pub(crate) async fn schedule(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let queue = queue.clone();
     let adopt = move |message: Message| message.hold.is_ours().then(|| queue.adopt(&message));
-    let (_, unread) = read(cx, ids, adopt).await;
-    cx.owner(|owner| owner.suspended.extend(unread));
+    for id in read(cx, ids, adopt).await.1 {
+        cx.track(|tracker| _ = tracker.doubt(id, Cause::Record, Jobs::Outdated));
+    }
 }
 
-/// Mark the messages with a `cause` as possible duplicates, on stable storage, and return them.
+/// Mark messages as possible duplicates, on stable storage. Returns those that cannot be read now.
 pub(crate) async fn mark(
     cx: &Context,
     queue: &QueueManager,
-    ids: &[EntryId],
-    cause: impl Fn(&Message) -> Option<DuplicateCause> + Send + Sync + 'static,
+    causes: BTreeMap<EntryId, DuplicateCause>,
 ) -> Vec<EntryId> {
-    let queue = queue.clone();
-    let mark = move |message: Message| {
-        queue.mark(&message, cause(&message)?);
-        Some(message.id)
-    };
-    let (marked, _) = read(cx, ids, mark).await;
-    write_marks(cx, &marked).await;
-    marked
-}
-
-/// Wait until the trace has written the marks of these messages.
-pub(crate) async fn write_marks(cx: &Context, marked: &[EntryId]) {
+    let (queue, ids) = (queue.clone(), Vec::from_iter(causes.keys().copied()));
+    let mark =
+        move |message: Message| causes.get(&message.id).map(|cause| queue.mark(&message, *cause));
+    let (marked, unread) = read(cx, &ids, mark).await;
     if !marked.is_empty() {
-        let trace = Arc::clone(&cx.trace);
-        let _ = spawn_blocking(move || flush(&*trace)).await; // or the node stops
+        write_marks(cx).await;
     }
+    unread
 }
 
-/// The states of those messages that can be read now.
-pub(crate) async fn states(spool: &Spool, ids: Vec<EntryId>) -> Vec<Waiting> {
-    if ids.is_empty() {
-        return Vec::new();
-    }
-    let spool = spool.clone();
-    let load = move |id| {
-        let message = spool.load(id).ok()??; // the next delivery reports an error
-        Some(Waiting { id, held: message.hold.is_held(), states: message.states })
-    };
-    spawn_blocking(|| ids.into_iter().filter_map(load).collect()).await.unwrap_or_default()
+/// Wait until the trace has written its marks.
+pub(crate) async fn write_marks(cx: &Context) {
+    let trace = Arc::clone(&cx.trace);
+    let _ = spawn_blocking(move || flush(&*trace)).await; // or the node stops
 }

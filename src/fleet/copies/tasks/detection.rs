@@ -12,10 +12,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
-use crate::copies::context::{Context, STATUS_TIMEOUT, has_left};
-use crate::copies::messages::{Call, CallAnswer};
+use crate::copies::context::{Context, STATUS_TIMEOUT};
+use crate::copies::messages::Call;
 
-/// A host that has answered this recently is not called. Anti-entropy calls each one more often.
+/// A host that has answered this recently is not called.
 const UP_FOR: Duration = Duration::from_secs(3);
 /// How often the leader checks the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ impl Context {
     /// Declare a host lost if it is still silent after `deadline`. Returns whether the wait for it
     /// goes on.
     async fn check(&self, host: &Host, deadline: Instant) -> bool {
-        let answered = self.owner(|owner| owner.last_answer(host.id));
+        let answered = self.track(|tracker| tracker.peer(host.id).answered_at);
         let is_up = answered.is_some_and(|at| at.elapsed() < UP_FOR);
         if is_up || self.status_of(host.id).await.is_some() {
             return false;
@@ -74,26 +74,6 @@ impl Context {
             self.declare_lost(host).await;
         }
         !is_lost
-    }
-
-    /// Declare a retired host lost if this one has copies of it, and it does not answer. It left
-    /// without mail, so a disk has gone back in time or missed their release.
-    pub(crate) async fn watch_retired(
-        &self,
-        owner: HostId,
-        silent_since: &mut HashMap<HostId, Instant>,
-    ) {
-        let state = self.cluster.view();
-        let is_watched = |host: &&Host| has_left(host) && state.losses().epoch(owner).is_none();
-        match state.hosts().get(owner).filter(is_watched) {
-            Some(host) if self.status_of(owner).await.is_none() => {
-                let since = *silent_since.entry(owner).or_insert_with(Instant::now);
-                if since.elapsed() >= state.settings().get(settings::host::LOST_AFTER) {
-                    self.declare_lost(host).await;
-                }
-            }
-            Some(_) | None => drop(silent_since.remove(&owner)),
-        }
     }
 
     async fn declare_lost(&self, host: &Host) {
@@ -114,10 +94,10 @@ impl Context {
     async fn is_reached_by_any(&self, host: &Host) -> bool {
         let state = self.cluster.view();
         let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
-        let call = Call::Reach { host: host.id };
+        let call = Call::Reach(host.id);
         let asked = join_all(others.map(|other| self.ask(other.id, &call)));
         let (answers, is_reached) = tokio::join!(asked, self.reaches(host.id));
-        is_reached || answers.iter().any(|it| matches!(it, Ok(CallAnswer::Answer { yes: true })))
+        is_reached || answers.iter().any(|it| matches!(it, Ok(true)))
     }
 
     /// Whether the node of a host answers here, or greets on port 25. One that refuses calls does

@@ -1,150 +1,183 @@
 //! The owner does not deliver messages that other hosts may have taken over.
 //!
 //! A host without contact to the fleet may have been declared lost. So its messages with a copy
-//! wait until it has asked the holders, at most for `spool.isolation_wait`. Messages without a copy
-//! are delivered as usual.
+//! wait until they are verified, at most for `spool.isolation_wait`. Messages without a copy are
+//! delivered as usual.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
-use futures_util::{StreamExt as _, stream};
-use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{State, settings};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{LossCommand, Presence, settings, timers};
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, Ownership};
 use tokio::time::sleep;
 
-use super::{bulk, rejoin};
+use super::verify;
+use crate::copies::Copies;
 use crate::copies::context::Context;
-use crate::copies::owner::Owner;
-use crate::copies::owner::intents::patience;
-use crate::copies::protocol;
-use crate::copies::protocol::{Contact, Duty, Loss};
+use crate::copies::peer::Lane;
+use crate::copies::tracker::{Cause, Jobs};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How often the other hosts are asked about disputed messages.
-const SETTLE_EVERY: Duration = Duration::from_secs(5);
-/// Messages that are taken out of the schedule at the same time.
-const AT_ONCE: usize = 32;
+/// How long a message waits for others, to be verified with them.
+const GATHER: Duration = Duration::from_millis(50);
+/// A host without contact waits for this part of `host.lost_after` before it suspends messages, so
+/// that it has done so when others take them over.
+const PART: u32 = 3;
+/// A host that starts or returns usually reaches the fleet within this time. Until then, its wait is
+/// no problem, and `queue retry` does not end it.
+const USUAL_WAIT: Duration = timers::round_trips(7);
+/// For the audit log.
+const ACTOR: &str = "node";
 
-impl Context {
-    /// Whether no other host can have taken over messages of this one.
-    pub(crate) fn is_sole_owner(&self) -> bool {
-        // In this order: a state that was read before may lack the loss of this host.
-        let is_current = self.cluster.is_current();
-        let state = self.cluster.view();
-        let has_copies = || {
-            let own = state.domains().iter().filter_map(|row| row.options.copies);
-            std::iter::once(state.settings().get(settings::spool::COPIES))
-                .chain(own)
-                .any(|rule| rule != CopyRule::Off)
-        };
-        let hosts = if is_current || has_copies() { state.hosts().iter().count() } else { 0 };
-        protocol::is_sole_owner(is_current, self.loss(&state), hosts)
+impl Copies {
+    /// The queued messages that are not scheduled because others may have taken them over, in order.
+    pub fn suspended(&self) -> Vec<EntryId> {
+        self.cx.track(|tracker| {
+            let withdrawn = tracker.unverified.iter().filter(|(_, it)| it.jobs == Jobs::Withdrawn);
+            withdrawn.map(|(id, _)| *id).collect()
+        })
     }
 
-    /// Why others may have taken over messages in this spool: this host is lost, or it has the disk
-    /// of one that was removed.
-    pub(crate) fn loss(&self, state: &State) -> Option<Loss> {
-        let removed =
-            self.previous.former.iter().copied().filter(|host| state.hosts().get(*host).is_none());
-        std::iter::once(self.node)
-            .chain(removed)
-            .find_map(|host| state.loss(host).map(|epoch| Loss { host, epoch }))
+    /// The number of these messages, unless they have only just begun to wait. Cheap.
+    pub fn isolated(&self) -> usize {
+        self.cx.track(|tracker| tracker.isolated.min(tracker.unverified.len()))
+    }
+
+    /// Schedule suspended messages on the order of an operator. Their deliveries are marked as
+    /// possible duplicates.
+    pub async fn end_wait(&self, queue: &QueueManager, ids: Vec<EntryId>) {
+        if self.isolated() > 0 && !ids.is_empty() {
+            // The command may be canceled, and a verification must not be.
+            let (cx, queue) = (Arc::clone(&self.cx), queue.clone());
+            let verified = tokio::spawn(async move {
+                let _turn = cx.verifying.lock().await;
+                cx.track(|tracker| tracker.overdue.extend(ids));
+                verify::all(&cx, &queue).await;
+            });
+            let _ = verified.await; // or the node stops
+        }
     }
 }
 
-/// Decide which messages wait.
+/// Decide which messages wait, and verify them, until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     let count = async {
         loop {
+            cx.pause(CHECK_EVERY).await;
+            let is_current = cx.cluster.is_current();
+            cx.track(|tracker| {
+                tracker.uptime += CHECK_EVERY;
+                tracker.current_at = if is_current { tracker.uptime } else { tracker.current_at };
+            });
+        }
+    };
+    let check = async {
+        let doubted = cx.track(|tracker| Arc::clone(&tracker.doubted));
+        loop {
             let start = Instant::now();
-            sleep(CHECK_EVERY).await;
-            cx.owner(|owner| owner.ran_for(CHECK_EVERY));
-            if start.elapsed() >= patience() {
-                cx.forget_activity(); // this process was frozen
+            check(cx, queue).await;
+            // A large queue that waits must not keep the other hosts busy.
+            tokio::select! {
+                () = doubted.notified() => sleep(GATHER).await,
+                () = cx.pause(start.elapsed().clamp(CHECK_EVERY, USUAL_WAIT)) => {}
             }
         }
     };
-    let decide = async {
-        let mut in_touch = Instant::now();
-        loop {
-            sleep(CHECK_EVERY).await;
-            let (duty, is_late) =
-                cx.owner(|owner| owner.assess(|waited| contact(cx, &mut in_touch, waited)));
-            act(cx, queue, duty, is_late).await;
-        }
-    };
-    let settle = async {
-        loop {
-            sleep(SETTLE_EVERY).await;
-            let limit = cx.cluster.view().settings().get(settings::spool::ISOLATION_WAIT);
-            if let Some((loss, ids)) = cx.owner(|owner| owner.disputed(limit)) {
-                suspend(cx, queue, ids.clone()).await;
-                rejoin::settle(cx, queue, loss, ids).await;
-            }
-        }
-    };
-    tokio::join!(count, decide, settle);
+    tokio::join!(count, check);
 }
 
-/// `in_touch`: when this host last had a current state and was not lost.
-fn contact(cx: &Context, in_touch: &mut Instant, waited: Duration) -> Contact {
-    let is_current = cx.cluster.is_current(); // before the state is read, as above
-    let state = cx.cluster.view();
-    let loss = cx.loss(&state);
-    if is_current && loss.is_none() {
-        *in_touch = Instant::now();
+async fn check(cx: &Arc<Context>, queue: &QueueManager) {
+    let turn = cx.verifying.lock().await;
+    let loss = cx.cluster.view().loss(cx.node);
+    match loss {
+        Some(index) => note_loss(cx, index),
+        None if cx.is_sole_owner() => cx.track(|tracker| tracker.overdue = [].into()),
+        None => note_isolation(cx),
     }
-    Contact {
-        is_current,
-        loss,
-        hosts: state.hosts().iter().count(),
-        silent: in_touch.elapsed(),
-        waited,
-        lost_after: state.settings().get(settings::host::LOST_AFTER),
-        isolation_wait: state.settings().get(settings::spool::ISOLATION_WAIT),
-    }
-}
-
-async fn act(cx: &Arc<Context>, queue: &QueueManager, duty: Duty, is_late: bool) {
-    match duty {
-        Duty::Deliver => bulk::schedule(cx, queue, &cx.owner(Owner::resume)).await,
-        Duty::Continue => {}
-        Duty::Suspend => {
-            let is_up = async |holder| cx.status_of(holder).await.map(|_| holder);
-            let up = join_all(cx.owner(|owner| owner.holders()).into_iter().map(is_up)).await;
-            let up = Vec::from_iter(up.into_iter().flatten());
-            suspend(cx, queue, cx.owner(|owner| owner.held_elsewhere(&up))).await;
+    let began = cx.track(|tracker| tracker.uptime);
+    verify::all(cx, queue).await;
+    drop(turn);
+    let (losses, is_settled) = cx.track(|tracker| {
+        let waiting = tracker.unverified.values().filter(|it| it.jobs == Jobs::Withdrawn);
+        let count = waiting.filter(|it| began >= it.since + USUAL_WAIT).count();
+        if std::mem::replace(&mut tracker.isolated, count) == 0 && count > 0 {
+            tracing::warn!("{count} messages wait until this host has asked others whether they have taken them over");
         }
-        Duty::Ask(loss) => {
-            // Others take over only the mail that a removed host left on this disk.
-            if loss.host == cx.node {
-                suspend(cx, queue, cx.owner(|owner| owner.held_elsewhere(&[]))).await;
-            }
-            if let Err(why) = rejoin::run(cx, queue, loss, is_late).await {
-                tracing::info!("this host cannot return to the fleet yet: {why}");
-            }
+        (tracker.losses, tracker.unverified.values().all(|it| it.cause != Cause::Loss))
+    });
+    let (name, state) = (cx.name_of(cx.node), cx.cluster.view());
+    let is_removed = |host: &&u16| state.hosts().presence(**host) == Presence::RemovedLost;
+    let former =
+        cx.writers.range(..cx.node).filter(is_removed).find(|host| state.loss(**host).is_some());
+    // After the return, only this disk shows that the messages are contested.
+    if let Some(epoch) = loss {
+        if cx.cluster.is_current() && (is_settled || cx.dir.save(losses).await) {
+            announce(cx, LossCommand::Return { name, epoch }).await;
         }
+    } else if losses.is_some() && is_settled {
+        if cx.spool.flush().await.is_ok() && cx.dir.save(None).await {
+            cx.track(|tracker| tracker.losses = None);
+        }
+    } else if let Some(removed) = former.filter(|_| cx.cluster.is_current()) {
+        announce(cx, LossCommand::Succeed { name, removed: *removed }).await;
     }
 }
 
-/// Take messages out of the schedule.
-async fn suspend(cx: &Context, queue: &QueueManager, ids: Vec<EntryId>) {
-    let ids: HashSet<EntryId> =
-        cx.owner(|owner| ids.into_iter().filter(|id| owner.may_suspend(*id)).collect());
-    // A message that is being delivered is not waited for: its result is reported later.
-    let take = |id| async move { Some(queue.take(id).await.ok()??.id) };
-    let taken = stream::iter(ids).map(take).buffer_unordered(AT_ONCE);
-    let suspended: Vec<EntryId> = taken.filter_map(std::future::ready).collect().await;
-    if !suspended.is_empty() {
-        let count = suspended.len();
-        tracing::warn!(
-            "{count} messages wait until this host has asked others whether they have taken \
-             them over"
-        );
+/// This host was declared lost at this Raft index.
+fn note_loss(cx: &Context, index: u64) {
+    let losses = cx.track(|tracker| tracker.losses);
+    if losses.is_none_or(|(_, last)| last != index) {
+        let (copied, jobs) = (cx.own(may_have_copy), suspension(cx));
+        cx.track(|tracker| {
+            tracker.losses = Some((losses.map_or(index, |(first, _)| first), index));
+            tracker.overdue.clear();
+            tracker.peers.values_mut().for_each(|peer| peer.distrust());
+            let (now, unverified) =
+                (tracker.uptime, Vec::from_iter(tracker.unverified.keys().copied()));
+            for id in unverified.into_iter().chain(copied) {
+                let jobs =
+                    if tracker.unverified.contains_key(&id) { Jobs::Scheduled } else { jobs };
+                tracker.doubt(id, Cause::Loss, jobs).since = now;
+            }
+        });
     }
-    cx.owner(|owner| owner.suspended.extend(suspended));
+}
+
+/// This host has no quorum. It suspends the messages whose holders do not confirm them.
+fn note_isolation(cx: &Context) {
+    let (now, since) = cx.track(|tracker| (tracker.uptime, tracker.current_at));
+    if now < since + cx.cluster.view().settings().get(settings::host::LOST_AFTER) / PART {
+        return;
+    }
+    let (mut up, jobs) = (cx.others(), suspension(cx));
+    up.retain(|host| !cx.track(|tracker| tracker.peer(*host).fails(Lane::Changes)));
+    for id in cx.own(|it| may_have_copy(it) && it.holder().is_none_or(|host| !up.contains(&host))) {
+        cx.track(|tracker| {
+            if !tracker.overdue.contains(&id)
+                && !tracker.unverified.contains_key(&id)
+                && !cx.spool.is_storing(id)
+            {
+                tracker.doubt(id, Cause::Record, jobs).since = since;
+            }
+        });
+    }
+}
+
+fn may_have_copy(ownership: Ownership) -> bool {
+    ownership.holder().is_some() || ownership.has_moved()
+}
+
+/// While the disk fails, jobs that were withdrawn could not be scheduled again.
+fn suspension(cx: &Context) -> Jobs {
+    if cx.spool.is_writable() { Jobs::Outdated } else { Jobs::Scheduled }
+}
+
+async fn announce(cx: &Context, command: LossCommand) {
+    match cx.cluster.change(ACTOR, wall_time(), command).await {
+        Ok(Ok(_)) => tracing::info!("this host has returned to the fleet"),
+        Ok(Err(refusal)) => tracing::warn!(%refusal, "cannot return to the fleet"),
+        Err(error) => tracing::debug!(%error, "cannot return to the fleet yet"),
+    }
 }

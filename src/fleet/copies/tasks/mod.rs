@@ -1,27 +1,27 @@
-//! The loops and calls of copies. They do the I/O for `owner` and `holder`.
+//! The loops and calls of copies. They do the I/O for `rules` and `tracker`.
 
 mod answer;
 pub(super) mod anti_entropy;
-pub(super) mod bulk;
-pub(super) mod checkpoint;
+mod bulk;
+mod copy;
 mod detection;
-mod find;
-mod intent;
+mod exchange;
 pub(super) mod isolation;
-mod listing;
 mod operated;
+pub(super) mod parking;
 pub(super) mod probe;
-mod rejoin;
+pub(super) mod repair;
 pub(super) mod replicate;
 pub(super) mod report;
 pub(super) mod status;
 mod store;
-mod takeover;
+pub(super) mod surplus;
+pub(super) mod takeover;
 pub(super) mod transfer;
 mod verify;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Instant;
 
 use mxfleet_cluster::HostId;
@@ -33,16 +33,13 @@ use tokio::sync::Notify;
 use super::context::Context;
 use super::exclusive::Exclusive;
 
-/// Answers the calls of other hosts, and takes over their messages.
+/// Answers the calls of other hosts.
 pub(crate) struct Responder {
-    this: Weak<Self>,
     pub(crate) cx: Arc<Context>,
     queue: QueueManager,
-    /// Held while copies become messages of this host, so that each is scheduled once.
-    turn: tokio::sync::Mutex<()>,
     texts: Mutex<HashMap<(HostId, EntryId), EarlyText>>,
     /// The messages whose texts are being written.
-    arriving: Exclusive,
+    arriving: Arc<Exclusive>,
     text_arrived: Notify,
 }
 
@@ -55,15 +52,7 @@ struct EarlyText {
 
 impl Responder {
     pub(crate) fn new(cx: Arc<Context>, queue: QueueManager) -> Arc<Self> {
-        let (turn, texts, arriving, text_arrived) = Default::default();
-        Arc::new_cyclic(|this| Self {
-            this: this.clone(),
-            cx,
-            queue,
-            turn,
-            texts,
-            arriving,
-            text_arrived,
-        })
+        let (texts, arriving, text_arrived) = Default::default();
+        Arc::new(Self { cx, queue, texts, arriving, text_arrived })
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::copies::context::Context;
 use crate::copies::messages::Call;
-use crate::copies::owner::placement::Fault;
+use crate::copies::placement::Fault;
 
 /// A host that takes longer for a small message is avoided, so that it does not delay all mail.
 const SLOW: Duration = Duration::from_millis(500);
@@ -24,11 +24,18 @@ static TEST_TEXT: [u8; 16 * 1024] = [0; 16 * 1024];
 
 /// Test until the node stops. No test waits for that of another host.
 pub(crate) async fn run(cx: &Arc<Context>) {
-    let mut tests = JoinSet::new();
+    let (mut tests, mut changes) = (JoinSet::new(), cx.cluster.watch());
     loop {
+        if tests.is_empty() && !cx.track(|tracker| tracker.placement.avoids_any(&cx.candidates())) {
+            // A host that is avoided becomes a candidate again when it returns.
+            tokio::select! {
+              () = cx.wake.probe.notified() => {}
+              Ok(()) = changes.changed() => {}
+            }
+        }
         sleep(TEST_EVERY).await;
         while tests.try_join_next().is_some() {}
-        for host in cx.owner(|owner| owner.begin_tests(&cx.candidates(), Instant::now())) {
+        for host in cx.track(|it| it.placement.begin_tests(&cx.candidates(), Instant::now())) {
             tests.spawn(test(Arc::clone(cx), host));
         }
     }
@@ -46,16 +53,19 @@ async fn test(cx: Arc<Context>, holder: HostId) {
     let start = Instant::now();
     let (fault, why) = match Call::Test.send(&cx.cluster, holder, Some(tail), timers::ANSWER).await
     {
-        Ok(_) => {
+        Ok(()) => {
             (is_slow(&cx, holder, start.elapsed()).then_some(Fault::Slow), "it is slow".to_owned())
         }
-        Err(why) => (Some(Fault::Failed), why),
+        Err(why) => (Some(Fault::Failed), why.to_string()),
     };
     let host = cx.name_of(holder);
-    match (cx.owner(|owner| owner.tested(holder, fault, Instant::now())), fault) {
+    match (cx.track(|it| it.placement.tested(holder, fault, Instant::now())), fault) {
         (false, None) => {}
         (false, Some(_)) => tracing::warn!("host {host} is avoided until it passes a test: {why}"),
         (true, Some(_)) => tracing::debug!("host {host} is still avoided: {why}"),
-        (true, None) => tracing::info!("host {host} can store copies again"),
+        (true, None) => {
+            tracing::info!("host {host} can store copies again");
+            cx.wake.repair.notify_one();
+        }
     }
 }

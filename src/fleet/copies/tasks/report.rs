@@ -1,200 +1,168 @@
-//! The owner reports to the holders what happens to its messages.
-//!
-//! The holders delete the copies of delivered messages. Of the others they learn the results so
-//! far, and which of them are being delivered at the moment: if this host is lost now, their
-//! recipients may receive them twice.
-//!
-//! **Invariant:** each holder receives one report at a time, so that it learns the changes of a
-//! message in their order. No holder waits for another one.
+//! Sends each other host the records in its outboxes, and writes the tombstones.
 
-use std::collections::HashSet;
-use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
-use mxfleet_base::smtp::Destination;
-use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, timers};
-use mxfleet_delivery::worker::QueueManager;
-use tokio::time::{sleep, sleep_until, timeout};
+use mxfleet_cluster::{HostId, spawn_blocking, timers};
+use mxfleet_spool::{EntryId, Message};
+use tokio::time::{sleep, timeout};
 
 use super::bulk;
 use crate::copies::context::Context;
-use crate::copies::messages::{Call, CallAnswer, IDS_MAX, Waiting, first_part};
-use crate::copies::owner::intents::patience;
-use crate::copies::owner::reports::{Releases, SETTLED_AFTER};
+use crate::copies::error::CopyError;
+use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow};
+use crate::copies::peer::Lane;
 
-/// How often the owner learns which messages are being delivered.
-const EVERY: Duration = Duration::from_millis(50);
-/// The same while there are no copies.
-const IDLE: Duration = Duration::from_secs(1);
-/// How long delivered messages wait for others, to be released in one call. They are delivered
-/// again if this host is lost meanwhile.
+/// How long a change in the spool waits for others, to wake this task once.
 const GATHER: Duration = Duration::from_millis(10);
-/// The pause before a host that did not answer is called again.
-const PAUSE: Duration = Duration::from_secs(3);
+/// How long an end waits for a new copy to travel with. Its message is delivered again if this host
+/// is lost meanwhile.
+const END_WAIT: Duration = Duration::from_millis(100);
+/// This number of ends gets a call at once.
+const ENDS_ENOUGH: usize = 4;
+/// Messages in one call, so that it is answered in time.
+const IDS_MAX: usize = 1000;
+/// The pause after a call has failed.
+const PAUSE: Duration = Duration::from_secs(1);
+/// How long a tombstone waits for others, to share their sync. Until then the spool has the end.
+const TOMBSTONE_WAIT: Duration = Duration::from_secs(1);
 /// How long the last report may delay the end of the process.
 const LAST_MAX: Duration = timers::round_trips(8);
 
-/// Sends the reports of a host.
-#[derive(Clone, Copy)]
-pub(crate) struct Reporter<'a> {
-    pub(crate) cx: &'a Context,
-    pub(crate) queue: &'a QueueManager,
+/// Pass on the changes in the spool until the node stops.
+pub(crate) async fn run(cx: &Arc<Context>) {
+    let collect = async {
+        loop {
+            cx.spool.changed().await;
+            sleep(GATHER).await;
+            cx.collect_changes();
+        }
+    };
+    let write = async {
+        let mut was_written = true;
+        loop {
+            was_written = write_tombstones(cx, was_written).await;
+            if was_written {
+                cx.tombstones.added.notified().await;
+            }
+            sleep(TOMBSTONE_WAIT).await;
+        }
+    };
+    tokio::join!(collect, write);
 }
 
-impl Reporter<'_> {
-    pub(crate) async fn run(self) {
-        let cx = self.cx;
-        let (mut reports, mut busy) = (FuturesUnordered::new(), HashSet::new());
-        let (mut compared, mut with_states) = (Instant::now(), false);
-        let mut gathered = pin!(self.gather());
-        loop {
-            let is_idle = cx.owner(|owner| owner.holders().is_empty());
-            tokio::select! {
-                () = sleep_until((compared + if is_idle { IDLE } else { EVERY }).into()) => {
-                    compared = Instant::now();
-                    self.compare(compared);
-                    with_states = self.has_valid_states();
-                }
-                () = &mut gathered => gathered.set(self.gather()),
-                () = cx.wake.reporter.notified() => {}
-                Some(holder) = reports.next() => {
-                    busy.remove(&holder);
-                }
+/// Wait until the other hosts have the last results, unless they are slow. Without them, they would
+/// deliver these messages again if this host did not return.
+pub(crate) async fn finish(cx: &Context) {
+    cx.collect_changes();
+    let others = cx.others();
+    let informed = cx.until(|tracker| others.iter().all(|host| tracker.peer(*host).is_informed()));
+    if timeout(LAST_MAX, informed).await.is_err() {
+        tracing::warn!("the holders of copies did not receive the last results");
+    }
+}
+
+/// Returns whether the tombstones are on stable storage. `is_logged`: whether a failure is.
+pub(crate) async fn write_tombstones(cx: &Arc<Context>, is_logged: bool) -> bool {
+    cx.collect_changes();
+    let cx = Arc::clone(cx);
+    let written = spawn_blocking(move || cx.tombstones.write()).await;
+    if let (Ok(Err(error)), true) = (&written, is_logged) {
+        tracing::warn!(%error, "cannot write the tombstones of ended messages yet");
+    }
+    matches!(written, Ok(Ok(())))
+}
+
+/// Empty one outbox whenever it has records.
+pub(super) async fn send(cx: &Context, host: HostId, lane: Lane) {
+    let added = cx.track(|tracker| Arc::clone(&tracker.peer(host).outbox(lane).added));
+    let filled = async |count| {
+        while cx.track(|tracker| tracker.peer(host).outbox(lane).waiting().len()) < count {
+            added.notified().await;
+        }
+    };
+    loop {
+        filled(1).await;
+        if lane == Lane::Ends {
+            let _ = timeout(END_WAIT, filled(ENDS_ENOUGH)).await; // fewer are sent, too
+        }
+        if let Err(error) = Parcel::take(cx, host, lane, IDS_MAX).send().await {
+            tracing::debug!(host, ?lane, %error, "cannot send records");
+            sleep(PAUSE).await;
+            cx.until(|tracker| !tracker.peer(host).is_silent()).await;
+        }
+    }
+}
+
+/// The part of an outbox that is in a call. It goes back unless the call succeeds.
+pub(super) struct Parcel<'a> {
+    cx: &'a Context,
+    host: HostId,
+    lane: Lane,
+    ids: Vec<EntryId>,
+    pub(super) is_confirmed: bool,
+}
+
+impl<'a> Parcel<'a> {
+    pub(super) fn take(cx: &'a Context, host: HostId, lane: Lane, most: usize) -> Self {
+        let ids = cx.track(|tracker| tracker.peer(host).outbox(lane).take(most));
+        Self { cx, host, lane, ids, is_confirmed: false }
+    }
+
+    pub(super) fn ends(&self) -> Ends {
+        Ends { ids: self.ids.clone(), results: self.cx.trace.final_results(&self.ids) }
+    }
+
+    async fn send(mut self) -> Result<(), CopyError> {
+        let (cx, host) = (self.cx, self.host);
+        match self.lane {
+            _ if self.ids.is_empty() => {}
+            Lane::Changes => drop(
+                cx.exchange(host, with_states(cx, &self.ids).await, Assurance::Synced, 0).await?,
+            ),
+            Lane::Comparisons => {
+                drop(cx.exchange(host, cx.rows(&self.ids), Assurance::Read, 0).await?)
             }
-            let uninformed = cx.owner(|owner| owner.uninformed(with_states));
-            for holder in uninformed.into_iter().filter(|holder| busy.insert(*holder)) {
-                reports.push(async move {
-                    if let Err(why) = self.report(holder, with_states).await {
-                        tracing::debug!(holder, "cannot report to the holder of copies: {why}");
-                        self.note_failure(holder).await;
-                        sleep(PAUSE).await;
-                    }
-                    holder
-                });
+            Lane::Ends => {
+                let call =
+                    Call::Merge { rows: Vec::new(), ends: self.ends(), assurance: Assurance::Read };
+                cx.ask::<Merged>(host, &call).await?;
             }
         }
-    }
-
-    /// Report the last results before this host stops, unless the holders are slow. Without them,
-    /// others would deliver these messages again if this host did not return.
-    pub(crate) async fn finish(self) {
-        let report = async {
-            // The spool contains the last results only after it has written them.
-            self.cx.flush().await?;
-            self.cx.collect_ends();
-            self.compare(Instant::now());
-            // Nothing is running any more, so there is no reason to wait until messages settle.
-            self.compare(Instant::now() + SETTLED_AFTER);
-            let with_states = self.has_valid_states();
-            let uninformed = || self.cx.owner(|owner| owner.uninformed(with_states));
-            let inform = |holder| async move {
-                while uninformed().contains(&holder) {
-                    self.report(holder, with_states).await?;
-                }
-                Ok::<(), String>(())
-            };
-            let results = join_all(uninformed().into_iter().map(inform)).await;
-            results.into_iter().collect::<Result<(), String>>()
-        };
-        if let Err(why) = timeout(LAST_MAX, report).await.unwrap_or(Err("timeout".to_owned())) {
-            tracing::warn!("the holders of copies did not receive the last results: {why}");
-        }
-    }
-
-    /// Wait for the end of some messages, and release their copies.
-    async fn gather(self) {
-        self.cx.spool.ended().await;
-        let is_awaited = !self.cx.owner(|owner| owner.holders()).is_empty();
-        sleep(if is_awaited { GATHER } else { EVERY }).await;
-        self.cx.collect_ends();
-    }
-
-    /// Let the owner know what has happened to messages since the last call.
-    fn compare(self, now: Instant) {
-        let works = |to: &Destination| self.cx.owner(|owner| owner.destinations.works(to));
-        let active = self.queue.take_active(works);
-        self.cx.owner(|owner| owner.delivering(active, now));
-        let uncopied = self.cx.owner(|owner| owner.without_copy());
-        METRICS.messages_without_copy.set(i64::try_from(uncopied).unwrap_or(i64::MAX));
-    }
-
-    /// Whether holders may rely on the states of messages. Others may be taking them over already,
-    /// and while the disk fails, the spool lacks results.
-    fn has_valid_states(self) -> bool {
-        self.cx.is_sole_owner() && self.cx.spool.is_writable()
-    }
-
-    /// Send a host the next part of what it has yet to learn.
-    async fn report(self, holder: HostId, with_states: bool) -> Result<(), String> {
-        // A host that refuses intents, because this one is lost, still deletes copies.
-        let sent = self.send_intents(holder).await;
-        self.release(holder).await?;
-        sent?;
-        if with_states { self.update(holder).await } else { Ok(()) }
-    }
-
-    /// Report which messages are being delivered.
-    async fn send_intents(self, holder: HostId) -> Result<(), String> {
-        let (cx, start) = (self.cx, Instant::now());
-        let Some(ids) = cx.owner(|owner| owner.intents_for(holder)) else { return Ok(()) };
-        let reply = cx.ask(holder, &Call::Active { ids: ids.clone() }).await?;
-        let CallAnswer::Missing { mut missing, .. } = reply else { return Err(reply.unexpected()) };
-        missing.retain(|id| cx.spool.owns(*id));
-        cx.owner(|owner| owner.intents_received(holder, &ids, &missing, start.elapsed()));
+        self.is_confirmed = true;
         Ok(())
     }
+}
 
-    /// Let deliveries go on without a holder.
-    async fn note_failure(self, holder: HostId) {
-        if !self.cx.owner(|owner| owner.is_silent(holder)) {
-            // A host that was frozen may take its state for current, although it is lost.
-            self.cx.cluster.confirm_quorum(patience()).await;
-            self.cx.owner(|owner| owner.report_failed(holder, &self.cx.candidates()));
+impl Drop for Parcel<'_> {
+    fn drop(&mut self) {
+        if self.ids.is_empty() {
+            return;
         }
+        self.cx.collect_changes(); // a message that has ended meanwhile was not sent
+        self.cx.track(|tracker| {
+            let outbox = tracker.peer(self.host).outbox(self.lane);
+            let is_first_failure = !self.is_confirmed && !outbox.is_failing;
+            outbox.finish(&self.ids, self.is_confirmed);
+            if is_first_failure && self.lane == Lane::Ends {
+                let ids = Vec::from_iter(outbox.waiting().iter().copied());
+                tracker.send_to_witness(&ids, &self.cx.candidates());
+            }
+        });
+        self.cx.wake.progress.notify_waiters();
     }
+}
 
-    /// Let a host delete copies that are no longer needed.
-    async fn release(self, holder: HostId) -> Result<(), String> {
-        let cx = self.cx;
-        let releases = cx.owner(|owner| owner.releases_for(holder, |id| cx.spool.owns(id)));
-        if releases != Releases::default() {
-            let Releases { surplus: ids, ended } = releases.clone();
-            let results = cx.trace.final_results(&ended);
-            cx.ask(holder, &Call::Release { ids, ended, results }).await?;
-            cx.owner(|owner| owner.released(holder, &releases));
-        }
-        Ok(())
-    }
-
-    /// Report the state of messages that wait for another attempt.
-    async fn update(self, holder: HostId) -> Result<(), String> {
-        let cx = self.cx;
-        let unchanged = cx.owner(|owner| owner.take_unchanged(holder));
-        if !unchanged.is_empty() {
-            let waiting = |id| {
-                let held = cx.spool.hold_of(id).filter(|hold| hold.is_ours())?.is_held();
-                Some(Waiting { id, held, states: Vec::new() })
-            };
-            let messages = unchanged.into_iter().filter_map(waiting).collect();
-            return cx.ask(holder, &Call::Update { messages }).await.map(drop);
-        }
-        let mut ids = cx.owner(|owner| owner.take_outdated(holder));
-        ids.retain(|id| cx.spool.owns(*id));
-        // A slow disk may not have the results yet. Those of one that fails are reported later.
-        if !ids.is_empty() && cx.flush().await.is_err() {
-            cx.owner(|owner| owner.outdate(&ids));
-            return Ok(());
-        }
-        let mut all = bulk::states(&cx.spool, ids.clone()).await;
-        while !all.is_empty() {
-            let messages = first_part(&mut all, IDS_MAX, |message| message.states.len());
-            let sent = cx.ask(holder, &Call::Update { messages }).await;
-            sent.inspect_err(|_| cx.owner(|owner| owner.outdate(&ids)))?;
-        }
-        Ok(())
-    }
+/// The records of messages, with the states of those that have had their attempt.
+pub(super) async fn with_states(cx: &Context, ids: &[EntryId]) -> Vec<RecordRow> {
+    let mut rows = cx.rows(ids);
+    let has_results = |row: &&RecordRow| {
+        row.1.has_outcome() || row.1.ownership().is_some_and(|it| it.is_parked())
+    };
+    let ids = Vec::from_iter(rows.iter().filter(has_results).map(|row| row.0));
+    let (read, _) =
+        bulk::read(cx, &ids, |message: Message| Some((message.id, message.states))).await;
+    let mut states = std::collections::HashMap::<_, _>::from_iter(read);
+    rows.iter_mut().for_each(|row| row.2 = states.remove(&row.0).unwrap_or_default());
+    rows
 }

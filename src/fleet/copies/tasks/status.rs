@@ -1,18 +1,18 @@
 //! What operators and customers see of copies: messages without one, and recent takeovers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::duration::days;
 use mxfleet_cluster::{HostId, Member, MemberState, timers};
-use mxfleet_spool::Hold;
 use tokio::time::timeout;
 
 use crate::copies::Copies;
 use crate::copies::context::{Context, STATUS_TIMEOUT};
-use crate::copies::messages::{Call, CallAnswer, Status, Takeover};
+use crate::copies::error::CopyError;
+use crate::copies::messages::{Call, Heartbeat, Status, Takeover};
 
 /// How long a takeover is shown.
 const SHOWN_FOR: Duration = days(1);
@@ -34,10 +34,9 @@ impl Copies {
         let cx = &self.cx;
         let ask = |host| async move {
             if host == cx.node {
-                return (host, Some(CallAnswer::Status(cx.status())));
+                return (host, Some(cx.status(host)));
             }
-            let reply = timeout(TIMEOUT, cx.ask(host, &Call::Status)).await;
-            (host, reply.ok().and_then(Result::ok))
+            (host, timeout(TIMEOUT, cx.status_of(host)).await.ok().flatten())
         };
         let hosts = members
             .iter()
@@ -45,7 +44,7 @@ impl Copies {
             .map(|member| member.id);
         let mut all = CopyStatus::default();
         for (host, reply) in join_all(hosts.map(ask)).await {
-            if let Some(CallAnswer::Status(Status { without_copy, takeovers, .. })) = reply {
+            if let Some(Status { without_copy, takeovers, .. }) = reply {
                 all.without_copy.insert(host, without_copy);
                 all.takeovers.extend(takeovers);
             }
@@ -56,59 +55,61 @@ impl Copies {
 
     /// The number of messages that only this host has: its own without a copy on a host that
     /// answers now, and its copies of hosts that do not. The error states why that is unknown.
-    pub async fn exposure(&self, host: HostId) -> Result<u64, String> {
+    pub async fn exposure(&self, host: HostId) -> Result<u64, CopyError> {
         if host == self.cx.node {
             return Ok(exposure(&self.cx).await);
         }
-        let reply = self.cx.ask(host, &Call::Exposure).await?;
-        let CallAnswer::Count { messages } = reply else { return Err(reply.unexpected()) };
-        Ok(messages)
+        self.cx.ask(host, &Call::Exposure).await
     }
 }
 
 /// The number of messages that only this host has.
 pub(crate) async fn exposure(cx: &Context) -> u64 {
-    let answer = async |host| Some((host, cx.status_of(host).await?));
-    let answers = join_all(cx.others().into_iter().map(answer)).await;
-    let up: Vec<(HostId, Status)> = answers.into_iter().flatten().collect();
-    // A host that has restarted since it was listed may have lost its copies.
-    let listed = cx.owner(|owner| owner.reconciled_with());
-    let holders = up.iter().filter(|(host, status)| listed.contains(&(*host, status.process)));
-    let holders: Vec<HostId> = holders.map(|(host, _)| *host).collect();
-    // An owner that has not compared them yet may have lost its messages.
-    let this = (cx.node, cx.holder(|holder| holder.generation().0));
-    let is_up = |owner: HostId| {
-        up.iter().any(|(host, status)| *host == owner && status.listed.contains(&this))
+    // A host that has restarted since the last comparison may have lost data.
+    let compared = async |host| {
+        let process = cx.status_of(host).await?.process;
+        cx.track(|it| it.peer(host).compared_at.and(it.peer(host).process) == Some(process))
+            .then_some(host)
     };
-    let copies = cx.spool.with_hold(|hold: Hold| hold.owner().is_some_and(|owner| !is_up(owner)));
-    let mut own = cx.entries(Hold::is_ours);
-    // In this order, because a message may be stored or end meanwhile.
-    own.retain(|id| {
-        !cx.spool.is_storing(*id)
-            && !cx.owner(|owner| owner.is_held(*id, &holders))
-            && cx.spool.owns(*id)
-    });
-    (own.len() + copies.len()) as u64
+    let up =
+        Vec::from_iter(join_all(cx.others().into_iter().map(compared)).await.into_iter().flatten());
+    let alone = cx.spool.select(|_, it| it.hosts().all(|host| !up.contains(&host)));
+    let mut ids = BTreeSet::from_iter(alone.into_iter().map(|(id, _)| id));
+    cx.track(|tracker| ids.extend(tracker.unverified.keys().chain(&tracker.disowned)));
+    ids.into_iter()
+        .filter(|id| !cx.spool.is_storing(*id) && cx.spool.hold_of(*id).is_some())
+        .count() as u64
 }
 
 impl Context {
-    /// The status of this host.
-    pub(crate) fn status(&self) -> Status {
-        let (without_copy, listed) =
-            self.owner(|owner| (owner.without_copy() as u64, owner.reconciled_with()));
-        let ((process, version), mut takeovers) =
-            self.holder(|holder| (holder.generation(), holder.takeovers()));
-        takeovers.retain(|takeover| wall_time() - takeover.at < SHOWN_FOR);
-        let (room_bytes, queue_time_us) = (self.spool.room_bytes(), self.spool.newest_id_time().us);
-        Status { process, version, listed, room_bytes, queue_time_us, without_copy, takeovers }
+    pub(crate) fn answer_heartbeat(&self, caller: HostId, heartbeat: Heartbeat) -> Status {
+        if self.track(|it| it.peer(caller).receive(heartbeat) || it.peer(caller).is_silent()) {
+            self.wake.work.notify_waiters();
+        }
+        self.status(caller)
     }
 
-    /// The status of a host; `None` if it does not answer. This also measures its fitness as a
-    /// holder.
+    /// The status of this host, for `caller`.
+    pub(crate) fn status(&self, caller: HostId) -> Status {
+        let (room_bytes, queued) = (self.spool.room_bytes(), self.spool.stats().messages);
+        let is_recent = |takeover: &&Takeover| wall_time() - takeover.at < SHOWN_FOR;
+        self.track(|tracker| Status {
+            process: self.start.process,
+            digest: self.spool.digest(caller),
+            has_lost_data: tracker.peers.get(&caller).is_some_and(|peer| peer.has_lost_data),
+            room_bytes,
+            queue_time_us: self.spool.newest_id_time().us,
+            queued,
+            without_copy: tracker.uncopied.len() as u64,
+            takeovers: tracker.takeovers.iter().filter(is_recent).cloned().collect(),
+        })
+    }
+
+    /// The status of a host; `None` if it does not answer.
     pub(crate) async fn status_of(&self, host: HostId) -> Option<Status> {
-        let reply = Call::Status.send(&self.cluster, host, None, STATUS_TIMEOUT).await;
-        let Ok(CallAnswer::Status(status)) = reply else { return None };
-        self.owner(|owner| owner.measured(host, status.room_bytes, Instant::now()));
+        let call = Call::Status(Heartbeat { position: self.spool.position(), ..self.start });
+        let status = call.send(&self.cluster, host, None, STATUS_TIMEOUT).await.ok()?;
+        self.track(|tracker| tracker.peer(host).answered_at = Some(Instant::now()));
         Some(status)
     }
 }

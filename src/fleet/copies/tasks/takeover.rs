@@ -1,235 +1,171 @@
-//! The holder delivers the messages of lost hosts.
+//! A host takes over the messages whose owner is lost, is gone, or lacks them.
 //!
-//! A message may have two holders, if one was away while the owner replaced its copies.
-//!
-//! **Invariant:** a holder takes over a message only after all hosts with lower IDs that answer
-//! have taken over theirs, and if no host has the message or knows of its end.
+//! It merges their records with all hosts, and then writes the next epoch. Like any new owner, it
+//! verifies them before a delivery, so of two hosts that do this at the same time, one yields.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, spawn_blocking, timers};
-use mxfleet_spool::{EntryId, Hold, Message, SpoolError};
-use tokio::time::{sleep, timeout};
+use mxfleet_cluster::{HostId, settings, timers};
+use mxfleet_delivery::worker::QueueManager;
+use mxfleet_spool::{EntryId, Message, Ownership};
 
-use super::{Responder, bulk, find};
-use crate::copies::evidence::Activity;
-use crate::copies::messages::{Call, Takeover};
-use crate::copies::protocol::{Fate, fate};
+use super::bulk;
+use crate::copies::context::{CALL_TIMEOUT, Context, count};
+use crate::copies::messages::{Assurance, RECIPIENTS_MAX, Takeover};
+use crate::copies::rules::{self, Decision, Reply, Vacancy};
+use crate::copies::tracker::{Cause, Jobs};
 
-/// How often this host checks whether the owners of its copies are lost.
-const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Pause before a failed write is repeated.
-const PAUSE: Duration = Duration::from_secs(1);
-/// Time for this host to apply the loss that another one has seen already.
-const CATCH_UP: Duration = timers::ANSWER;
+/// How often a host with copies checks whether their owners are lost.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How long the mail of a lost host waits for a third one that is silent, but not lost.
+const THIRD_HOST_WAIT: Duration = timers::STALL;
+/// The most takeovers that a host shows.
+const SHOWN_MAX: usize = 20;
 
-impl Responder {
-    /// Deliver the messages of lost hosts.
-    pub(crate) async fn watch_owners(self: &Arc<Self>) {
-        let mut silent_since = HashMap::new();
-        loop {
-            sleep(CHECK_EVERY).await;
-            self.drop_texts();
-            if self.cx.spool.is_writable() {
-                self.note_skipped();
-            }
-            let count = self.cx.spool.stats().copies;
-            METRICS.message_copies.set(i64::try_from(count).unwrap_or(i64::MAX));
-            if count == 0 {
-                continue; // to look for them takes long in a large queue
-            }
-            let copies = self.cx.spool.with_hold(Hold::is_copy);
-            let owners: BTreeSet<HostId> =
-                copies.iter().filter_map(|(_, hold)| hold.owner()).collect();
-            silent_since.retain(|owner, _| owners.contains(owner));
-            for owner in owners {
-                self.cx.watch_retired(owner, &mut silent_since).await;
-                self.watch(owner).await;
+/// Take over messages until the node stops.
+pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
+    let mut vacant_since = HashMap::new();
+    loop {
+        let vacant = vacant(cx);
+        vacant_since.retain(|owner, _| vacant.contains_key(owner));
+        if vacant.is_empty() || !cx.cluster.catch_up(CALL_TIMEOUT).await || !cx.is_sole_owner() {
+            vacant_since.clear();
+        } else {
+            for (owner, ids) in vacant {
+                let waited = vacant_since.entry(owner).or_insert_with(Instant::now).elapsed();
+                take_over(cx, queue, owner, &ids, waited).await;
             }
         }
+        cx.pause(CHECK_EVERY).await;
     }
+}
 
-    /// Copies lack results if the spool has skipped changes that this host has confirmed.
-    fn note_skipped(&self) {
-        if self.cx.spool.take_skipped() {
-            self.cx.forget_activity();
+/// The copies that may have no owner, by the one that their record names.
+fn vacant(cx: &Context) -> BTreeMap<HostId, Vec<EntryId>> {
+    let (others, mut vacant) = (cx.others(), BTreeMap::<_, Vec<_>>::new());
+    let disowned = cx.track(|tracker| {
+        tracker.disowned.retain(|id| cx.spool.hold_of(*id).is_some_and(|hold| hold.is_copy()));
+        tracker.disowned.clone()
+    });
+    if !disowned.is_empty() || cx.spool.owners().iter().any(|owner| !others.contains(owner)) {
+        let is_vacant =
+            |id, owner| owner != cx.node && (!others.contains(&owner) || disowned.contains(&id));
+        for (id, ownership) in cx.spool.select(|id, it| is_vacant(id, it.owner())) {
+            vacant.entry(ownership.owner()).or_default().push(id);
         }
     }
+    vacant
+}
 
-    async fn watch(self: &Arc<Self>, owner: HostId) {
-        let state = self.cx.cluster.view();
-        let successor = state.losses().successor(owner);
-        if successor != owner && successor != self.cx.node {
-            return self.assign(owner, successor, self.copies_of(owner));
-        }
-        let epoch = match fate(state.hosts().presence(owner), state.loss(owner)) {
-            _ if successor != owner => 0,
-            Fate::Keep => return,
-            Fate::TakeOver(epoch) => epoch,
-        };
-        // A host whose own mail waits takes over nothing unless it is asked.
-        if self.cx.loss(&state).is_none()
-            && let Err(why) = self.take_over_from(owner, epoch).await
-        {
-            tracing::warn!(owner, "cannot take over a host's mail yet: {why}");
-        }
-    }
-
-    /// Answer `Call::TakeOver`.
-    pub(crate) async fn take_over_for(
-        self: &Arc<Self>,
-        (host, epoch): (HostId, u64),
-        is_owner: bool,
-    ) -> Result<(), String> {
-        let cluster = &self.cx.cluster;
-        let is_known = || self.is_lost(host, epoch) || self.has_returned(host, epoch);
-        let mut changes = cluster.watch();
-        let caught_up = async { while !is_known() && changes.changed().await.is_ok() {} };
-        // Only the owner asks after its return. Any other caller has an outdated state.
-        if timeout(CATCH_UP, caught_up).await.is_err() || !is_owner && !self.is_lost(host, epoch) {
-            return Err("the two hosts do not have the same replicated state yet".to_owned());
-        }
-        match is_owner || self.cx.loss(&cluster.view()).is_none() {
-            true => self.take_over_from(host, epoch).await,
-            false => Ok(()),
-        }
-    }
-
-    fn is_lost(&self, host: HostId, epoch: u64) -> bool {
-        let state = self.cx.cluster.view();
-        fate(state.hosts().presence(host), state.loss(host)) == Fate::TakeOver(epoch)
-    }
-
-    /// Whether a member has returned from its loss in this epoch.
-    fn has_returned(&self, host: HostId, epoch: u64) -> bool {
-        let state = self.cx.cluster.view();
-        let was_lost = (1..=state.applied_index()).contains(&epoch);
-        was_lost && state.hosts().get(host).is_some() && state.loss(host) != Some(epoch)
-    }
-
-    /// Take over the copies of a lost host, unless another host has done so or they have ended.
-    pub(crate) async fn take_over_from(
-        self: &Arc<Self>,
-        owner: HostId,
-        epoch: u64,
-    ) -> Result<(), String> {
-        let (cx, _turn) = (&self.cx, self.turn.lock().await);
-        let ids = self.copies_of(owner);
-        if ids.is_empty() || self.has_returned(owner, epoch) {
-            return Ok(());
-        }
-        let others = cx.others();
-        let go_first = async |host| {
-            cx.status_of(host).await?;
-            cx.ask(host, &Call::TakeOver { host: owner, epoch, is_owner: false }).await.err()
-        };
-        let lower = others.iter().copied().filter(|host| *host < cx.node);
-        let failures = join_all(lower.map(go_first)).await;
-        let mut findings = find::ask(cx, &others, owner, &ids).await;
-        findings.failures.extend(failures.into_iter().flatten());
-        let presence = cx.cluster.view().hosts().presence(owner);
-        let Some(plan) = cx.holder(|holder| holder.plan_takeover(&ids, &findings, presence)) else {
-            return Err(format!("another host did not answer: {}", findings.failures.join("; ")));
-        };
-        self.release_ended(owner, plan.release);
-        plan.assign.into_iter().for_each(|(to, ids)| self.assign(owner, to, ids));
-        self.deliver(owner, plan.deliver, plan.mark).await;
-        Ok(())
-    }
-
-    /// Make copies of `owner` messages of this host, on stable storage. Returns those for which
-    /// that was done. The caller must have the `turn`.
-    pub(crate) async fn acquire(&self, owner: HostId, mut ids: Vec<EntryId>) -> Vec<EntryId> {
-        ids.retain(|id| {
-            let hold = self.cx.spool.hold_of(*id).filter(|hold| hold.owner() == Some(owner));
-            let own = hold.map(Hold::after_transfer);
-            own.inspect(|own| self.cx.spool.update_copy(*id, Some(owner), &[], *own)).is_some()
-        });
-        // Otherwise a restart would deliver them again.
-        while let Err(error) = self.cx.spool.flush().await {
-            if matches!(error, SpoolError::Closed) {
-                return Vec::new();
-            }
-            tracing::warn!(%error, "cannot record the messages of another host yet");
-            sleep(PAUSE).await;
-        }
-        ids.retain(|id| self.cx.spool.owns(*id));
-        if !ids.is_empty() {
-            self.cx.wake.anti_entropy.notify_one(); // they need a copy
-        }
-        ids
-    }
-
-    /// Deliver copies. Those that are `doubtful` are marked even if they are at rest. The caller
-    /// must have the `turn`.
-    pub(crate) async fn deliver(
-        self: &Arc<Self>,
-        owner: HostId,
-        mut ids: Vec<EntryId>,
-        doubtful: Vec<EntryId>,
-    ) {
-        let (cx, from) = (&self.cx, self.cx.name_of(owner));
-        self.note_skipped();
-        ids.extend(&doubtful);
-        let mut active = HashSet::from_iter(doubtful);
-        cx.holder(|holder| {
-            active.extend(ids.iter().filter(|id| holder.activity(**id) != Activity::AtRest))
-        });
+/// Take over those copies of `owner` that the rules permit after this host has `waited`.
+pub(crate) async fn take_over(
+    cx: &Arc<Context>,
+    queue: &QueueManager,
+    owner: HostId,
+    ids: &[EntryId],
+    waited: Duration,
+) {
+    let (from, mut messages, mut possible_duplicates) = (cx.name_of(owner), 0, 0);
+    for ids in ids.chunks(RECIPIENTS_MAX) {
+        let loss = cx.cluster.view().loss(owner);
+        let (taken, marked) = decide(cx, (owner, loss), ids, waited).await;
         // Marks come first: after a crash, these would look like any other queued message.
-        let (queue, host) = (self.queue.clone(), from.clone());
-        let mark = move |message: Message| {
-            let is_copy = message.hold.owner() == Some(owner);
-            (is_copy && queue.log_takeover(&message, &host, true)).then_some(message.id)
+        let (queue, host, possible) = (queue.clone(), from.clone(), marked.clone());
+        let log = move |message: Message| {
+            queue.log_takeover(&message, &host, possible.contains(&message.id));
+            Some(message.id)
         };
-        let (marked, _) = bulk::read(cx, &Vec::from_iter(active.clone()), mark).await;
-        bulk::write_marks(cx, &marked).await;
-        let ids = self.acquire(owner, ids).await;
-        cx.holder(|holder| active.extend(ids.iter().filter(|id| holder.settle(**id))));
-        if !ids.is_empty() {
-            let (this, marked) = (Arc::clone(self), HashSet::from_iter(marked));
-            self.queue.spawn(async move { this.schedule(from, ids, active, marked).await });
+        let (mut ids, _) = bulk::read(cx, &Vec::from_iter(taken.keys().copied()), log).await;
+        if !marked.is_empty() {
+            bulk::write_marks(cx).await;
+        }
+        ids.retain(|id| taken.get(id).is_some_and(|record| acquire(cx, *id, *record, loss)));
+        messages += ids.len() as u64;
+        possible_duplicates += ids.iter().filter(|id| marked.contains(id)).count() as u64;
+    }
+    if messages > 0 {
+        let (by, at) = (cx.name_of(cx.node), wall_time());
+        report(cx, Takeover { from, by, at, messages, possible_duplicates }).await;
+    }
+}
+
+/// Returns the messages to take over with their records, and those of them that need a mark.
+async fn decide(
+    cx: &Arc<Context>,
+    (owner, loss): (HostId, Option<u64>),
+    ids: &[EntryId],
+    waited: Duration,
+) -> (BTreeMap<EntryId, Ownership>, HashSet<EntryId>) {
+    let (mut taken, mut marked) = (BTreeMap::new(), HashSet::new());
+    let (rows, mut hosts) = (cx.rows(ids), cx.members());
+    hosts.retain(|host| loss.is_none() || *host != owner);
+    let poll = cx.poll(&hosts, &rows, Assurance::Read, loss.unwrap_or(0)).await;
+    if cx.spool.flush().await.is_err() {
+        return (taken, marked);
+    }
+    let state = cx.cluster.view();
+    let is_holder_overdue = waited >= state.settings().get(settings::spool::ISOLATION_WAIT);
+    let is_overdue = is_holder_overdue || loss.is_some() && waited >= THIRD_HOST_WAIT;
+    // A third host that was lost since the last comparison may have replaced this one as the holder.
+    let compared_at = cx.track(|tracker| tracker.peer(owner).compared_at);
+    let is_informed = compared_at.is_some_and(|at| {
+        state.losses().iter().all(|(host, lost_at)| host == owner || lost_at <= at)
+    });
+    for (id, sent, _) in rows {
+        let is_unchanged =
+            |it: &Ownership| it.owner() == owner && cx.spool.ownership_of(id) == Some(*it);
+        let Some(record) = sent.ownership().filter(is_unchanged) else { continue };
+        let is_only_disk = record.holder().is_none() && cx.writers.contains(&owner);
+        let is_promise_valid = is_only_disk || is_informed && record.holder() == Some(cx.node);
+        let vacancy = Vacancy {
+            is_lost: loss.is_some() || is_only_disk && !hosts.contains(&owner),
+            is_promise_valid,
+            is_overdue,
+            is_holder_overdue,
+        };
+        let replies = poll.replies(id);
+        let decision = rules::take_over(record, vacancy, &replies);
+        taken.extend((decision != Decision::Wait).then_some((id, record)));
+        marked.extend((decision == Decision::MarkAndDeliver).then_some(id));
+        if replies.get(&owner) == Some(&Reply::Same) {
+            cx.track(|tracker| tracker.disowned.remove(&id));
         }
     }
+    (taken, marked)
+}
 
-    /// Schedule messages that were taken over, and log those that are not `marked` yet. Possible
-    /// duplicates come last: most of them have arrived already.
-    async fn schedule(
-        &self,
-        from: String,
-        ids: Vec<EntryId>,
-        active: HashSet<EntryId>,
-        marked: HashSet<EntryId>,
-    ) {
-        let (cx, queue, host) = (&self.cx, self.queue.clone(), from.clone());
-        let messages = ids.len() as u64;
-        tracing::warn!("taking over {messages} messages of {from}");
-        let take_over = move |message: Message| {
-            let is_possible = marked.contains(&message.id)
-                || queue.log_takeover(&message, &host, active.contains(&message.id));
-            if !is_possible {
-                queue.adopt(&message);
-            }
-            is_possible.then_some(message.id)
-        };
-        let (possible, unread) = bulk::read(cx, &ids, take_over).await;
-        cx.owner(|owner| owner.suspended.extend(unread));
-        bulk::schedule(cx, &self.queue, &possible).await;
-        let (by, possible_duplicates) = (cx.name_of(cx.node), possible.len() as u64);
-        tracing::warn!(
-            "{from} may have delivered {possible_duplicates} of these {messages} messages already"
-        );
-        let takeover = Takeover { from, by, at: wall_time(), messages, possible_duplicates };
-        cx.holder(|holder| holder.taken_over(takeover));
-        let events = &METRICS.message_copies_total;
-        events.with_label_values(&["possible_duplicate"]).inc_by(possible_duplicates);
-        events.with_label_values(&["taken_over"]).inc_by(messages);
-        let records = cx.records.lock().await;
-        let (dir, takeovers) = (records.clone(), cx.holder(|holder| holder.takeovers()));
-        let _ = spawn_blocking(move || dir.save(&takeovers)).await; // or the node stops
-    }
+/// Write the next epoch, unless the record or the `loss` of its owner has changed since the poll.
+fn acquire(cx: &Context, id: EntryId, record: Ownership, loss: Option<u64>) -> bool {
+    cx.track(|tracker| {
+        let is_unchanged = cx.spool.ownership_of(id) == Some(record)
+            && cx.cluster.view().loss(record.owner()) == loss;
+        if is_unchanged {
+            tracker.revise(&cx.spool, id, |it| it.with_owner(cx.node));
+            tracker.doubt(id, Cause::Record, Jobs::Withdrawn);
+            // The owner had synced the message if it has parked it.
+            let is_forgotten = tracker.disowned.remove(&id) && record.is_parked() && loss.is_none();
+            tracker.peer(record.owner()).has_lost_data |=
+                is_forgotten && record.holder() == Some(cx.node);
+        }
+        is_unchanged
+    })
+}
+
+async fn report(cx: &Context, takeover: Takeover) {
+    let Takeover { from, messages, possible_duplicates, .. } = &takeover;
+    tracing::warn!("taking over {messages} messages of {from}");
+    tracing::warn!(
+        "{from} may have delivered {possible_duplicates} of these {messages} messages already"
+    );
+    count("possible_duplicate", *possible_duplicates);
+    count("taken_over", *messages);
+    let takeovers = cx.track(|tracker| {
+        tracker.takeovers.insert(0, takeover);
+        tracker.takeovers.truncate(SHOWN_MAX);
+        tracker.takeovers.clone()
+    });
+    cx.dir.save(takeovers).await;
 }

@@ -5,9 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mxfleet_base::smtp::Envelope;
 use mxfleet_cluster::PeerTail;
-use mxfleet_spool::{Draft, EntryId, Hold, Message, MessageCopy, Queued, RecipientState, Spool};
+use mxfleet_spool::{
+    Draft, EntryId, Message, MessageCopy, MessageRecord, Ownership, Queued, ReadError,
+    RecipientState, Spool,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+
+use super::error::CopyRefusal;
 
 /// Pieces of text that wait for the network.
 pub(crate) const PIECES: usize = 4;
@@ -19,8 +24,7 @@ pub(crate) struct SentMessage {
     pub id: EntryId,
     /// Size of the text.
     pub bytes: u64,
-    /// An operator holds it.
-    pub held: bool,
+    pub ownership: Ownership,
     pub envelope: Arc<Envelope>,
     /// The state of each recipient.
     pub states: Vec<RecipientState>,
@@ -31,31 +35,29 @@ impl From<&Message> for SentMessage {
         Self {
             id: message.id,
             bytes: message.bytes,
-            held: message.hold.is_held(),
+            ownership: message.ownership,
             envelope: Arc::clone(&message.envelope),
             states: message.states.clone(),
         }
     }
 }
 
-impl From<&Queued> for SentMessage {
-    fn from(queued: &Queued) -> Self {
-        Self {
-            id: queued.id,
-            bytes: queued.bytes,
-            held: queued.hold.is_held(),
-            envelope: Arc::clone(&queued.envelope),
-            states: queued.states.clone(),
-        }
-    }
-}
-
 impl SentMessage {
+    pub(crate) fn new(queued: &Queued, ownership: Ownership) -> Self {
+        let (envelope, states) = (Arc::clone(&queued.envelope), queued.states.clone());
+        Self { id: queued.id, bytes: queued.bytes, ownership, envelope, states }
+    }
+
+    pub(crate) fn record(&self) -> MessageRecord {
+        MessageRecord::new(self.ownership, self.states.iter().map(|state| state.outcome).collect())
+    }
+
     /// Store the message. `text`: a draft with its text.
-    pub(crate) async fn store(self, text: Draft, hold: Hold) -> Result<(), String> {
+    pub(crate) async fn store(self, text: Draft) -> Result<(), CopyRefusal> {
         let envelope = Arc::unwrap_or_clone(self.envelope);
-        let copied = MessageCopy { envelope, states: self.states, hold };
-        text.commit_copy(copied).await.map(drop).map_err(|error| error.to_string())
+        text.commit_copy(MessageCopy { envelope, states: self.states, ownership: self.ownership })
+            .await?;
+        Ok(())
     }
 }
 
@@ -64,9 +66,9 @@ pub(crate) async fn send_text(
     message: &Message,
     mut skip: u64,
     pieces: &mpsc::Sender<Bytes>,
-) -> Result<(), String> {
+) -> Result<(), ReadError> {
     let mut text = message.text();
-    while let Some(piece) = text.next_chunk().await.map_err(|error| error.to_string())? {
+    while let Some(piece) = text.next_chunk().await? {
         let skipped = usize::try_from(skip).unwrap_or(usize::MAX).min(piece.len());
         skip -= skipped as u64;
         if skipped < piece.len() && pieces.send(piece.slice(skipped..)).await.is_err() {
@@ -96,27 +98,25 @@ impl Texts {
         spool: &Spool,
         id: EntryId,
         bytes: u64,
-    ) -> Result<Draft, String> {
-        let mut draft = spool.begin_copy(id, bytes).map_err(|error| error.to_string());
+    ) -> Result<Draft, CopyRefusal> {
+        let mut draft = spool.begin_copy(id, bytes).map_err(CopyRefusal::from);
         let mut missing = bytes;
         while missing > 0 {
-            let Some(piece) = self.next(missing).await? else {
-                return Err(format!("{missing} bytes of {id} are missing"));
-            };
+            let piece = self.next(missing).await?.ok_or(CopyRefusal::Text)?;
             missing -= piece.len() as u64;
             if let Ok(text) = &mut draft
                 && let Err(error) = text.push(&piece).await
             {
-                draft = Err(error.to_string());
+                draft = Err(error.into());
             }
         }
         draft
     }
 
     /// The next piece, of at most this many bytes; `None` at the end.
-    pub(crate) async fn next(&mut self, bytes_max: u64) -> Result<Option<Bytes>, String> {
+    pub(crate) async fn next(&mut self, bytes_max: u64) -> Result<Option<Bytes>, CopyRefusal> {
         if self.rest.is_empty() {
-            let next = self.tail.next().await.map_err(|error| error.to_string())?;
+            let next = self.tail.next().await.map_err(|_| CopyRefusal::Text)?;
             let Some(piece) = next else { return Ok(None) };
             self.rest = piece;
         }
@@ -130,10 +130,10 @@ impl Texts {
     }
 
     /// Check that nothing follows.
-    pub(crate) async fn end(mut self) -> Result<(), String> {
+    pub(crate) async fn end(mut self) -> Result<(), CopyRefusal> {
         match self.next(u64::MAX).await? {
             None => Ok(()),
-            Some(_) => Err("there is more text than announced".to_owned()),
+            Some(_) => Err(CopyRefusal::Text),
         }
     }
 }

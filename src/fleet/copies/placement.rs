@@ -4,12 +4,11 @@
 //! their messages share calls and syncs. One message is no evidence about a host, but
 //! only a reason to test it in the background. A host that fails the test is avoided until it passes.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::settings::CopyRule;
 use mxfleet_cluster::{Host, HostId, State};
-
-use super::Owner;
 
 /// A host is short of space if another one has this many times as much.
 const ROOM_FACTOR: u64 = 4;
@@ -37,11 +36,17 @@ pub(crate) enum Fault {
     Failed,
 }
 
-/// What recent calls have shown about a host.
+/// What recent calls have shown about the other hosts.
 #[derive(Debug, Default)]
-pub(super) struct Fitness {
+pub(crate) struct Placement {
+    hosts: BTreeMap<HostId, Fitness>,
+}
+
+#[derive(Debug, Default)]
+struct Fitness {
     room_bytes: Option<u64>,
-    answered: Option<Instant>,
+    /// `Status::process` of its last answer.
+    process: Option<u64>,
     /// A copy took long, so it needs a test.
     is_doubted: bool,
     is_being_tested: bool,
@@ -79,11 +84,11 @@ pub(crate) fn candidates(
 }
 
 /// Whether a host that has been avoided for this time is tested now.
-pub(crate) fn is_test_due(avoided_for: Duration, has_restarted: bool, has_other: bool) -> bool {
+fn is_test_due(avoided_for: Duration, has_restarted: bool, has_other: bool) -> bool {
     avoided_for >= PAUSE || has_restarted || !has_other
 }
 
-impl Owner {
+impl Placement {
     /// A host in another failure zone, if there is one. Of these the first, unless it is short of
     /// space or far. Hosts that are avoided are the last resort.
     pub(crate) fn choose_holder(
@@ -93,7 +98,7 @@ impl Owner {
         rule: CopyRule,
     ) -> Option<HostId> {
         let class = |host: &Candidate| (self.fault(host.id), host.is_in_same_zone);
-        let room = |host: &Candidate| self.peers.get(&host.id)?.fitness.room_bytes;
+        let room = |host: &Candidate| self.hosts.get(&host.id)?.room_bytes;
         let latency = |host: &Candidate| host.round_trip.unwrap_or(Duration::MAX);
         let mut hosts = hosts.to_vec();
         hosts.retain(|host| !except.contains(&host.id));
@@ -106,57 +111,98 @@ impl Owner {
         Some(hosts.iter().find(|host| latency(host) - nearest < FAR)?.id)
     }
 
-    /// A host has answered, and has this much room for mail.
-    pub(crate) fn measured(&mut self, host: HostId, room_bytes: u64, now: Instant) {
-        let fitness = &mut self.peer(host).fitness;
-        (fitness.room_bytes, fitness.answered) = (Some(room_bytes), Some(now));
-    }
-
-    /// When a host last answered with its status.
-    pub(crate) fn last_answer(&self, host: HostId) -> Option<Instant> {
-        self.peers.get(&host)?.fitness.answered
+    /// A process of a host has answered, and has this much room for mail.
+    pub(crate) fn measured(&mut self, host: HostId, room_bytes: u64, process: u64) {
+        let fitness = self.fitness(host);
+        (fitness.room_bytes, fitness.process) = (Some(room_bytes), Some(process));
     }
 
     /// A host took long to store a copy.
     pub(crate) fn doubt(&mut self, host: HostId) {
-        self.peer(host).fitness.is_doubted = true;
+        self.fitness(host).is_doubted = true;
     }
 
     /// A host has not stored a copy, so others are tried first. Returns whether that is new.
     pub(crate) fn avoid(&mut self, host: HostId, now: Instant) -> bool {
-        let (fault, peer) = (self.fault(host).unwrap_or(Fault::Slow), self.peer(host));
-        peer.fitness.avoided.replace(Avoided { fault, since: now, process: peer.process }).is_none()
+        let (fault, peer) = (self.fault(host).unwrap_or(Fault::Slow), self.fitness(host));
+        peer.avoided.replace(Avoided { fault, since: now, process: peer.process }).is_none()
     }
 
     /// The hosts that must be tested now.
     pub(crate) fn begin_tests(&mut self, hosts: &[Candidate], now: Instant) -> Vec<HostId> {
         let has_other = hosts.iter().any(|host| self.fault(host.id).is_none());
-        let idle = self.peers.iter_mut().filter(|(_, peer)| !peer.fitness.is_being_tested);
+        let idle = self.hosts.iter_mut().filter(|(_, peer)| !peer.is_being_tested);
         let due = idle.filter_map(|(host, peer)| {
-            let is_doubted = std::mem::take(&mut peer.fitness.is_doubted);
-            peer.fitness.is_being_tested = peer.fitness.avoided.map_or(is_doubted, |avoided| {
+            let is_doubted = std::mem::take(&mut peer.is_doubted);
+            peer.is_being_tested = peer.avoided.map_or(is_doubted, |avoided| {
                 is_test_due(now - avoided.since, peer.process != avoided.process, has_other)
             });
-            peer.fitness.is_being_tested.then_some(*host)
+            peer.is_being_tested.then_some(*host)
         });
         due.collect()
     }
 
     /// The test of a host has shown this fault, or none. Returns whether it was avoided before.
     pub(crate) fn tested(&mut self, host: HostId, fault: Option<Fault>, now: Instant) -> bool {
-        let peer = self.peer(host);
-        let before = peer.fitness.avoided;
+        let peer = self.fitness(host);
+        let before = peer.avoided;
         let (since, process) = before.map_or((now, peer.process), |it| (it.since, it.process));
-        peer.fitness.avoided = fault.map(|fault| Avoided { fault, since, process });
-        peer.fitness.is_being_tested = false;
-        if before.is_some() && fault.is_none() {
-            self.list_again(host); // a copy that timed out may have arrived after its release
-            self.wake.anti_entropy = true;
-        }
+        peer.avoided = fault.map(|fault| Avoided { fault, since, process });
+        peer.is_being_tested = false;
         before.is_some()
     }
 
+    /// Whether one of these hosts is avoided.
+    pub(crate) fn avoids_any(&self, hosts: &[Candidate]) -> bool {
+        hosts.iter().any(|host| self.fault(host.id).is_some())
+    }
+
+    fn fitness(&mut self, host: HostId) -> &mut Fitness {
+        self.hosts.entry(host).or_default()
+    }
+
     fn fault(&self, host: HostId) -> Option<Fault> {
-        Some(self.peers.get(&host)?.fitness.avoided?.fault)
+        Some(self.hosts.get(&host)?.avoided?.fault)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTS: &[Candidate] = &[Candidate { id: 3, is_in_same_zone: false, round_trip: None }];
+
+    #[test]
+    fn the_first_host_is_chosen_unless_it_is_short_of_space_or_far() {
+        // The best of the hosts 0, 1, ..., given their room and their latency in milliseconds.
+        let best = |hosts: &[(u64, u64)]| {
+            let (mut placement, mut candidates) = (Placement::default(), Vec::new());
+            for (id, (room, ms)) in (0..).zip(hosts) {
+                placement.measured(id, *room, 1);
+                candidates.push(Candidate {
+                    id,
+                    is_in_same_zone: false,
+                    round_trip: Some(Duration::from_millis(*ms)),
+                });
+            }
+            placement.choose_holder(&candidates, &[], CopyRule::Prefer)
+        };
+        assert_eq!(best(&[]), None);
+        assert_eq!(best(&[(300, 4), (900, 1)]), Some(0), "they are similar");
+        assert_eq!(best(&[(100, 1), (900, 30)]), Some(1), "space comes first");
+        assert_eq!(best(&[(900, 30), (100, 1), (500, 9)]), Some(2));
+    }
+
+    #[test]
+    fn a_message_is_a_reason_for_a_test_and_only_a_test_excludes_a_host() {
+        let (mut placement, now) = (Placement::default(), Instant::now());
+        let chosen = |placement: &Placement| placement.choose_holder(HOSTS, &[], CopyRule::Prefer);
+        placement.doubt(3);
+        assert_eq!(placement.begin_tests(HOSTS, now), [3]);
+        assert!(!placement.tested(3, None, now), "a slow copy does not make it an avoided host");
+        placement.avoid(3, now);
+        assert_eq!((chosen(&placement), placement.begin_tests(HOSTS, now)), (Some(3), vec![3]));
+        placement.tested(3, Some(Fault::Failed), now);
+        assert_eq!(chosen(&placement), None);
     }
 }

@@ -1,0 +1,119 @@
+//! What a host may do with a message after it has merged its record with the other hosts. Pure;
+//! `model` explores every order of events with these functions.
+//!
+//! **Invariant:** that a host lacks a message is never a reason to delete it elsewhere.
+
+use std::collections::BTreeMap;
+
+use mxfleet_cluster::HostId;
+use mxfleet_spool::Ownership;
+
+/// What an exchange has shown about one message on one other host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Reply {
+    /// The host has the text, and the same record.
+    Same,
+    /// The host does not have the message.
+    Missing,
+    /// The host had a newer record, or was about to write one. It must be asked again.
+    Changing,
+    /// The host has not answered, or disagrees with this one about which hosts are lost.
+    Unknown,
+    /// The host has not answered, and was declared lost at this Raft index.
+    Lost(u64),
+}
+
+/// The replies of the other hosts. Those that are removed, or retired and switched off, have none.
+pub(crate) type Replies = BTreeMap<HostId, Reply>;
+
+/// Whether this host delivers a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Decision {
+    /// Not yet.
+    Wait,
+    Deliver,
+    /// It first marks the message as a possible duplicate.
+    MarkAndDeliver,
+}
+
+/// What an owner knows about a message that it verifies.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Claim {
+    /// Another host may have taken the message over: this one was lost, or has just received it.
+    pub(crate) is_contested: bool,
+    /// The Raft index at which this host was declared lost, if that is the reason.
+    pub(crate) lost_at: Option<u64>,
+    /// This host may be lost right now.
+    pub(crate) may_be_lost: bool,
+    /// `spool.isolation_wait` is over, or an operator has ended it.
+    pub(crate) is_overdue: bool,
+}
+
+/// Whether an owner may deliver a message that another host may know better.
+pub(crate) fn verify(record: Ownership, claim: Claim, replies: &Replies) -> Decision {
+    let holder = record.holder().map(|host| replies.get(&host).copied());
+    // A host that is lost takes nothing over.
+    let was_lost_first = |reply| matches!(reply, Reply::Lost(at) if claim.lost_at > Some(at));
+    let may_own = |reply: &Reply| match reply {
+        Reply::Same | Reply::Missing => false,
+        Reply::Changing | Reply::Unknown => true,
+        Reply::Lost(_) => claim.lost_at.is_some() && !was_lost_first(*reply),
+    };
+    let has_rival = claim.is_contested && replies.values().any(may_own);
+    if !claim.is_overdue && replies.values().any(|reply| *reply == Reply::Changing) {
+        Decision::Wait
+    } else if holder == Some(Some(Reply::Same)) {
+        unless_sent(record.is_parked())
+    } else if !claim.is_overdue && (has_rival || claim.may_be_lost) {
+        Decision::Wait
+    } else {
+        let lacks_holder = holder.is_some_and(|reply| !reply.is_some_and(was_lost_first));
+        unless_sent(record.is_parked() && !has_rival && !(claim.is_contested && lacks_holder))
+    }
+}
+
+/// What the host with a copy knows about its owner.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Vacancy {
+    /// The owner is lost in the replicated state.
+    pub(crate) is_lost: bool,
+    /// The owner cannot have withdrawn `parked` without this host or one that is asked.
+    pub(crate) is_promise_valid: bool,
+    /// This host has waited long enough for third hosts.
+    pub(crate) is_overdue: bool,
+    /// This host has waited long enough for the holder.
+    pub(crate) is_holder_overdue: bool,
+}
+
+/// Whether a host with a copy takes the message over.
+///
+/// **Invariant:** silence never permits that. The owner must be lost or gone in the replicated
+/// state, or answer that it lacks the message.
+pub(crate) fn take_over(record: Ownership, vacancy: Vacancy, replies: &Replies) -> Decision {
+    let has_owner =
+        !vacancy.is_lost && replies.get(&record.owner()).is_some_and(|it| *it != Reply::Missing);
+    let holder = record.holder().and_then(|host| replies.get(&host));
+    let has_holder = matches!(holder, Some(Reply::Same | Reply::Changing | Reply::Unknown));
+    let mut others = replies.iter().filter(|(host, _)| **host != record.owner());
+    let is_complete = others.all(|(_, reply)| !matches!(reply, Reply::Changing | Reply::Unknown));
+    if has_owner || has_holder && !vacancy.is_holder_overdue || !is_complete && !vacancy.is_overdue
+    {
+        Decision::Wait
+    } else {
+        unless_sent(
+            record.is_parked() && vacancy.is_lost && vacancy.is_promise_valid && is_complete,
+        )
+    }
+}
+
+/// Whether a host may delete its copy: two others have the text, with the same record. Each of
+/// them deletes its own only for a later record, so the two hosts of the last one keep theirs.
+/// `needs_copy` is `false` if the owner alone is enough.
+pub(crate) fn may_delete(record: Ownership, needs_copy: bool, replies: &Replies) -> bool {
+    let has_text = |host| replies.get(&host) == Some(&Reply::Same);
+    has_text(record.owner()) && (!needs_copy || record.holder().is_some_and(has_text))
+}
+
+fn unless_sent(is_unsent: bool) -> Decision {
+    if is_unsent { Decision::Deliver } else { Decision::MarkAndDeliver }
+}

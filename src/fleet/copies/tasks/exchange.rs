@@ -1,0 +1,212 @@
+//! The one operation of the protocol: two hosts merge their records of some messages.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use mxfleet_cluster::{HostId, spawn_blocking, timers};
+use mxfleet_spool::{EntryId, Full, MessageRecord, RecipientState};
+use tokio::time::sleep;
+
+use crate::copies::context::{CALL_TIMEOUT, Context, count, has_left};
+use crate::copies::error::{CopyError, CopyRefusal};
+use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow, RowReply, first_part};
+use crate::copies::rules::{Replies, Reply};
+use crate::copies::tracker::{Cause, Jobs, Tracker};
+
+/// How long a host may take to read the texts of one call.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a poll repeats its call to a host that is not down. It outlasts one timeout.
+const POLL_FOR: Duration = timers::round_trips(35);
+/// The pause before it does.
+const POLL_PAUSE: Duration = Duration::from_millis(250);
+
+/// The replies of several hosts. Each also has one for the messages about which it is silent.
+pub(crate) struct Poll(BTreeMap<HostId, (HashMap<EntryId, Reply>, Reply)>);
+
+impl Poll {
+    pub(crate) fn replies(&self, id: EntryId) -> Replies {
+        self.0.iter().map(|(host, (all, rest))| (*host, *all.get(&id).unwrap_or(rest))).collect()
+    }
+}
+
+impl Context {
+    /// Merge a record into that of this host. This is the only way in which other hosts change it.
+    /// `states` are those of [`RecordRow`]. Fails if a copy cannot be changed now.
+    pub(crate) fn learn(
+        &self,
+        id: EntryId,
+        theirs: &MessageRecord,
+        states: &[RecipientState],
+    ) -> Result<(), Full> {
+        self.track(|tracker| {
+            let Some(ours) = self.spool.record_of(id).filter(|ours| *ours != MessageRecord::Ended)
+            else {
+                self.tombstones.add((*theirs == MessageRecord::Ended).then_some(id));
+                return Ok(());
+            };
+            let (merged, was_ours) = (ours.merge(theirs), ours.is_owned_by(self.node));
+            let jobs = tracker.unverified.get(&id).map(|unverified| unverified.jobs);
+            if merged.is_owned_by(self.node) && !was_ours {
+                tracker.doubt(id, Cause::Transfer, Jobs::Outdated);
+            } else if !ours.includes(theirs) && (was_ours || jobs.is_some()) {
+                tracker.doubt(id, Cause::Record, Jobs::Outdated);
+            }
+            if merged.ownership() != ours.ownership() {
+                tracker.forget(id);
+            }
+            if merged != MessageRecord::Ended {
+                let is_current = !was_ours && merged.ownership() == theirs.ownership();
+                return self.spool.merge(id, theirs, if is_current { states } else { &[] });
+            }
+            // Only the envelope leads to the jobs of a message, so its entry stays until they are gone.
+            if jobs.map_or(was_ours, |jobs| jobs != Jobs::Withdrawn) {
+                self.tombstones.add([id]);
+                return Ok(());
+            }
+            count("released", 1);
+            self.spool.merge(id, theirs, &[]).inspect_err(|Full| self.tombstones.add([id]))
+        })
+    }
+
+    /// The records of the messages that are in the spool, and that other hosts may see.
+    pub(crate) fn rows(&self, ids: &[EntryId]) -> Vec<RecordRow> {
+        let row = |tracker: &mut Tracker, id| {
+            let record = self.spool.record_of(id).filter(|it| !tracker.is_tentative(id, it));
+            Some((id, record?, Vec::new()))
+        };
+        ids.iter().filter_map(|id| self.track(|tracker| row(tracker, *id))).collect()
+    }
+
+    /// The messages among `ids` that have a tombstone on this host.
+    pub(crate) async fn ended(self: &Arc<Self>, ids: Vec<EntryId>) -> HashSet<EntryId> {
+        if ids.is_empty() {
+            return HashSet::new();
+        }
+        self.collect_changes();
+        let cx = Arc::clone(self);
+        match spawn_blocking(move || cx.tombstones.find(&ids)).await {
+            Ok(ended) => ended,
+            Err(_) => std::future::pending().await, // the node stops, and an empty set would be false
+        }
+    }
+
+    /// Merge records with a host. Its replies count only if it has applied the Raft index `since`.
+    pub(crate) async fn exchange(
+        &self,
+        host: HostId,
+        mut rows: Vec<RecordRow>,
+        assurance: Assurance,
+        since: u64,
+    ) -> Result<HashMap<EntryId, Reply>, CopyError> {
+        let patience = match assurance {
+            Assurance::Read => timers::STALL,
+            Assurance::Synced => CALL_TIMEOUT,
+            Assurance::Intact => READ_TIMEOUT,
+        };
+        let mut replies = HashMap::new();
+        while !rows.is_empty() {
+            let rows = first_part(&mut rows, usize::MAX, |row| row.1.outcomes().len().max(1));
+            let sent = Vec::from_iter(rows.iter().map(|(id, record, _)| (*id, record.clone())));
+            let ids =
+                Vec::from_iter(rows.iter().filter(|row| row.1.has_outcome()).map(|row| row.0));
+            let ends = Ends { ids: Vec::new(), results: self.trace.final_results(&ids) };
+            let call = Call::Merge { rows, ends, assurance };
+            let answer: Merged = call.send(&self.cluster, host, None, patience).await?;
+            answer.results.into_iter().for_each(|results| self.trace.witness(host, results));
+            let is_binding = !answer.is_caller_lost && answer.applied >= since;
+            for ((id, sent), reply) in sent.into_iter().zip(answer.replies) {
+                let reply = self.replied(host, id, &sent, &reply);
+                replies.insert(id, if is_binding { reply } else { Reply::Unknown });
+            }
+            if !is_binding && assurance > Assurance::Read {
+                return Err(CopyRefusal::Lost.into());
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Act on what a host has replied to the record that was `sent`.
+    fn replied(&self, host: HostId, id: EntryId, sent: &MessageRecord, reply: &RowReply) -> Reply {
+        let result = match reply {
+            RowReply::Same => Reply::Same,
+            RowReply::Missing => Reply::Missing,
+            RowReply::Busy => Reply::Changing,
+            RowReply::Newer(theirs) => {
+                let _ = self.learn(id, theirs, &[]); // the digests go on to differ if this fails
+                Reply::Changing
+            }
+        };
+        self.track(|tracker| {
+            let now = self.spool.ownership_of(id);
+            tracker.note_copy(host, id, now.filter(|_| result != Reply::Missing));
+            let Some((sent, now)) = sent.ownership().zip(now) else { return };
+            if now.owner() == host && result == Reply::Missing {
+                tracker.disowned.insert(id);
+            }
+            let is_holder = [sent, now].iter().all(|it| it.holder() == Some(host));
+            if is_holder && result != Reply::Same && tracker.owned(&self.spool, id).is_some() {
+                tracker.doubt(id, Cause::Record, Jobs::Scheduled);
+            }
+        });
+        result
+    }
+
+    /// Merge records with the tombstones on this host, and with those of `hosts` that are not down.
+    pub(crate) async fn poll(
+        self: &Arc<Self>,
+        hosts: &[HostId],
+        rows: &[RecordRow],
+        assurance: Assurance,
+        since: u64,
+    ) -> Poll {
+        let is_down = |tracker: &mut Tracker, host| {
+            tracker.peer(host).is_down
+                || tracker.peer(host).is_silent() && !self.others().contains(&host)
+                || !self.members().contains(&host)
+        };
+        let ask = async |host| {
+            tokio::select! {
+                biased;
+                () = self.until(|tracker| is_down(tracker, host)) => (host, None),
+                replies = self.insist(host, rows, assurance, since) => (host, replies),
+            }
+        };
+        let ended = self.ended(rows.iter().map(|row| row.0).collect());
+        let (ended, answers) = tokio::join!(ended, join_all(hosts.iter().copied().map(ask)));
+        for id in ended {
+            let _ = self.learn(id, &MessageRecord::Ended, &[]); // the next poll repeats it
+        }
+        let state = self.cluster.view();
+        let with_rest = |(host, replies): (HostId, Option<_>)| {
+            state.hosts().get(host).filter(|row| replies.is_some() || !has_left(row))?;
+            Some((
+                host,
+                (replies.unwrap_or_default(), state.loss(host).map_or(Reply::Unknown, Reply::Lost)),
+            ))
+        };
+        Poll(answers.into_iter().filter_map(with_rest).collect())
+    }
+
+    /// Repeat an exchange that the network has broken.
+    async fn insist(
+        &self,
+        host: HostId,
+        rows: &[RecordRow],
+        assurance: Assurance,
+        since: u64,
+    ) -> Option<HashMap<EntryId, Reply>> {
+        let start = Instant::now();
+        loop {
+            match self.exchange(host, rows.to_vec(), assurance, since).await {
+                Err(CopyError::Network(_)) if start.elapsed() < POLL_FOR => sleep(POLL_PAUSE).await,
+                result => {
+                    return result
+                        .inspect_err(|error| tracing::debug!(host, %error, "cannot merge records"))
+                        .ok();
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Parks the messages that wait, and unparks them before a delivery.
+//!
+//! **Invariant:** when a delivery begins, neither this disk nor that of the holder has the message as
+//! parked. Otherwise the message has a mark, or the holder will not rely on its record.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{BoxFuture, join_all};
+use mxfleet_base::smtp::Destination;
+use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_cluster::{HostId, timers};
+use mxfleet_delivery::worker::{Holders, QueueManager};
+use mxfleet_spool::EntryId;
+use tokio::time::timeout;
+
+use super::bulk;
+use super::replicate::WAIT_MAX;
+use crate::copies::Copies;
+use crate::copies::context::{CALL_TIMEOUT, Context, STATUS_TIMEOUT, count};
+use crate::copies::messages::Call;
+use crate::copies::peer::Lane;
+use crate::copies::tracker::{Active, Cause, Jobs, Stage, Tracker};
+
+/// A message is parked when it has had no attempt for this long. Most have ended by then.
+const PARK_AFTER: Duration = Duration::from_secs(1);
+/// How often messages are parked. They share a sync and a call.
+const PARK_EVERY: Duration = Duration::from_millis(500);
+/// The most messages of each lane of a destination that are unparked ahead of their delivery.
+const AHEAD_MAX: usize = 1000;
+
+impl Holders for Copies {
+    fn declare_intent<'a>(
+        &'a self,
+        queue: &'a QueueManager,
+        id: EntryId,
+        to: &'a Destination,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let begin = |least| self.cx.track(|tracker| begin(tracker, id, to, least));
+            begin(Stage::Confirmed)
+                || Box::pin(prepare(&self.cx, queue, id, to)).await && begin(Stage::Unparked)
+        })
+    }
+
+    fn report_crashes(&self, counts: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (cx, call) = (&self.cx, &Call::Crashed(counts));
+            let report = |host| async move {
+                if !matches!(timeout(STATUS_TIMEOUT, cx.ask(host, call)).await, Ok(Ok(()))) {
+                    tracing::debug!(host, "a host has not received the counts of crashes");
+                }
+            };
+            join_all(cx.others().into_iter().map(report)).await;
+        })
+    }
+}
+
+/// Let a delivery begin if its message has reached the stage `least`.
+fn begin(tracker: &mut Tracker, id: EntryId, to: &Destination, least: Stage) -> bool {
+    let is_verified = !tracker.unverified.contains_key(&id);
+    let Some(active) = tracker.active.get_mut(&id).filter(|it| is_verified && it.stage >= least)
+    else {
+        return false;
+    };
+    (active.stage, active.used) = (Stage::Sent, Instant::now());
+    *tracker.pace.entry(to.clone()).or_default() += 1;
+    true
+}
+
+/// Withdraw the promise not to send a message. Returns whether it may be sent.
+async fn prepare(cx: &Arc<Context>, queue: &QueueManager, id: EntryId, to: &Destination) -> bool {
+    let is_decided =
+        |it: &mut Tracker| it.unverified.get(&id).is_none_or(|it| it.jobs != Jobs::Scheduled);
+    let _ = timeout(timers::current_for(), cx.until(is_decided)).await; // checked in the next step
+    if cx.track(|tracker| tracker.owned(&cx.spool, id).is_none()) {
+        if !cx.spool.owns(id) {
+            cx.track(|tracker| _ = tracker.doubt(id, Cause::Record, Jobs::Outdated));
+        }
+        return false;
+    }
+    let is_synced = unpark(cx, queue, id, to).await;
+    let mut is_confirmed = await_holder(cx, id).await;
+    if !is_confirmed && cx.is_sole_owner() {
+        // A new holder corrects the old one, which asks all hosts before a takeover.
+        is_confirmed =
+            timeout(WAIT_MAX, cx.replace_copy(id)).await == Ok(true) && await_holder(cx, id).await;
+    }
+    let (is_overdue, is_marked) =
+        cx.track(|it| (it.overdue.contains(&id), it.marked.contains(&id)));
+    let is_exposed = is_overdue || !is_confirmed && cx.can_be_outvoted();
+    // A host that has just been cut off still takes its state for current.
+    let has_quorum = async || cx.is_sole_owner() && cx.cluster.confirm_quorum(CALL_TIMEOUT).await;
+    if is_exposed && !is_overdue && !has_quorum().await
+        || !is_confirmed && !is_overdue && !cx.is_sole_owner()
+    {
+        return false;
+    }
+    if (is_exposed || !is_synced) && !is_marked && cx.track(|it| it.owned(&cx.spool, id).is_some())
+    {
+        let cause =
+            if is_exposed { DuplicateCause::HostUnreachable } else { DuplicateCause::Interrupted };
+        bulk::mark(cx, queue, [(id, cause)].into()).await;
+        cx.track(|tracker| tracker.marked.insert(id));
+    }
+    true
+}
+
+/// Unpark a message, together with those that its destination will probably take in the next
+/// seconds. Returns whether that is on this disk.
+async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destination) -> bool {
+    let (active, pace) = cx.track(|tracker| {
+        tracker.active.entry(id).and_modify(|active| active.used = Instant::now());
+        (tracker.active.get(&id).copied(), tracker.pace.get(to).copied())
+    });
+    let mut ids = match active.map(|active| active.stage) {
+        None => queue.upcoming(to, AHEAD_MAX.min(2 * pace.unwrap_or(0))),
+        Some(Stage::Unparked) => Vec::new(),
+        Some(Stage::Synced | Stage::Confirmed | Stage::Sent) => return true,
+    };
+    ids.push(id);
+    let unparked = cx.track(|tracker| {
+        let now = Instant::now();
+        for id in &ids {
+            if !tracker.active.contains_key(id) && tracker.owned(&cx.spool, *id).is_some() {
+                tracker.revise(&cx.spool, *id, |it| it.with_parked(false));
+                count("unparked", 1);
+                tracker
+                    .active
+                    .insert(*id, Active { since: now, used: now, stage: Stage::Unparked });
+            }
+        }
+        now
+    });
+    let is_synced = cx.spool.flush().await.is_ok();
+    cx.track(|tracker| {
+        for id in ids.iter().filter(|_| is_synced) {
+            if let Some(active) = tracker.active.get_mut(id).filter(|it| it.since <= unparked) {
+                (active.stage, active.used) = (active.stage.max(Stage::Synced), Instant::now());
+            }
+        }
+    });
+    is_synced
+}
+
+/// Wait until the holder has the present record of a message, or fails. Returns whether no holder
+/// relies on an earlier one.
+async fn await_holder(cx: &Context, id: EntryId) -> bool {
+    let lacking = |tracker: &mut Tracker| -> Option<HostId> {
+        let holder = cx.spool.ownership_of(id)?.holder()?;
+        tracker.peer(holder).outbox(Lane::Changes).contains(id).then_some(holder)
+    };
+    // A host that is lost compares its records before it relies on them again.
+    let is_gone = |tracker: &mut Tracker, host| {
+        !cx.members().contains(&host)
+            || tracker.peer(host).is_silent() && !cx.others().contains(&host)
+    };
+    cx.until(|it| {
+        lacking(it).is_none_or(|host| it.peer(host).fails(Lane::Changes) || is_gone(it, host))
+    })
+    .await;
+    cx.track(|tracker| {
+        lacking(tracker).is_none_or(|host| is_gone(tracker, host) && cx.is_sole_owner())
+    })
+}
+
+/// Park the messages that wait, until the node stops.
+pub(crate) async fn run(cx: &Context, queue: &QueueManager) {
+    loop {
+        cx.pause(PARK_EVERY).await;
+        let (now, running) = (Instant::now(), queue.running());
+        cx.track(|tracker| {
+            tracker.pace.values_mut().for_each(|count| *count /= 2);
+            tracker.pace.retain(|_, count| *count > 0);
+            let is_busy = |id| running.contains(id) || cx.spool.is_storing(*id);
+            tracker
+                .active
+                .iter_mut()
+                .filter(|(id, _)| is_busy(*id))
+                .for_each(|(_, it)| it.used = now);
+        });
+        park(cx, |_, active| now - active.used >= PARK_AFTER).await;
+    }
+}
+
+/// Park all messages before a stop, except those whose delivery was aborted.
+pub(crate) async fn finish(cx: &Context, queue: &QueueManager) {
+    let aborted = queue.running();
+    let parked = park(cx, |id, active| active.stage < Stage::Sent || !aborted.contains(&id));
+    if timeout(CALL_TIMEOUT, async { tokio::join!(parked, cx.spool.flush()) }).await.is_err() {
+        tracing::warn!(
+            "the disk is slow, so the next start may mark messages as possible duplicates"
+        );
+    }
+}
+
+async fn park(cx: &Context, is_idle: impl Fn(EntryId, Active) -> bool) {
+    let mut idle = cx.track(|tracker| tracker.active.clone());
+    idle.retain(|id, active| is_idle(*id, *active));
+    // The promise covers the results of the last attempts, and the marks of those without a reply.
+    if idle.is_empty() || cx.spool.flush().await.is_err() {
+        return;
+    }
+    if idle.values().any(|active| active.stage == Stage::Sent) {
+        bulk::write_marks(cx).await;
+    }
+    for (id, before) in idle {
+        cx.track(|tracker| {
+            if tracker.active.get(&id) == Some(&before) {
+                tracker.active.remove(&id);
+                tracker.revise(&cx.spool, id, |it| it.with_parked(true));
+                count("parked", 1);
+            }
+        });
+    }
+}

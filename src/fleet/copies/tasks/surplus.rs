@@ -1,0 +1,92 @@
+//! A host deletes the copies whose records do not name it any more.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mxfleet_cluster::HostId;
+use mxfleet_cluster::settings::CopyRule;
+use mxfleet_spool::{EntryId, Message};
+
+use super::bulk;
+use super::replicate::rule_for;
+use crate::copies::context::{Context, copy_rules, count};
+use crate::copies::messages::Assurance;
+use crate::copies::rules;
+
+/// A surplus copy stays at least this long, unless its host leaves service. Its record rejects the
+/// calls that are still on their way, and its text is at hand if the fault is not over.
+const GRACE: Duration = Duration::from_mins(1);
+/// How often a host that leaves service tries to delete its copies.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Messages in one call. The other hosts read their texts.
+const BATCH: usize = 64;
+
+/// Delete surplus copies until the node stops.
+pub(crate) async fn run(cx: &Arc<Context>) {
+    let (mut known, mut swept) = (HashSet::new(), Instant::now());
+    loop {
+        cx.pause(CHECK_EVERY).await;
+        let is_leaving = !cx.is_in_service(cx.node);
+        if !is_leaving && swept.elapsed() < GRACE {
+            continue;
+        }
+        let dispensable = if is_leaving { dispensable(cx).await } else { HashSet::new() };
+        let surplus = cx
+            .spool
+            .select(|id, it| it.hosts().all(|host| host != cx.node) || dispensable.contains(&id));
+        let mut due = BTreeMap::<Vec<HostId>, Vec<EntryId>>::new();
+        for (id, ownership) in surplus.iter().filter(|(id, _)| is_leaving || known.contains(id)) {
+            due.entry(ownership.hosts().filter(|host| *host != cx.node).collect())
+                .or_default()
+                .push(*id);
+        }
+        for (hosts, ids) in due {
+            for ids in ids.chunks(BATCH) {
+                delete(cx, &hosts, ids, &dispensable).await;
+            }
+        }
+        (known, swept) = (surplus.into_iter().map(|(id, _)| id).collect(), Instant::now());
+    }
+}
+
+/// The copies that get no replacement: no other host is left, or their domains want none.
+async fn dispensable(cx: &Context) -> HashSet<EntryId> {
+    let (state, copies) = (cx.cluster.view(), cx.spool.select(|_, it| it.owner() != cx.node));
+    let ids = Vec::from_iter(copies.into_iter().map(|(id, _)| id));
+    if cx.is_sole_owner() && cx.candidates().len() == 1 {
+        ids.into_iter().collect()
+    } else if copy_rules(&state).any(|(_, rule)| rule == CopyRule::Off) {
+        let is_exempt =
+            move |it: Message| (rule_for(&state, &it.envelope) == CopyRule::Off).then_some(it.id);
+        bulk::read(cx, &ids, is_exempt).await.0.into_iter().collect()
+    } else {
+        HashSet::new()
+    }
+}
+
+async fn delete(
+    cx: &Arc<Context>,
+    hosts: &[HostId],
+    ids: &[EntryId],
+    dispensable: &HashSet<EntryId>,
+) {
+    let rows = cx.rows(ids);
+    let poll = cx.poll(hosts, &rows, Assurance::Intact, 0).await;
+    for (id, sent, _) in rows {
+        let may_delete =
+            |record| rules::may_delete(record, !dispensable.contains(&id), &poll.replies(id));
+        cx.track(|tracker| {
+            // An unverified message may still get the result of a delivery by this host.
+            let is_unchanged = cx.spool.record_of(id).as_ref() == Some(&sent)
+                && !tracker.unverified.contains_key(&id);
+            if is_unchanged && sent.ownership().is_some_and(may_delete) {
+                cx.spool.remove_copy(id);
+                count("released", 1);
+            }
+        });
+    }
+    if let Err(error) = cx.spool.flush().await {
+        tracing::debug!(%error, "cannot delete surplus copies yet");
+    }
+}

@@ -1,0 +1,81 @@
+//! The replicated record of a message, and the one function that changes it. Pure.
+//!
+//! The record is a state-based CRDT: [`MessageRecord::merge`] is commutative, associative and
+//! idempotent. Hosts that have seen the same records therefore agree, in whatever order and however
+//! often they have received them. A host changes a record by merging a later version into it.
+
+use mxfleet_cluster::HostId;
+use serde::{Deserialize, Serialize};
+
+use super::ownership::Ownership;
+use super::state::Outcome;
+
+/// What the hosts share about a message, apart from its envelope and text.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MessageRecord {
+    /// The message is queued. The outcomes are in the order of the envelope, and at least one is
+    /// missing.
+    Open(Ownership, Vec<Option<Outcome>>),
+    /// Each recipient has an outcome, or the client received no 250.
+    Ended,
+}
+
+impl MessageRecord {
+    /// The record of a message with these outcomes.
+    pub fn new(ownership: Ownership, outcomes: Vec<Option<Outcome>>) -> Self {
+        if outcomes.contains(&None) { Self::Open(ownership, outcomes) } else { Self::Ended }
+    }
+
+    /// Combine two records of the same message: the higher version wins, outcomes add up, and an
+    /// end beats everything.
+    #[must_use]
+    pub fn merge(&self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::Ended, _) | (_, Self::Ended) => Self::Ended,
+            (Self::Open(one, outcomes), Self::Open(other, more)) => {
+                let more = more.iter().chain(std::iter::repeat(&None));
+                let both = outcomes.iter().zip(more).map(|(one, other)| *one.max(other));
+                Self::new(one.merge(*other), both.collect())
+            }
+        }
+    }
+
+    /// Whether a host with this record would learn nothing from `other`. It does not matter which
+    /// outcome a recipient has, because a spool keeps the first one.
+    pub fn includes(&self, other: &Self) -> bool {
+        let merged = self.merge(other);
+        merged.ownership() == self.ownership() && merged.open().eq(self.open())
+    }
+
+    /// `None` if the message has ended.
+    pub fn ownership(&self) -> Option<Ownership> {
+        match self {
+            Self::Open(ownership, _) => Some(*ownership),
+            Self::Ended => None,
+        }
+    }
+
+    /// Whether `host` has to deliver the message.
+    pub fn is_owned_by(&self, host: HostId) -> bool {
+        self.ownership().is_some_and(|ownership| ownership.owner() == host)
+    }
+
+    /// Whether any recipient has an outcome.
+    pub fn has_outcome(&self) -> bool {
+        *self == Self::Ended || self.outcomes().iter().any(Option::is_some)
+    }
+
+    /// The recipients without an outcome, as indexes into the envelope.
+    pub(super) fn open(&self) -> impl Iterator<Item = u32> {
+        (0..).zip(self.outcomes()).filter_map(|(at, outcome)| outcome.is_none().then_some(at))
+    }
+
+    /// Empty if the message has ended.
+    pub fn outcomes(&self) -> &[Option<Outcome>] {
+        match self {
+            Self::Open(_, outcomes) => outcomes,
+            Self::Ended => &[],
+        }
+    }
+}

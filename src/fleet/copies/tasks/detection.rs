@@ -19,7 +19,7 @@ use crate::copies::messages::Call;
 const UP_FOR: Duration = Duration::from_secs(3);
 /// How often the leader checks the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// On a slow disk, the leader's lease lapses now and then. A longer gap ends what it has observed.
+/// A slow disk or an election interrupts the quorum. A longer gap ends what this host has observed.
 const LAPSE_MAX: Duration = Duration::from_secs(10);
 const SMTP_PORT: u16 = 25;
 /// For the audit log.
@@ -38,7 +38,7 @@ impl Context {
             let lost = state.hosts().iter().filter(|host| state.losses().epoch(host.id).is_some());
             let lost = lost.filter(|host| !is_retired(host));
             METRICS.hosts_lost.set(if leads { lost.count() as i64 } else { 0 });
-            if !leads {
+            if !leads && !self.cluster.is_current() {
                 lapsed.get_or_insert_with(Instant::now);
                 continue;
             }
@@ -52,7 +52,12 @@ impl Context {
             // Hosts fail together, and each call to one of them takes its whole timeout.
             let check = async |host: &Host| {
                 let since = silent_since.get(&host.id).copied().unwrap_or_else(Instant::now);
-                self.check(host, since + lost_after).await.then_some((host.id, since))
+                // A follower keeps the time too, so that the wait does not begin again with each leader.
+                let is_silent = match leads {
+                    true => self.check(host, since + lost_after).await,
+                    false => self.track(|tracker| tracker.peer(host.id).is_silent()),
+                };
+                is_silent.then_some((host.id, since))
             };
             let silent = join_all(state.hosts().iter().filter(is_watched).map(check)).await;
             silent_since = silent.into_iter().flatten().collect();

@@ -160,10 +160,6 @@ impl Server {
         SERVERS.iter().find(|server| address.ends_with(&server.domain())).unwrap()
     }
 
-    pub(crate) fn misbehaves(&self) -> bool {
-        SERVERS[1..3].iter().any(|server| server.address == self.address)
-    }
-
     /// Whether it has let a host wait for a reply at some time in a period.
     pub(crate) fn has_delayed(&self, host: &Host, period: &Period) -> bool {
         let overlaps =

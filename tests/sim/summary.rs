@@ -2,12 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::oracle::KnownFailure;
-
 /// With this number of seeds, every named situation must occur.
 const SEEDS_FOR_COVERAGE: u64 = 200;
-/// Each known failure occurs in under 2% of the seeds. One that is much more frequent hides a new fault.
-const KNOWN_PERCENT_MAX: u64 = 4;
 /// The seeds that are named for each kind of failure.
 const SEEDS_SHOWN_MAX: usize = 10;
 
@@ -15,9 +11,7 @@ const SEEDS_SHOWN_MAX: usize = 10;
 pub(crate) struct Summary {
     seeds: u64,
     counts: BTreeMap<String, u64>,
-    /// The seeds with each kind of known failure.
-    known: BTreeMap<String, BTreeSet<u64>>,
-    /// The seeds with each kind of other failure.
+    /// The seeds with each kind of failure.
     failed: BTreeMap<String, BTreeSet<u64>>,
 }
 
@@ -28,9 +22,6 @@ impl Summary {
         let (Ok(printed) | Err(printed)) = result;
         for (count, name) in printed.lines().filter_map(|line| line.split_once('\t')) {
             *self.counts.entry(name.into()).or_default() += count.parse::<u64>().unwrap();
-            if name.starts_with(KnownFailure::PREFIX) {
-                self.known.entry(name.into()).or_default().insert(seed);
-            }
         }
         if result.is_err() {
             // The details of a failure follow its kind, after a colon.
@@ -53,7 +44,7 @@ impl Summary {
     /// Returns whether the run has passed.
     pub(crate) fn print(&self) -> bool {
         self.counts.iter().for_each(|(name, count)| println!("{count:9} {name}"));
-        for (kind, seeds) in self.known.iter().chain(&self.failed) {
+        for (kind, seeds) in &self.failed {
             let first = Vec::from_iter(seeds.iter().take(SEEDS_SHOWN_MAX));
             println!("{kind}, in {} of the seeds: {first:?}", seeds.len());
         }
@@ -61,11 +52,7 @@ impl Summary {
         let missing =
             Vec::from_iter(self.counts.iter().filter(|(_, times)| is_long && **times == 0));
         missing.iter().for_each(|(name, _)| println!("FAILED: this never occurred: {name}"));
-        let known_max = self.seeds.max(SEEDS_FOR_COVERAGE) * KNOWN_PERCENT_MAX / 100;
-        let frequent =
-            Vec::from_iter(self.known.iter().filter(|(_, seeds)| seeds.len() as u64 > known_max));
-        frequent.iter().for_each(|(kind, _)| println!("FAILED: this is too frequent: {kind}"));
         println!("{} of {} seeds failed", self.failures(), self.seeds);
-        self.failed.is_empty() && missing.is_empty() && frequent.is_empty()
+        self.failed.is_empty() && missing.is_empty()
     }
 }

@@ -8,7 +8,7 @@ use mxfleet_base::telemetry::delivery_log::Status;
 use super::absence::absence;
 use super::mail::{Delivery, Mail, Recipient, Record};
 use super::outcomes::loss_of;
-use super::{Excuse, KnownFailure, RECONNECT, REPAIR, REPORT, RETRY, SYNC, WRITE};
+use super::{Excuse, RECONNECT, REPAIR, REPORT, RETRY, SYNC, WRITE};
 use crate::injected::{self, Effect, Injected};
 use crate::network::OUTSIDE;
 use crate::settings::SETTINGS;
@@ -57,13 +57,10 @@ impl Duplicate<'_> {
         ];
         match causes.into_iter().find_map(|(excuse, fault)| Some((excuse, fault?))) {
             Some((excuse, fault)) => excuse.grant(mail.number, fault),
-            None => match self.known_failure() {
-                Some(kind) => kind.report(mail.number),
-                None => mail.fail(format!(
-                    "no fault explains a duplicate: {} at {:?}",
-                    recipient.address, second.at
-                )),
-            },
+            None => mail.fail(format!(
+                "no fault explains a duplicate: {} at {:?}",
+                recipient.address, second.at
+            )),
         }
     }
 
@@ -189,32 +186,5 @@ impl Duplicate<'_> {
                 && others.any(|other| it.separates(revert.host, other))
         };
         (faults.any(silences) || !first.had_copy && first.host == revert.host).then_some(revert)
-    }
-
-    /// The other recipients of the message that had no outcome at this time.
-    fn open_at(&self, time: Duration) -> impl Iterator<Item = &Recipient> {
-        let others = self.mail.recipients.iter().filter(|to| to.address != self.recipient.address);
-        others.filter(move |to| to.outcomes().all(|record| record.at >= time))
-    }
-
-    fn known_failure(&self) -> Option<KnownFailure> {
-        let is_partial =
-            |fault: Injected| self.open_at(fault.from.saturating_sub(REPORT)).count() > 0;
-        let first_fault =
-            injected::during(self.first.at..=self.second.at).find(|it| self.is_obstacle(it))?;
-        let mut open = self.open_at(first_fault.from.saturating_sub(REPORT));
-        if !self.was_taken_over() {
-            None
-        } else if self.revert().is_some_and(is_partial) {
-            Some(KnownFailure::PartialResultNotRestored)
-        } else if self.recipient.records.iter().all(|record| record.host == self.first.host)
-            && self.second.host == self.first.host
-        {
-            None // it has had no other owner
-        } else if self.obstacle().is_some() {
-            Some(KnownFailure::ResultNotMerged)
-        } else {
-            open.any(|to| to.server.misbehaves()).then_some(KnownFailure::PartialResultNotReported)
-        }
     }
 }

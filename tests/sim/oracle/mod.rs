@@ -22,7 +22,7 @@ pub(crate) use mail::{Transaction, number_of, submitted, text};
 pub(crate) use orders::{Answer, Order, answered, may_be_held, ordered};
 pub(crate) use outcomes::{RecordId, delivered, logged, rejected, replied, written};
 pub(crate) use storage::{check_disks, fail_stuck, watch_disks};
-pub(crate) use verdicts::{Excuse, KnownFailure, is_documented};
+pub(crate) use verdicts::{Excuse, is_documented};
 
 /// A reply of a server has reached the host, and the kernel has the result, after this time.
 const WRITE: Duration = Duration::from_millis(200);
@@ -39,6 +39,7 @@ pub(crate) const REPAIR: Duration = Duration::from_secs(30);
 
 /// The checks that need the whole history of a message.
 pub(crate) fn check_all() {
+    storage::check_alarms();
     for mail in mail::MAIL.lock().iter() {
         acceptance::check_refusal(mail);
         for recipient in &mail.recipients {

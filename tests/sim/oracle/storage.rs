@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
+use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{DurableEntry, EntryId};
 
 use super::absence::{absence, isolated_since};
 use super::mail::{MAIL, Mail, number_with};
-use super::{Excuse, KnownFailure, REPAIR, REPORT, orders};
+use super::{Excuse, REPAIR, REPORT, orders};
 use crate::history::{self, now};
 use crate::host::{HOSTS, Host, names};
 use crate::injected::{self, Effect, Injected};
@@ -107,13 +108,10 @@ fn check_deleted_copy(mail: &mut Mail, before: &[&Host]) {
     let mut others = HOSTS
         .iter()
         .filter(|host| drain.is_some_and(|it| it.host != *host) && *host != mail.disks[0]);
-    let breaks_call = |it: Injected| !is_drain(&it) && before.iter().any(|host| it.affects(host));
     if let Some(drain) = drain.filter(|_| others.all(|host| absence(host, now()..=now()).is_some()))
     {
         Excuse::LastHolderDrained.grant(mail.number, drain);
         mail.has_copy = false;
-    } else if injected::recent(REPAIR).any(breaks_call) {
-        KnownFailure::LateRelease.report(mail.number);
     } else {
         mail.fail("its only copy is deleted");
     }
@@ -167,4 +165,15 @@ pub(crate) fn fail_stuck(why: impl Display) -> ! {
         number_with(id)
     });
     history::fail(oldest, why)
+}
+
+/// No host reports that its disk has gone back in time, unless a disk was reverted.
+pub(super) fn check_alarms() {
+    let is_revert =
+        |fault: Injected| matches!(fault.effect, Effect::Erased(snapshot) if !snapshot.is_zero());
+    if METRICS.disk_rollbacks_total.get() > 0
+        && !injected::during(Duration::ZERO..=now()).any(is_revert)
+    {
+        history::fail(None, "a host reports a rollback of its disk without a cause");
+    }
 }

@@ -101,6 +101,8 @@ fn a_lost_host_returns_while_the_one_that_has_taken_over_its_mail_is_down() {
     let mut queue = Queue::start(3);
     queue.fleet.nodes[0].admin(&["settings", "set", "host.lost_after", "10s"]);
     queue.send(0, 1..=1);
+    // With a new copy, the third host would show the takeover to the one that returns.
+    queue.fleet.nodes[0].admin(&["domain", "set", "acme.test", "--copies", "off"]);
     queue.fleet.nodes[0].terminate();
     let has_it = |host: &usize| count(&queue.fleet.nodes[*host], "taken_over") > 0.0;
     eventually("the takeover", 2 * SOON, || [1, 2].iter().any(has_it));
@@ -110,6 +112,9 @@ fn a_lost_host_returns_while_the_one_that_has_taken_over_its_mail_is_down() {
     queue.begin(0); // with `require`, it is ready only when it can make copies
     await_line(&queue.fleet.nodes[0], "this host has returned");
     eventually("a holder", SOON, || queue.fleet.nodes[third].is_ready());
+    for host in [0, third] {
+        queue.fleet.nodes[host].admin(&["domain", "set", "acme.test", "--copies", "require"]);
+    }
     queue.send(0, 2..=2);
     queue.send(third, 3..=3);
     let isolated = |node: &Node| node.admin(&["queue", "list"]).matches("isolated").count();

@@ -47,8 +47,6 @@ pub struct RecoveryReport {
     pub torn_tails: u64,
     /// Damaged records moved to the quarantine.
     pub quarantined: u64,
-    /// The time in the newest ID on the disk: microseconds since 1970, UTC; 0 if there is none.
-    pub newest_us: u64,
     /// Where the log ends; see [`super::Spool::position`].
     pub position: (u32, u32),
 }
@@ -124,7 +122,6 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Repl
     let next_segment = numbers.last().map_or(1, |last| last + 1);
     recovery.report.entries = recovery.index.stats().messages;
     recovery.report.segments = headers.len() as u64;
-    recovery.report.newest_us = recovery.id_floor;
     Ok(Replayed {
         index: recovery.index,
         report: recovery.report,

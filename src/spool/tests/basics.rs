@@ -74,10 +74,9 @@ async fn entries_survive_a_restart_with_their_updates() {
 }
 
 #[tokio::test]
-async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
+async fn an_empty_spool_remembers_its_newest_id() {
     let fs = SimFs::new();
-    let (spool, recovered) = open(&fs);
-    assert_eq!(recovered.report().newest_us, 0);
+    let (spool, _) = open(&fs);
     let message = put(&spool, &["a@one.test"], b"text").await.unwrap();
     spool.record(message.id, vec![delivered(0)]);
     spool.flush().await.unwrap();
@@ -87,8 +86,7 @@ async fn a_spool_that_was_emptied_before_a_restart_is_not_new() {
         spool.close().await.unwrap();
         housekeeping(&spool);
         fs = fs.kill();
-        let (next, recovered) = open(&fs);
-        assert!(recovered.report().newest_us >= message.id.micros());
+        let (next, _) = open(&fs);
         assert!(next.newest_id_time() >= message.id.time());
         housekeeping(&next);
         assert_eq!(next.stats().segments, 1, "obsolete segments are removed");

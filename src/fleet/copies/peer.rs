@@ -177,3 +177,38 @@ impl Peer {
         has_restarted
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_confirms_no_change_that_was_made_while_it_ran() {
+        let (mut outbox, id) = (Outbox::default(), EntryId::new(1, 2).unwrap());
+        outbox.add(id);
+        let first = outbox.take(10);
+        outbox.add(id);
+        outbox.finish(&first, true);
+        for is_confirmed in [false, true] {
+            assert_eq!(outbox.take(10), [id]);
+            assert!(outbox.contains(id));
+            outbox.finish(&[id], is_confirmed);
+        }
+        assert!(outbox.is_empty() && !outbox.is_failing);
+    }
+
+    #[test]
+    fn a_host_has_lost_data_if_it_starts_before_a_position_that_it_had_synced() {
+        let mut peer = Peer::default();
+        for (process, start, now, expected) in [
+            (1, 0, 5, false),
+            (2, 5, 9, false),
+            (3, 7, 7, true),
+            (3, 7, 12, true),
+            (4, 12, 12, false),
+        ] {
+            peer.receive(Heartbeat { process, position_at_start: (1, start), position: (1, now) });
+            assert_eq!(peer.has_lost_data, expected, "process {process}");
+        }
+    }
+}

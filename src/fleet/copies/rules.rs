@@ -117,3 +117,71 @@ pub(crate) fn may_delete(record: Ownership, needs_copy: bool, replies: &Replies)
 fn unless_sent(is_unsent: bool) -> Decision {
     if is_unsent { Decision::Deliver } else { Decision::MarkAndDeliver }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Decision::{Deliver, MarkAndDeliver, Wait};
+    use super::Reply::{Changing, Lost, Missing, Same, Unknown};
+    use super::*;
+
+    /// Host 1 is the owner, and host 2 the holder.
+    fn parked() -> Ownership {
+        Ownership::new(1, Some(2)).with_parked(true)
+    }
+
+    #[test]
+    fn a_silent_host_delays_only_mail_that_it_may_have_taken_over() {
+        let started =
+            Claim { is_contested: false, lost_at: None, may_be_lost: false, is_overdue: false };
+        let returned = Claim { is_contested: true, lost_at: Some(10), ..started };
+        for (claim, holder, third, expected) in [
+            (started, Unknown, Unknown, Deliver),
+            (started, Same, Changing, Wait),
+            (Claim { may_be_lost: true, ..started }, Unknown, Missing, Wait),
+            (returned, Same, Unknown, Deliver),
+            (returned, Unknown, Missing, Wait),
+            (Claim { is_overdue: true, ..returned }, Unknown, Missing, MarkAndDeliver),
+            (returned, Lost(9), Missing, Deliver),
+            (returned, Lost(11), Missing, Wait),
+            (returned, Missing, Missing, MarkAndDeliver),
+        ] {
+            let replies = [(2, holder), (3, third)].into();
+            assert_eq!(verify(parked(), claim, &replies), expected, "{claim:?} {replies:?}");
+            assert_ne!(verify(parked().with_parked(false), claim, &replies), Deliver);
+        }
+    }
+
+    #[test]
+    fn a_takeover_needs_more_than_silence_and_marks_all_but_a_valid_promise() {
+        let lost = Vacancy {
+            is_lost: true,
+            is_promise_valid: true,
+            is_overdue: false,
+            is_holder_overdue: false,
+        };
+        let late = Vacancy { is_overdue: true, is_holder_overdue: true, ..lost };
+        for (vacancy, owner, third, expected) in [
+            (lost, Unknown, Missing, Deliver),
+            (Vacancy { is_promise_valid: false, ..lost }, Unknown, Missing, MarkAndDeliver),
+            (lost, Unknown, Unknown, Wait),
+            (late, Unknown, Unknown, MarkAndDeliver),
+            (Vacancy { is_lost: false, ..late }, Unknown, Missing, Wait),
+            (Vacancy { is_lost: false, ..lost }, Missing, Missing, MarkAndDeliver),
+        ] {
+            let replies = [(1, owner), (3, third)].into();
+            assert_eq!(take_over(parked(), vacancy, &replies), expected, "{vacancy:?} {replies:?}");
+            assert_ne!(take_over(parked().with_parked(false), vacancy, &replies), Deliver);
+        }
+        assert_eq!(take_over(parked(), lost, &[(2, Same)].into()), Wait, "the holder comes first");
+    }
+
+    #[test]
+    fn a_copy_stays_until_the_named_hosts_confirm_theirs() {
+        assert!(may_delete(parked(), true, &[(1, Same), (2, Same)].into()));
+        for other in [Missing, Changing, Unknown, Lost(1)] {
+            assert!(!may_delete(parked(), true, &[(1, Same), (2, other)].into()));
+            assert!(may_delete(parked(), false, &[(1, Same), (2, other)].into()));
+            assert!(!may_delete(parked(), false, &[(1, other), (2, Same)].into()));
+        }
+    }
+}

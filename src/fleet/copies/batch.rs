@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::error::{CopyError, CopyRefusal};
-use super::messages::{Call, Copied, Ends, Refusals, first_part};
+use super::messages::{Call, Copied, Ends, Refusals, fitting};
 use super::texts::{PIECES, SentMessage, send_text};
 
 /// The text in a call that messages share. It takes 0.4 seconds on the slowest supported path.
@@ -94,7 +94,8 @@ impl Outgoing {
             bytes <= BATCH_BYTES_MAX
         };
         let most = self.pending.iter().take(MESSAGES_MAX).take_while(fits).count();
-        let batch = first_part(&mut self.pending, most, |one| one.copied.message.states.len());
+        let count = fitting(self.pending[..most].iter().map(|one| &one.copied));
+        let batch = Vec::from_iter(self.pending.drain(..count));
         self.is_sending = !batch.is_empty();
         batch
     }

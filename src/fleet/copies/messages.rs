@@ -13,8 +13,9 @@ use tokio::sync::mpsc;
 use super::error::{CopyError, CopyRefusal};
 use super::texts::SentMessage;
 
-/// Recipients in one call. Their addresses and states must fit into its body.
-pub(crate) const RECIPIENTS_MAX: usize = 4000;
+/// The JSON of the messages or records that share a call. A body may have 4 MiB, which leaves room
+/// for results, and for an answer that has an outcome for each recipient.
+const CALL_BYTES_MAX: usize = 512 << 10;
 
 /// A call to another host. Without a remark, its answer is `()`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -161,14 +162,24 @@ impl Call {
     }
 }
 
-/// Take the first messages that fit into one call: at least one, and at most `most`.
-pub(crate) fn first_part<T>(all: &mut Vec<T>, most: usize, recipients: fn(&T) -> usize) -> Vec<T> {
-    let mut sum = 0;
-    let fits = |message: &&T| {
-        let is_first = sum == 0;
-        sum += recipients(message);
-        is_first || sum <= RECIPIENTS_MAX
-    };
-    let count = all.iter().take(most).take_while(fits).count();
-    all.drain(..count).collect()
+/// How many of the first `items` fit into one call: at least one, if there is any.
+pub(crate) fn fitting(items: impl ExactSizeIterator<Item: Serialize>) -> usize {
+    if items.len() <= 1 {
+        return items.len();
+    }
+    let mut json = Vec::new();
+    let fits =
+        |item: &_| serde_json::to_writer(&mut json, item).is_ok() && json.len() <= CALL_BYTES_MAX;
+    items.take_while(fits).count().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_is_limited_by_its_encoded_size() {
+        let count = |text: &str| fitting(vec![text.repeat(CALL_BYTES_MAX / 5); 9].iter());
+        assert_eq!([count(""), count("x"), count("\""), count("too large")], [9, 4, 2, 1]);
+    }
 }

@@ -14,8 +14,21 @@ use crate::copies::tracker::{Cause, Jobs};
 
 /// Messages in one blocking call, which a shutdown waits for.
 const MESSAGES_AT_ONCE: usize = 1000;
-/// Recipients after which the trace is waited for. It drops events if too many wait.
+/// Recipients whose states are in memory, or whose events wait for the trace, which drops a surplus.
 const RECIPIENTS_AT_ONCE: usize = 5000;
+
+/// Split messages into parts of bounded work. One message can have a thousand recipients.
+pub(crate) fn parts<'a>(cx: &Context, ids: &'a [EntryId]) -> Vec<&'a [EntryId]> {
+    let mut recipients = 0;
+    let is_last = |id: &EntryId| {
+        recipients += cx.spool.record_of(*id).map_or(0, |it| it.outcomes().len()).max(1);
+        if recipients >= RECIPIENTS_AT_ONCE {
+            recipients = 0;
+        }
+        recipients == 0
+    };
+    ids.split_inclusive(is_last).collect()
+}
 
 /// Pass messages to `work`, which may write to the trace. Returns its results, and the messages that
 /// cannot be read at the moment.

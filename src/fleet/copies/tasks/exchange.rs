@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::copies::context::{CALL_TIMEOUT, Context, count, has_left};
 use crate::copies::error::{CopyError, CopyRefusal};
-use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow, RowReply, first_part};
+use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow, RowReply, fitting};
 use crate::copies::rules::{Replies, Reply};
 use crate::copies::tracker::{Cause, Jobs, Tracker};
 
@@ -107,7 +107,7 @@ impl Context {
         };
         let mut replies = HashMap::new();
         while !rows.is_empty() {
-            let rows = first_part(&mut rows, usize::MAX, |row| row.1.outcomes().len().max(1));
+            let rows = Vec::from_iter(rows.drain(..fitting(rows.iter())));
             let sent = Vec::from_iter(rows.iter().map(|(id, record, _)| (*id, record.clone())));
             let ids =
                 Vec::from_iter(rows.iter().filter(|row| row.1.has_outcome()).map(|row| row.0));

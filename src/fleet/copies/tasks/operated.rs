@@ -8,10 +8,10 @@ use mxfleet_cluster::{HostId, timers};
 use mxfleet_spool::{EntryId, MessageRecord};
 use tokio::time::sleep;
 
-use super::report;
+use super::{bulk, report};
 use crate::copies::Copies;
 use crate::copies::context::wants_copies;
-use crate::copies::messages::{Assurance, RECIPIENTS_MAX, RecordRow};
+use crate::copies::messages::{Assurance, RecordRow};
 
 impl Copies {
     /// Store the present records of messages here and on the other hosts. Returns the number of
@@ -27,7 +27,7 @@ impl Copies {
                 || !cx.spool.digest(*host).is_empty()
         }));
         let mut confirmed = 0;
-        for ids in ids.chunks(RECIPIENTS_MAX) {
+        for ids in bulk::parts(cx, ids) {
             let Some(count) = self.confirm_part(ids, &hosts).await else { break };
             confirmed += count;
         }

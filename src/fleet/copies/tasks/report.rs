@@ -117,9 +117,11 @@ impl<'a> Parcel<'a> {
         let (cx, host) = (self.cx, self.host);
         match self.lane {
             _ if self.ids.is_empty() => {}
-            Lane::Changes => drop(
-                cx.exchange(host, with_states(cx, &self.ids).await, Assurance::Synced, 0).await?,
-            ),
+            Lane::Changes => {
+                for ids in bulk::parts(cx, &self.ids) {
+                    cx.exchange(host, with_states(cx, ids).await, Assurance::Synced, 0).await?;
+                }
+            }
             Lane::Comparisons => {
                 drop(cx.exchange(host, cx.rows(&self.ids), Assurance::Read, 0).await?)
             }

@@ -14,7 +14,7 @@ use mxfleet_spool::{EntryId, Message, Ownership};
 
 use super::bulk;
 use crate::copies::context::{CALL_TIMEOUT, Context, count};
-use crate::copies::messages::{Assurance, RECIPIENTS_MAX, Takeover};
+use crate::copies::messages::{Assurance, Takeover};
 use crate::copies::rules::{self, Decision, Reply, Vacancy};
 use crate::copies::tracker::{Cause, Jobs};
 
@@ -69,7 +69,7 @@ pub(crate) async fn take_over(
     waited: Duration,
 ) {
     let (from, mut messages, mut possible_duplicates) = (cx.name_of(owner), 0, 0);
-    for ids in ids.chunks(RECIPIENTS_MAX) {
+    for ids in bulk::parts(cx, ids) {
         let loss = cx.cluster.view().loss(owner);
         let (taken, marked) = decide(cx, (owner, loss), ids, waited).await;
         // Marks come first: after a crash, these would look like any other queued message.

@@ -12,7 +12,7 @@ use mxfleet_spool::{EntryId, Message, Ownership};
 
 use super::bulk;
 use crate::copies::context::Context;
-use crate::copies::messages::{Assurance, RECIPIENTS_MAX};
+use crate::copies::messages::Assurance;
 use crate::copies::peer::Lane;
 use crate::copies::rules::{self, Claim, Decision, Replies, Reply};
 use crate::copies::tracker::{Cause, Jobs, Tracker, Unverified};
@@ -32,10 +32,10 @@ struct Verified {
 pub(super) async fn all(cx: &Arc<Context>, queue: &QueueManager) {
     let mut ids = cx.track(|tracker| Vec::from_iter(tracker.unverified.keys().copied()));
     ids.retain(|id| !cx.spool.is_storing(*id));
-    for ids in ids.chunks(RECIPIENTS_MAX) {
+    for ids in bulk::parts(cx, &ids) {
         withdraw(cx, queue, ids).await;
     }
-    for ids in ids.chunks(RECIPIENTS_MAX) {
+    for ids in bulk::parts(cx, &ids) {
         verify(cx, queue, ids).await;
     }
 }

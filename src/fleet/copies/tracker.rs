@@ -108,6 +108,8 @@ pub(crate) enum Cause {
 pub(crate) enum Jobs {
     /// Jobs that match its record.
     Scheduled,
+    /// The same, but they are withdrawn as soon as none of them runs.
+    Suspended,
     /// Jobs that must be withdrawn, if there are any.
     Outdated,
     Withdrawing,
@@ -121,13 +123,13 @@ impl Tracker {
     }
 
     /// Stop delivering a message until it is verified. `jobs` applies if it was not unverified yet,
-    /// or if it is `Outdated`.
+    /// or if it leads to a withdrawal.
     pub(crate) fn doubt(&mut self, id: EntryId, cause: Cause, jobs: Jobs) -> &mut Unverified {
         self.doubted.notify_one();
         let entry =
             self.unverified.entry(id).or_insert(Unverified { jobs, cause, since: self.uptime });
         entry.cause = entry.cause.max(cause);
-        if jobs == Jobs::Outdated {
+        if matches!((entry.jobs, jobs), (_, Jobs::Outdated) | (Jobs::Scheduled, Jobs::Suspended)) {
             entry.jobs = jobs;
         }
         entry

@@ -171,7 +171,7 @@ fn may_have_copy(ownership: Ownership) -> bool {
 
 /// While the disk fails, jobs that were withdrawn could not be scheduled again.
 fn suspension(cx: &Context) -> Jobs {
-    if cx.spool.is_writable() { Jobs::Outdated } else { Jobs::Scheduled }
+    if cx.spool.is_writable() { Jobs::Suspended } else { Jobs::Scheduled }
 }
 
 async fn announce(cx: &Context, command: LossCommand) {

@@ -40,7 +40,7 @@ pub(super) async fn all(cx: &Arc<Context>, queue: &QueueManager) {
     }
 }
 
-/// Take outdated jobs out of the schedule, and forget the messages that this host does not own.
+/// Take jobs out of the schedule, and forget the messages that this host does not own.
 async fn withdraw(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let advance = |id: &EntryId, from, to| {
         cx.track(|tracker| {
@@ -53,20 +53,19 @@ async fn withdraw(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
                 .is_some()
         })
     };
-    let outdated = Vec::from_iter(
-        ids.iter().copied().filter(|id| advance(id, Jobs::Outdated, Jobs::Withdrawing)),
-    );
+    let begin = |id: &EntryId| {
+        let mut before = [Jobs::Suspended, Jobs::Outdated].into_iter();
+        Some((*id, before.find(|jobs| advance(id, *jobs, Jobs::Withdrawing))?))
+    };
+    let (due, before): (Vec<_>, Vec<_>) = ids.iter().filter_map(begin).unzip();
     let queue = queue.clone();
     let withdraw = move |message: Message| (!queue.withdraw(&message)).then_some(message.id);
-    let (busy, unread) = bulk::read(cx, &outdated, withdraw).await;
+    let (busy, unread) = bulk::read(cx, &due, withdraw).await;
     let failed: HashSet<EntryId> = busy.into_iter().chain(unread).collect();
-    let is_synced = failed.len() < outdated.len() && cx.spool.flush().await.is_ok();
-    for id in &outdated {
-        advance(
-            id,
-            Jobs::Withdrawing,
-            if is_synced && !failed.contains(id) { Jobs::Withdrawn } else { Jobs::Outdated },
-        );
+    let is_synced = failed.len() < due.len() && cx.spool.flush().await.is_ok();
+    let after = if is_synced { Jobs::Withdrawn } else { Jobs::Outdated };
+    for (id, before) in due.iter().zip(before) {
+        advance(id, Jobs::Withdrawing, if failed.contains(id) { before } else { after });
     }
     cx.collect_changes();
     for id in ids {
@@ -136,7 +135,7 @@ fn decide(
     let mark = match rules::verify(known, claim, &replies) {
         Decision::Wait => {
             if state.jobs == Jobs::Scheduled && cx.spool.is_writable() {
-                tracker.doubt(id, state.cause, Jobs::Outdated);
+                tracker.doubt(id, state.cause, Jobs::Suspended);
             }
             return None;
         }

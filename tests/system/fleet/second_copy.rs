@@ -123,3 +123,19 @@ fn a_lost_host_returns_while_the_one_that_has_taken_over_its_mail_is_down() {
     eventually("the end of the isolation", SOON, || isolated(&queue.fleet.nodes[0]) == 0);
     queue.deliver_once(&[0, 1, 2], 3);
 }
+
+#[test]
+fn a_command_warns_only_if_a_host_with_a_copy_is_down() {
+    let mut queue = Queue::start(3);
+    queue.send(0, 1..=1);
+    queue.await_copies(&[1, 2], 1);
+    let holder = if queue.fleet.nodes[1].metric("mxfleet_message_copies") > 0.0 { 1 } else { 2 };
+    let owner = &queue.fleet.nodes[0];
+    owner.admin(&["settings", "set", "host.lost_after", "10m"]);
+    eventually("the first attempt", SOON, || count(owner, "parked") > 0.0);
+    queue.fleet.nodes[3 - holder].kill();
+    queue.fleet.nodes[0].admin(&["queue", "hold", "--all", "--host", "mx1"]);
+    queue.fleet.nodes[holder].kill();
+    let released = queue.fleet.nodes[0].try_admin(&["queue", "release", "--all", "--host", "mx1"]);
+    assert_fails(&released, "has not reached every host with a copy");
+}

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::{bulk, report};
 use crate::copies::Copies;
 use crate::copies::context::wants_copies;
+use crate::copies::error::CopyError;
 use crate::copies::messages::{Assurance, RecordRow};
 
 impl Copies {
@@ -26,16 +27,22 @@ impl Copies {
                 || !cx.track(|it| it.peer(*host).agrees())
                 || !cx.spool.digest(*host).is_empty()
         }));
-        let mut confirmed = 0;
+        let (mut silent, mut confirmed) = (Vec::new(), 0);
         for ids in bulk::parts(cx, ids) {
-            let Some(count) = self.confirm_part(ids, &hosts).await else { break };
+            let Some(count) = self.confirm_part(ids, &hosts, &mut silent).await else { break };
             confirmed += count;
         }
         (ids.len() - confirmed) as u64
     }
 
-    /// The number of messages whose records all `hosts` have accepted; `None` if one of them fails.
-    async fn confirm_part(&self, ids: &[EntryId], hosts: &[HostId]) -> Option<usize> {
+    /// The number of messages whose records are on all `hosts` that may have them; `None` if one of
+    /// them refuses, or none answers. Those that are `silent` are not called again.
+    async fn confirm_part(
+        &self,
+        ids: &[EntryId],
+        hosts: &[HostId],
+        silent: &mut Vec<HostId>,
+    ) -> Option<usize> {
         let cx = &self.cx;
         let mut rows = report::with_states(cx, ids).await;
         let gone = ids.iter().copied().filter(|id| cx.spool.record_of(*id).is_none());
@@ -52,11 +59,26 @@ impl Copies {
                 cx.until(|tracker| tracker.peer(*host).is_silent()).await;
             };
             tokio::select! {
-              replies = cx.exchange(*host, rows.clone(), Assurance::Synced, 0) => replies.ok(),
-              () = silence => None,
+              replies = cx.exchange(*host, rows.clone(), Assurance::Synced, 0) => (*host, Some(replies)),
+              () = silence => (*host, None),
             }
         };
-        join_all(hosts.iter().map(exchange)).await.into_iter().collect::<Option<Vec<_>>>()?;
+        let answers = join_all(hosts.iter().filter(|it| !silent.contains(it)).map(exchange)).await;
+        for (host, answer) in answers {
+            match answer {
+                Some(Ok(_)) => {}
+                None | Some(Err(CopyError::Network(_))) if silent.len() + 1 < hosts.len() => {
+                    silent.push(host)
+                }
+                None | Some(Err(_)) => return None,
+            }
+        }
+        cx.collect_changes();
+        let may_be_lost = !cx.is_sole_owner();
+        let may_lack = |host, id| {
+            may_be_lost || cx.track(|it| it.unverified.contains_key(&id) || it.peer(host).lacks(id))
+        };
+        rows.retain(|row| !silent.iter().any(|host| may_lack(*host, row.0)));
         // Another host may have had a later order, or own the message and be delivering it.
         let is_confirmed = |(id, record, _): &&RecordRow| {
             let versions = record.ownership().zip(cx.spool.ownership_of(*id));

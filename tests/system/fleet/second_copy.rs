@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use crate::support::fixtures::copies::{MESSAGES, Queue, await_line, count, lose, queued, sum};
+use crate::support::fixtures::copies::{
+    MESSAGES, Queue, await_line, count, deliver, lose, queued, sum,
+};
 use crate::support::fleet::assert_fails;
 use crate::support::node::Node;
+use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
 
 const UNCOPIED: &str = "mxfleet_messages_accepted_without_copy_total";
@@ -138,4 +141,30 @@ fn a_command_warns_only_if_a_host_with_a_copy_is_down() {
     queue.fleet.nodes[holder].kill();
     let released = queue.fleet.nodes[0].try_admin(&["queue", "release", "--all", "--host", "mx1"]);
     assert_fails(&released, "has not reached every host with a copy");
+}
+
+#[test]
+fn a_delivery_that_hangs_during_an_isolation_delays_no_other_recipient() {
+    let (at_dot, dots) = std::sync::mpsc::channel();
+    let hanging = Sink::scripted(move |step| {
+        if matches!(step, Step::Dot) {
+            let (resume, resumed) = std::sync::mpsc::channel::<()>();
+            at_dot.send(resume).unwrap();
+            let _ = resumed.recv(); // until the test ends
+        }
+        Action::Default
+    });
+    let mut queue = Queue::start(3);
+    queue.fleet.nodes[0].serve("beta.test", &hanging.route());
+    deliver(&queue.fleet.nodes[0], 1, &["late@acme.test", "jane@beta.test"]);
+    let _hang = dots.recv_timeout(SOON).unwrap();
+    queue.send(0, 2..=2);
+    queue.fleet.nodes[1..].iter_mut().for_each(Node::kill);
+    await_line(&queue.fleet.nodes[0], "waits in isolation");
+    (1..3).for_each(|host| queue.begin(host));
+    queue.open();
+    eventually("both messages", SOON, || {
+        queue.fleet.nodes[0].try_admin(&["queue", "retry", "--all"]);
+        queue.server.received().len() == 2
+    });
 }

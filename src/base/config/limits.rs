@@ -72,7 +72,8 @@ limits! {
     /// dictionary attacks. Deferred recipients do not count, nor those rejected after an accepted one.
     session_errors_max: u32 = 20, 0..;
     /// Recipients of one message before 452. RFC 5321 section 4.5.3.1.8 requires at least 100.
-    recipients_max: usize = 1000, 100..;
+/// At most 2,000, so that their states fit into one call to the host with the copy.
+recipients_max: usize = 1000, 100..=2000;
     /// Size of the header of a message, as in Exchange. DKIM and filters need it in memory, and
     /// what they cannot see must not be delivered.
     header_bytes_max: usize = 256 * KIB, 4 * KIB..=256 * KIB;

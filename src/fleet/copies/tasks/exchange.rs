@@ -146,7 +146,8 @@ impl Context {
                 tracker.disowned.insert(id);
             }
             let is_holder = [sent, now].iter().all(|it| it.holder() == Some(host));
-            if is_holder && result != Reply::Same && tracker.owned(&self.spool, id).is_some() {
+            let lacks_text = matches!(reply, RowReply::Missing | RowReply::Busy);
+            if is_holder && lacks_text && tracker.owned(&self.spool, id).is_some() {
                 tracker.doubt(id, Cause::Record, Jobs::Scheduled);
             }
         });

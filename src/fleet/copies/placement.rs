@@ -161,7 +161,7 @@ impl Placement {
         self.hosts.entry(host).or_default()
     }
 
-    fn fault(&self, host: HostId) -> Option<Fault> {
+    pub(crate) fn fault(&self, host: HostId) -> Option<Fault> {
         Some(self.hosts.get(&host)?.avoided?.fault)
     }
 }

@@ -18,7 +18,7 @@ use crate::copies::context::{Context, count};
 use crate::copies::peer::Lane;
 use crate::copies::texts::SentMessage;
 
-/// Hosts that are tried for one message.
+/// Hosts that are tried for one message even if they seem to fail. Each may cost a timeout.
 const TRIES: usize = 2;
 /// How often a long transfer checks whether its message is still queued.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -127,7 +127,8 @@ impl Context {
         bulk::read(self, &[id], |message| Some(Arc::new(message))).await.0.pop()
     }
 
-    /// Try up to `tries` hosts, other than those that were `tried`. Returns the one with the copy.
+    /// Try hosts other than those that were `tried`, and after `tries` of them only those that
+    /// seem to work. Returns the one with the copy.
     async fn copy_to_any(
         &self,
         message: &SentMessage,
@@ -136,7 +137,13 @@ impl Context {
         mut tried: Vec<HostId>,
         mut source: impl FnMut() -> Option<Source>,
     ) -> Option<HostId> {
-        for _ in 0..tries {
+        for count in 0.. {
+            if count >= tries {
+                let fails = |host| {
+                    self.track(|it| it.peer(host).is_silent() || it.placement.fault(host).is_some())
+                };
+                tried.extend(self.members().into_iter().filter(|host| fails(*host)));
+            }
             let holder = self.choose_holder(&tried, rule)?;
             if self.copy_to(holder, message.clone(), source()?).await.is_ok() {
                 return Some(holder);

@@ -42,8 +42,11 @@ impl Context {
                 lapsed.get_or_insert_with(Instant::now);
                 continue;
             }
-            if lapsed.take().is_some_and(|since| since.elapsed() > LAPSE_MAX) {
-                silent_since.clear();
+            // Time without a quorum does not count: a host that starts waits for one before it answers.
+            match lapsed.take().map(|since| since.elapsed()) {
+                Some(lapse) if lapse > LAPSE_MAX => silent_since.clear(),
+                Some(lapse) => silent_since.values_mut().for_each(|since| *since += lapse),
+                None => {}
             }
             let lost_after = state.settings().get(settings::host::LOST_AFTER);
             let is_watched = |host: &&Host| {
@@ -67,13 +70,14 @@ impl Context {
     /// Declare a host lost if it is still silent after `deadline`. Returns whether the wait for it
     /// goes on.
     async fn check(&self, host: &Host, deadline: Instant) -> bool {
-        let answered = self.track(|tracker| tracker.peer(host.id).answered_at);
-        let is_up = answered.is_some_and(|at| at.elapsed() < UP_FOR);
-        if is_up || self.status_of(host.id).await.is_some() {
+        let answered = || self.track(|tracker| tracker.peer(host.id).answered_at);
+        let is_up = || answered().is_some_and(|at| at.elapsed() < UP_FOR);
+        if is_up() || self.status_of(host.id).await.is_some() {
             return false;
         }
         let is_lost = Instant::now() >= deadline
             && !self.is_reached_by_any(host).await
+            && !is_up()
             && self.cluster.is_leader();
         if is_lost {
             self.declare_lost(host).await;

@@ -115,7 +115,10 @@ impl<'a> Transfer<'a> {
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(gone.len() as u64);
         cx.track(|tracker| {
             for id in std::mem::take(&mut tracker.transferring) {
-                cx.spool.ownership_of(id).into_iter().for_each(|it| tracker.publish(id, it));
+                // Only changed records: a delivery waits as long as its message is in an outbox.
+                if let Some(record) = cx.spool.ownership_of(id).filter(|it| it.owner() != cx.node) {
+                    tracker.publish(id, record);
+                }
             }
         });
         let received = cx.until(|it| {

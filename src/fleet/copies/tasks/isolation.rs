@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{LossCommand, Presence, settings, timers};
+use mxfleet_cluster::{LossCommand, Presence, settings};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Ownership};
 use tokio::time::sleep;
 
-use super::verify;
+use super::verify::{self, USUAL_WAIT};
 use crate::copies::Copies;
 use crate::copies::context::Context;
 use crate::copies::peer::Lane;
@@ -25,9 +25,6 @@ const GATHER: Duration = Duration::from_millis(50);
 /// A host without contact waits for this part of `host.lost_after` before it suspends messages, so
 /// that it has done so when others take them over.
 const PART: u32 = 3;
-/// A host that starts or returns usually reaches the fleet within this time. Until then, its wait is
-/// no problem, and `queue retry` does not end it.
-const USUAL_WAIT: Duration = timers::round_trips(7);
 /// For the audit log.
 const ACTOR: &str = "node";
 

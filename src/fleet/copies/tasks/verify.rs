@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::settings;
+use mxfleet_cluster::{settings, timers};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{EntryId, Message, Ownership};
 
@@ -16,6 +17,10 @@ use crate::copies::messages::Assurance;
 use crate::copies::peer::Lane;
 use crate::copies::rules::{self, Claim, Decision, Replies, Reply};
 use crate::copies::tracker::{Cause, Jobs, Tracker, Unverified};
+
+/// A verification usually takes less than this, even after a start. Only a longer wait is isolation:
+/// it is shown, `queue retry` ends it, and it counts toward `spool.isolation_wait`.
+pub(super) const USUAL_WAIT: Duration = timers::round_trips(7);
 
 /// A message that this host may deliver.
 struct Verified {
@@ -122,7 +127,7 @@ fn decide(
     may_be_lost: bool,
 ) -> Option<Verified> {
     let state = *tracker.unverified.get(&id).filter(|it| it.jobs != Jobs::Outdated)?;
-    let wait = cx.cluster.view().settings().get(settings::spool::ISOLATION_WAIT);
+    let wait = USUAL_WAIT + cx.cluster.view().settings().get(settings::spool::ISOLATION_WAIT);
     let claim = Claim {
         is_contested: state.cause >= Cause::Transfer,
         lost_at: tracker.losses.map(|(first, _)| first),

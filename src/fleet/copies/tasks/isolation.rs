@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{LossCommand, Presence, settings};
+use mxfleet_cluster::{HostId, LossCommand, Presence, settings};
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_spool::{EntryId, Ownership};
+use mxfleet_spool::EntryId;
 use tokio::time::sleep;
 
 use super::verify::{self, USUAL_WAIT};
@@ -126,7 +126,7 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
 fn note_loss(cx: &Context, index: u64) {
     let losses = cx.track(|tracker| tracker.losses);
     if losses.is_none_or(|(_, last)| last != index) {
-        let (copied, jobs) = (cx.own(may_have_copy), suspension(cx));
+        let (copied, jobs) = (copied(cx, &[]), suspension(cx));
         cx.track(|tracker| {
             tracker.losses = Some((losses.map_or(index, |(first, _)| first), index));
             tracker.overdue.clear();
@@ -150,7 +150,7 @@ fn note_isolation(cx: &Context) {
     }
     let (mut up, jobs) = (cx.others(), suspension(cx));
     up.retain(|host| !cx.track(|tracker| tracker.peer(*host).fails(Lane::Changes)));
-    for id in cx.own(|it| may_have_copy(it) && it.holder().is_none_or(|host| !up.contains(&host))) {
+    for id in copied(cx, &up) {
         cx.track(|tracker| {
             if !tracker.overdue.contains(&id)
                 && !tracker.unverified.contains_key(&id)
@@ -162,8 +162,16 @@ fn note_isolation(cx: &Context) {
     }
 }
 
-fn may_have_copy(ownership: Ownership) -> bool {
-    ownership.holder().is_some() || ownership.has_moved()
+/// The messages of this host that may have a copy, unless their holder is one of `except`.
+fn copied(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
+    let mut own = cx.spool.select(|_, it| it.owner() == cx.node);
+    // A call without an answer may have stored one. New mail still gets its first attempt.
+    let was_sent = |id| cx.track(|it| it.peers.values().any(|peer| peer.surplus.contains(&id)));
+    own.retain(|(id, it)| match it.holder() {
+        Some(holder) => !except.contains(&holder),
+        None => it.has_moved() || it.is_parked() && was_sent(*id),
+    });
+    own.into_iter().map(|(id, _)| id).collect()
 }
 
 /// While the disk fails, jobs that were withdrawn could not be scheduled again.

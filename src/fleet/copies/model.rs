@@ -257,7 +257,8 @@ fn explore(merge: Merge, changes: u8, fault: Option<Fault>) -> Result<usize, Str
     stuck.map_or(Ok(numbers.len()), |(fleet, _)| Err(format!("the message is stuck: {fleet:?}")))
 }
 
-/// `MODEL_DEPTH=1` adds a transfer or a new holder to each test. That takes about a minute.
+/// `MODEL_DEPTH=1` adds a transfer or a new holder to each test. That makes some 300,000 states,
+/// except with the fault of a disk: that search is too large to finish.
 fn depth() -> u8 {
     std::env::var("MODEL_DEPTH").map_or(0, |depth| depth.parse().unwrap())
 }

@@ -178,7 +178,8 @@ impl TextSource for SpoolText {
                 if let Some(piece) = self.added.next(&mut self.chunk) {
                     return Ok(Some(piece));
                 }
-                match self.rest.next_chunk().await.map_err(|error| TextError(error.to_string()))? {
+                let next = self.rest.next_chunk().await;
+                match next.map_err(|error| TextError::Unreadable(error.to_string()))? {
                     Some(chunk) => self.chunk = chunk,
                     None => return Ok(None),
                 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Envelope, Response, Stage};
-use mxfleet_spool::EntryId;
+use mxfleet_spool::{EntryId, Spool};
 
 use super::{Form, LoadedMessage};
 use crate::client::{Connection, Outgoing, Request};
@@ -37,7 +37,7 @@ pub trait ReturnPaths: Send + Sync + 'static {
 pub async fn send(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,
-    id: EntryId,
+    (spool, id): (&Spool, EntryId),
     message: &LoadedMessage,
     recipients: &[u32],
     (form, delimiters): (&mut Form, &str),
@@ -64,11 +64,12 @@ pub async fn send(
         }
         form.recall(message, first).await;
         let (text, bytes) = form.text(message);
+        let spool = spool.clone();
         let outgoing = Outgoing {
             envelope: &envelope,
             recipients: if has_own_path { &[0] } else { &asked },
             bytes,
-            text,
+            text: text.fenced(move || spool.owns(id)),
             broke_over_tls: message.broke_over_tls(&asked),
         };
         if !untried.is_empty() {

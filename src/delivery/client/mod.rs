@@ -11,6 +11,7 @@ mod connection;
 mod dialog;
 mod echo;
 mod examine;
+mod fence;
 mod fold;
 mod introduce;
 mod login;
@@ -263,10 +264,16 @@ impl std::fmt::Debug for Text {
     }
 }
 
-/// The message could not be read from the spool.
+/// Why a text cannot be sent to its end.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct TextError(pub String);
+pub enum TextError {
+    /// The message could not be read from the spool.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The message has left the queue of this host.
+    #[error("delivery canceled: another host has taken the message over, or has delivered it")]
+    NotOwner,
+}
 
 /// Returns a text in pieces, like the reader of the spool.
 pub trait TextSource: Send {

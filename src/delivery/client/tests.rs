@@ -367,23 +367,25 @@ async fn a_large_text_is_sent_in_pieces() {
 }
 
 #[tokio::test]
-async fn an_incomplete_text_gets_no_final_dot() {
-    let server = Server::start(&[&script(&format!("{ACCEPTING}silence"))]).await;
-    let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
+async fn a_text_that_is_incomplete_or_taken_over_gets_no_final_dot() {
     let pieces = vec![
         Ok(Some(Bytes::from("half\r\n"))),
         Ok(Some(Bytes::from("more\r\n"))),
-        Err(TextError("disk".into())),
+        Err(TextError::Unreadable("disk".into())),
     ];
-    let envelope = envelope(&["a@example.test"]);
-    let text = Text::Pieces(Box::new(Pieces(pieces)));
-    let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
-    let responses = connection.deliver(outgoing).await;
-    let failure = responses[0].failure().unwrap();
-    assert_eq!((failure.cause, failure.status), (Cause::Local, Enhanced(4, 3, 0)));
-    assert!(!connection.is_usable());
-    connection.quit().await;
-    server.seen().await;
+    let taken_over = Text::Whole("all\r\n".into()).fenced(|| false);
+    for text in [Text::Pieces(Box::new(Pieces(pieces))), taken_over] {
+        let server = Server::start(&[&script(&format!("{ACCEPTING}silence"))]).await;
+        let mut connection = client().connect(&server.hop(Opportunistic)).await.unwrap();
+        let envelope = envelope(&["a@example.test"]);
+        let outgoing = Outgoing { text, ..outgoing(&envelope, &[0], "x") };
+        let responses = connection.deliver(outgoing).await;
+        let failure = responses[0].failure().unwrap();
+        assert_eq!((failure.cause, failure.status), (Cause::Local, Enhanced(4, 3, 0)));
+        assert!(!connection.is_usable());
+        connection.quit().await;
+        server.seen().await;
+    }
 }
 
 #[tokio::test]

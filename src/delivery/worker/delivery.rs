@@ -218,8 +218,8 @@ impl Engine {
         let delimiters =
             self.parts.cluster.view().settings().get(settings::recipient::DELIMITER).to_owned();
         let (paths, how) = (&*self.parts.return_paths, (progress.form(), &*delimiters));
-        let id = job.ticket.id;
-        (attempt::send(&mut server.connection, paths, id, message, &now, how).await, later)
+        let entry = (&self.parts.spool, job.ticket.id);
+        (attempt::send(&mut server.connection, paths, entry, message, &now, how).await, later)
     }
 
     /// Whether a message lets other mail go first before it gets another connection, or sends its

@@ -95,7 +95,10 @@ impl Connection {
         match self.send_text(text).await {
             Ok(()) => self.send_ahead(transaction).await,
             Err(TextFailure::Wire(error)) => return Err(error),
-            Err(TextFailure::Source(error)) => {
+            Err(TextFailure::Source(error @ TextError::NotOwner)) => {
+                transaction.abandon(Enhanced(4, 3, 0), &error.to_string());
+            }
+            Err(TextFailure::Source(TextError::Unreadable(error))) => {
                 tracing::error!(%error, "cannot read the text of a message");
                 transaction.abandon(Enhanced(4, 3, 0), "our copy of the message could not be read");
             }

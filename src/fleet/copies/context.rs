@@ -10,7 +10,7 @@ use std::time::Duration;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{Cluster, Host, HostId, HostState, State, settings, timers};
+use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, settings, timers};
 use mxfleet_spool::{EntryId, Ownership, Spool};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -32,8 +32,8 @@ use super::tracker::Tracker;
 pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
 /// A host that takes longer for its status counts as silent.
 pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER;
-/// With fewer hosts, no quorum can declare this one lost while it is cut off.
-const HOSTS_MIN: usize = 3;
+/// The ID of the third host to join. With fewer, no quorum can declare one lost while it is cut off.
+const THIRD_HOST: HostId = 3;
 /// The longest sleep of an idle host. It then learns the clocks and the free space of the others.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
@@ -157,9 +157,11 @@ impl Context {
             && (is_current || !self.can_be_outvoted() || !wants_copies(&state))
     }
 
-    /// Whether the other hosts can declare this one lost.
+    /// Whether the other hosts may be able to declare this one lost. A removed host counts: without
+    /// a quorum, the state of this host may be too old to show the replacement.
     pub(crate) fn can_be_outvoted(&self) -> bool {
-        self.cluster.view().hosts().iter().count() >= HOSTS_MIN
+        let state = self.cluster.view();
+        state.hosts().iter().count() > 1 && state.hosts().presence(THIRD_HOST) != Presence::Unknown
     }
 
     /// The hosts that may store copies for this one.

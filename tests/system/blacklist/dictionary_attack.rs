@@ -72,9 +72,10 @@ fn settle(fleet: &Fleet) {
 /// The reply to RCPT for each recipient.
 fn answers(node: &Node, count: usize) -> Vec<u16> {
     let mut client = node.client();
-    assert_eq!(client.command(&format!("MAIL FROM:<{SENDER}>")).code, 250);
     let mut codes = Vec::with_capacity(count);
     for first in (0..count).step_by(100) {
+        assert_eq!(client.command("RSET").code, 250);
+        assert_eq!(client.command(&format!("MAIL FROM:<{SENDER}>")).code, 250);
         let batch = first..(first + 100).min(count);
         let lines = batch.clone().map(|n| format!("RCPT TO:<{}>\r\n", address(n)));
         client.send(lines.collect::<String>().as_bytes());
@@ -90,7 +91,7 @@ fn valid_mail_arrives_unknown_recipients_are_listed_and_no_bounce_is_sent() {
     let known: Vec<String> = (0..count).step_by(ONE_IN).map(|n| format!("user{n}")).collect();
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
     let postfix = Postfix::start("acme.test", &known);
-    let limits = ["session_errors_max", "recipients_max"].map(|name| (name, "1000000".to_owned()));
+    let limits = [("session_errors_max", "1000000".to_owned())];
     let setup = |name| Setup { limits: limits.to_vec(), ..on_loopback(name) };
     let fleet = Fleet::with(&[setup("mx1"), setup("mx2"), setup("mx3")]);
     let first = &fleet.nodes[0];

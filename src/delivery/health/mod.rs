@@ -49,6 +49,8 @@ pub use workarounds::{ServerName, Workarounds};
 
 /// What a server did is forgotten after this time.
 const FORGET_AFTER: Duration = days(1);
+/// If the wall clock goes back by more, it has been set. Threads read it at slightly different times.
+const CLOCK_STEP_MAX: Duration = Duration::from_mins(1);
 
 /// What this host has learned about servers.
 #[derive(Debug, Default)]
@@ -69,6 +71,14 @@ struct DomainHistory {
     recipients: RecipientHistory,
     uncounted: Uncounted,
     unknown: UnknownResults,
+}
+
+impl DomainHistory {
+    /// Whether the clock has been set back since the last reply. A problem that began in the future
+    /// would never last long enough to be reported.
+    fn is_in_future(&self, now: UnixTime) -> bool {
+        self.last_at > now + CLOCK_STEP_MAX
+    }
 }
 
 impl ServerHealth {
@@ -179,7 +189,7 @@ impl ServerHealth {
         self.domains.lock().retain(|_, row| {
             row.relay.forget_before(oldest);
             row.uncounted.forget_before(oldest);
-            row.last_at > oldest
+            row.last_at > oldest && !row.is_in_future(now)
         });
     }
 
@@ -190,11 +200,12 @@ impl ServerHealth {
         change: impl FnOnce(&mut DomainHistory) -> R,
     ) -> R {
         let mut domains = self.domains.lock();
-        let row = match domains.get_mut(domain) {
+        let row = match domains.get_mut(domain).filter(|row| !row.is_in_future(now)) {
             Some(row) => row,
             None => domains
                 .entry(domain.to_owned())
-                .or_insert(DomainHistory { first_at: now, ..DomainHistory::default() }),
+                .insert_entry(DomainHistory { first_at: now, ..DomainHistory::default() })
+                .into_mut(),
         };
         row.last_at = now;
         change(row)
@@ -226,5 +237,21 @@ impl ServerHealth {
         if self.workarounds.lock().forget(server) {
             self.save(server.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_begins_anew_when_the_clock_is_set_back() {
+        let (health, now) = (ServerHealth::default(), UnixTime::EPOCH + days(100));
+        let first_at = |time| health.change("a.test", time, |row| row.first_at);
+        let ahead = first_at(now + days(40));
+        assert_eq!(first_at(ahead - Duration::from_secs(1)), ahead);
+        assert_eq!(first_at(now), now);
+        health.expire(now - days(1));
+        assert_eq!(health.last_reply_at("a.test"), UnixTime::EPOCH);
     }
 }

@@ -67,7 +67,9 @@ pub(crate) fn verify(record: Ownership, claim: Claim, replies: &Replies) -> Deci
     } else if !claim.is_overdue && (has_rival || claim.may_be_lost) {
         Decision::Wait
     } else {
-        let lacks_holder = holder.is_some_and(|reply| !reply.is_some_and(was_lost_first));
+        // A transfer names a holder. A received record without one was written here before a rollback.
+        let is_received = claim.lost_at.is_none();
+        let lacks_holder = holder.map_or(is_received, |reply| !reply.is_some_and(was_lost_first));
         unless_sent(record.is_parked() && !has_rival && !(claim.is_contested && lacks_holder))
     }
 }
@@ -149,6 +151,16 @@ mod tests {
             assert_eq!(verify(parked(), claim, &replies), expected, "{claim:?} {replies:?}");
             assert_ne!(verify(parked().with_parked(false), claim, &replies), Deliver);
         }
+    }
+
+    #[test]
+    fn an_own_promise_that_comes_back_without_a_holder_is_not_trusted() {
+        let received =
+            Claim { is_contested: true, lost_at: None, may_be_lost: false, is_overdue: false };
+        let (record, replies) = (parked().with_holder(None), [(2, Missing), (3, Same)].into());
+        assert_eq!(verify(record, received, &replies), MarkAndDeliver);
+        assert_eq!(verify(record, Claim { is_contested: false, ..received }, &replies), Deliver);
+        assert_eq!(verify(record, Claim { lost_at: Some(10), ..received }, &replies), Deliver);
     }
 
     #[test]

@@ -136,7 +136,7 @@ fn decide(
     };
     // This process knows the results of its own deliveries.
     let known = if tracker.active.contains_key(&id) { record.with_parked(true) } else { record };
-    let went_back = tracker.has_lost_data && state.cause == Cause::Start;
+    let went_back = tracker.has_lost_data && matches!(state.cause, Cause::Start | Cause::Transfer);
     let mark = match rules::verify(known, claim, &replies) {
         Decision::Wait => {
             if state.jobs == Jobs::Scheduled && cx.spool.is_writable() {

@@ -145,7 +145,7 @@ fn postfix_gets_its_first_message_for_a_new_mailbox_through_an_attack() {
     node.serve("acme.test", &customer.address().to_string());
     let sender = Postfix::that_relays_to(node.smtp());
     let mut guesses = (0..).map(|number| format!("guess{number}@acme.test"));
-    let mut is_deferred = || {
+    let mut attempt = || {
         let to: Vec<String> = guesses.by_ref().take(50).collect();
         let mut client = node.client();
         let replies = client.envelope(SENDER, &to.iter().map(String::as_str).collect::<Vec<_>>());
@@ -156,6 +156,8 @@ fn postfix_gets_its_first_message_for_a_new_mailbox_through_an_attack() {
         }
         replies.iter().any(|reply| reply.code == 450)
     };
+    // Only a burst fills the queue: the server catches up in the pauses of `eventually`.
+    let mut is_deferred = || (0..20).any(|_| attempt());
     eventually("deferred guesses", SOON, &mut is_deferred);
     let reply = Smtp::greeted(sender.address()).deliver("a@first.test", &["new@acme.test"], TEXT);
     assert_eq!(reply.code, 250, "{reply:?}");

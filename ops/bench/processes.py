@@ -8,7 +8,7 @@ from pathlib import Path
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 TARGET = Path(os.environ.setdefault("CARGO_TARGET_DIR", str(CACHE / "mxfleet-target")))
-TOOLS = CACHE / "mxfleet-test"
+MXFLEET, LOAD = TARGET / "release/mxfleet", TARGET / "release/mxfleet-load"
 TICK = os.sysconf("SC_CLK_TCK")
 
 

@@ -73,4 +73,5 @@ def main(rounds, into):
 if __name__ == "__main__":
     if os.getpid() != 1:
         sys.exit("bench: start it with `ops/bench/run production`")
-    main(int(sys.argv[1]), Path(sys.argv[2]))
+    arguments = json.loads(sys.argv[1])
+    main(arguments["rounds"], Path(arguments["into"]))

@@ -8,9 +8,8 @@ import subprocess
 import sys
 import time
 
-from processes import TICK, sh, stat
+from processes import LOAD, TICK, sh, stat
 from servers import P256, make_certificate
-from traffic import LOAD
 
 # Servers that are down have another port, which is opened at the end.
 UP_PORT, DOWN_PORT = 2525, 2526

@@ -4,12 +4,11 @@ import itertools
 import json
 import shutil
 import sqlite3
+import urllib.request
 from pathlib import Path
 
-from mxfleet import Mxfleet, is_ready
-from processes import output, sh, tree, wait_for
+from processes import LOAD, MXFLEET, output, sh, wait_for
 from servers import Postfix, Server
-from traffic import LOAD
 
 from .network import CUSTOMERS, USERS
 
@@ -23,10 +22,9 @@ def pinned(core, words):
 
 
 def memory_mib(server):
-    """The memory of its processes without the script that started them. Pages that processes
-    share count once."""
+    """The memory of its processes. Pages that they share count once."""
     kib = 0
-    for pid in set(tree(server.process.pid)) - {server.process.pid}:
+    for pid in server.pids():
         try:
             lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
         except OSError:
@@ -35,10 +33,41 @@ def memory_mib(server):
     return kib / 1024
 
 
+def is_ready(http):
+    try:
+        with urllib.request.urlopen(f"http://{http}/readyz") as response:
+            return response.status == 200
+    except OSError:
+        return False
+
+
+class Hosts:
+    """A relay of several `self.hosts`, which get the connections in turn."""
+    discards = False
+
+    @property
+    def ports(self):
+        return [host.port for host in self.hosts]
+
+    def pids(self):
+        return {pid for host in self.hosts for pid in host.pids()}
+
+    def cpu(self):
+        return sum(host.cpu() for host in self.hosts)
+
+    def memory_mib(self):
+        return memory_mib(self)
+
+    def stop(self):
+        for host in self.hosts:
+            host.stop()
+
+
 class Host(Server):
     """A node of mxfleet with the default limits and settings."""
 
-    def __init__(self, network, name, core, certificate):
+    def __init__(self, network, name, core, certificate, program):
+        self.program = program
         self.port, self.cluster_port, self.http = next(PORTS), next(PORTS), next(PORTS)
         super().__init__(network.folder / f"mxfleet{self.port}", certificate)
         self.name, self.core, self.config = name, core, self.folder / "mxfleet.toml"
@@ -61,29 +90,29 @@ key = "{self.certificate}"
 """)
 
     def command(self):
-        return pinned(self.core, [Mxfleet.program, "run", "--config", self.config])
+        return pinned(self.core, [self.program, "run", "--config", self.config])
 
     def admin(self, *words):
-        return output(Mxfleet.program, "--admin", self.folder / "data/admin.sock", *words)
+        return output(self.program, "--admin", self.folder / "data/admin.sock", *words)
 
     def join(self, member):
         """Join the fleet of a member, or found one, and start."""
         if member:
             (self.folder / "token").write_text(member.admin("cluster", "token", self.name))
-            output(Mxfleet.program, "cluster", "join", "--config", self.config, "--token-file",
+            output(self.program, "cluster", "join", "--config", self.config, "--token-file",
                    self.folder / "token", "--peer", f"127.0.0.1:{member.cluster_port}")
         else:
-            output(Mxfleet.program, "cluster", "init", "--config", self.config)
+            output(self.program, "cluster", "init", "--config", self.config)
         self.start()
         wait_for(f"{self.name} to be ready", lambda: is_ready(f"127.0.0.1:{self.http}"))
 
 
-class Fleet:
+class Fleet(Hosts):
     """Hosts of mxfleet. Each domain is a customer, and has a list of its recipients."""
-    discards = False
 
-    def __init__(self, network, name, size, customers=CUSTOMERS, is_pinned=True, certificate=None):
-        self.network, self.name, self.hosts = network, name, []
+    def __init__(self, network, name, size, customers=CUSTOMERS, is_pinned=True, certificate=None,
+                 program=MXFLEET):
+        self.network, self.name, self.hosts, self.program = network, name, [], program
         self.customers, self.certificate = customers, certificate or network.certificate
         self.core = network.relay_core if is_pinned else None
         self.grow(size)
@@ -100,19 +129,13 @@ route = "{address}:{port}"
 
     def grow(self, size):
         while len(self.hosts) < size:
-            host = Host(self.network, f"mx{len(self.hosts) + 1}", self.core, self.certificate)
+            host = Host(self.network, f"mx{len(self.hosts) + 1}", self.core, self.certificate,
+                        self.program)
             host.join(self.hosts[0] if self.hosts else None)
             self.hosts.append(host)
-        self.ports = [host.port for host in self.hosts]
 
     def admin(self, *words):
         return self.hosts[0].admin(*words)
-
-    def cpu(self):
-        return sum(host.cpu() for host in self.hosts)
-
-    def memory_mib(self):
-        return sum(map(memory_mib, self.hosts))
 
     def bytes_per_attempt(self, attempts):
         """What stays on the disk of the first host."""
@@ -135,10 +158,6 @@ route = "{address}:{port}"
 
     def delete_from(self, sender):
         self.admin("queue", "delete", "--from", sender, "--yes")
-
-    def stop(self):
-        for host in self.hosts:
-            host.stop()
 
 
 class TunedPostfix(Postfix):
@@ -218,6 +237,20 @@ class TunedPostfix(Postfix):
         output("postsuper", "-c", self.etc, "-d", "-", input=ids)
 
 
+class PostfixHosts(Hosts):
+    """Separate hosts of Postfix. Each stores its mail once."""
+
+    def __init__(self, network, name, size):
+        self.name, self.hosts = name, [TunedPostfix(network, name) for _ in range(size)]
+
+    def queued(self):
+        return sum(host.queued() for host in self.hosts)
+
+    def retry(self):
+        for host in self.hosts:
+            host.retry()
+
+
 class Floor(Server):
     """A server with the libraries of mxfleet that does TLS, hashes each message, and discards
     it."""
@@ -230,8 +263,8 @@ class Floor(Server):
         self.start()
 
     def command(self):
-        return pinned(self.core, [LOAD, "sink", f"listen=127.0.0.1:{self.port}", "hash=1",
-                                  f"certificate={self.certificate}", "refuse=guess"])
+        return pinned(self.core, [LOAD, "floor", f"listen=127.0.0.1:{self.port}",
+                                  f"certificate={self.certificate}"])
 
     def memory_mib(self):
         return memory_mib(self)

@@ -21,10 +21,6 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) async fn connect(server: &str) -> io::Result<Self> {
-        Self::greet(TcpStream::connect(server).await?).await
-    }
-
     /// Receive the greeting on a new connection, and send EHLO.
     pub(crate) async fn greet(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
@@ -54,19 +50,6 @@ impl Client {
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await
-    }
-
-    /// Start a message: the server must accept the recipient, and expect the text.
-    pub(crate) async fn start_message(&mut self, to: &str) -> io::Result<()> {
-        self.command(b"MAIL FROM:<s@load.test>\r\n", b'2').await?;
-        self.command(format!("RCPT TO:<{to}>\r\n").as_bytes(), b'2').await?;
-        self.command(b"DATA\r\n", b'3').await
-    }
-
-    /// Start a message whose recipient the server must reject.
-    pub(crate) async fn expect_rejection(&mut self, to: &str) -> io::Result<()> {
-        self.command(b"MAIL FROM:<s@load.test>\r\n", b'2').await?;
-        self.command(format!("RCPT TO:<{to}>\r\n").as_bytes(), b'5').await
     }
 
     /// Send a message with pipelining; the server must accept all recipients.

@@ -1,21 +1,15 @@
 //! A customer's server that rejects some recipients as unknown, and discards all mail.
 
-use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use anyhow::Result;
-use rustls::HandshakeKind;
-use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
 use crate::client::Stream;
 use crate::text::Text;
-use crate::{Options, tls};
 
 /// The reply to EHLO without its last line.
 const EXTENSIONS: &[u8] = b"250-sink.test\r\n250-PIPELINING\r\n250-SIZE 104857600\r\n\
@@ -38,48 +32,22 @@ pub(crate) struct Received<'a> {
 pub(crate) type Observer<'a> = &'a dyn Fn(Received<'_>);
 
 /// What all sessions share.
-#[derive(Default)]
 pub(crate) struct Sink {
-    /// What RCPT commands for unknown recipients contain.
-    unknown: Option<String>,
-    tls: Option<TlsAcceptor>,
+    tls: TlsAcceptor,
     /// Compute SHA-256 of each text, which every verifier of DKIM must do.
     hashes: bool,
-    messages: Cell<u64>,
-    tls_messages: Cell<u64>,
-    tls_sessions: Cell<u64>,
-    tls_sessions_resumed: Cell<u64>,
-    has_message: Notify,
 }
 
-/// Receive this number of messages; 0 means no limit. With a certificate, STARTTLS is offered.
-pub(crate) async fn sink(options: &Options) -> Result<Value> {
-    let listener = listen(options.text("listen")?.parse()?)?;
-    let messages_max = options.number("messages", 0)?;
-    let sink = Rc::new(Sink {
-        unknown: options.text("refuse").ok().map(|prefix| format!("<{prefix}")),
-        tls: options.text("certificate").ok().map(tls::acceptor).transpose()?,
-        hashes: options.number("hash", 0)? != 0,
-        ..Sink::default()
-    });
-    while messages_max == 0 || sink.messages.get() < messages_max {
-        tokio::select! {
-            accepted = listener.accept() => {
-                let (stream, _) = accepted?;
-                stream.set_nodelay(true)?;
-                let sink = Rc::clone(&sink);
-                // An error ends only the session with this client.
-                tokio::task::spawn_local(async move { sink.serve(stream, &|_| {}).await.ok() });
-            }
-            () = sink.has_message.notified() => {}
-        }
+/// Do only what every relay must do: speak SMTP with TLS, and hash each text.
+pub(crate) async fn floor(tls: TlsAcceptor, address: SocketAddr) -> io::Result<()> {
+    let (listener, sink) = (listen(address)?, Rc::new(Sink { tls, hashes: true }));
+    loop {
+        let (stream, _) = listener.accept().await?;
+        stream.set_nodelay(true)?;
+        let sink = Rc::clone(&sink);
+        // An error ends only the session with this client.
+        tokio::task::spawn_local(async move { sink.serve(stream, &|_| {}).await.ok() });
     }
-    Ok(json!({
-        "messages": sink.messages,
-        "tls_messages": sink.tls_messages,
-        "tls_sessions": sink.tls_sessions,
-        "tls_sessions_resumed": sink.tls_sessions_resumed,
-    }))
 }
 
 /// Listen at this address.
@@ -93,7 +61,7 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 impl Sink {
     /// A server with STARTTLS that knows all recipients but those that begin with `guess`.
     pub(crate) fn with_tls(tls: TlsAcceptor) -> Self {
-        Self { tls: Some(tls), unknown: Some("<guess".to_owned()), ..Self::default() }
+        Self { tls, hashes: false }
     }
 
     /// Serve one client.
@@ -104,14 +72,10 @@ impl Sink {
     ) -> io::Result<()> {
         let mut stream = buffered(stream);
         stream.write_all(b"220 sink.test ESMTP\r\n").await?;
-        let must_start_tls = self.reply(&mut stream, false, observer).await?;
-        let Some(tls) = self.tls.as_ref().filter(|_| must_start_tls) else { return Ok(()) };
-        let stream = tls.accept(stream.into_inner().into_inner()).await?;
-        increment(&self.tls_sessions);
-        if stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed) {
-            increment(&self.tls_sessions_resumed);
+        if self.reply(&mut stream, false, observer).await? {
+            let stream = self.tls.accept(stream.into_inner().into_inner()).await?;
+            self.reply(&mut buffered(stream), true, observer).await?;
         }
-        self.reply(&mut buffered(stream), true, observer).await?;
         Ok(())
     }
 
@@ -135,15 +99,14 @@ impl Sink {
             let reply: &[u8] = match line.get(..4).unwrap_or_default() {
                 b"EHLO" => {
                     stream.write_all(EXTENSIONS).await?;
-                    let offers_tls = self.tls.is_some() && !is_tls;
-                    if offers_tls { b"250 STARTTLS\r\n" } else { b"250 HELP\r\n" }
+                    if is_tls { b"250 HELP\r\n" } else { b"250 STARTTLS\r\n" }
                 }
                 b"STAR" => {
                     stream.write_all(b"220 2.0.0 Ready to start TLS\r\n").await?;
                     stream.flush().await?;
                     return Ok(true);
                 }
-                b"RCPT" if self.is_unknown(&line) => b"550 5.1.1 User unknown\r\n",
+                b"RCPT" if line.starts_with(b"RCPT TO:<guess") => b"550 5.1.1 User unknown\r\n",
                 b"RCPT" => {
                     to += String::from_utf8_lossy(&line).split(['<', '>']).nth(1).unwrap_or("?");
                     b"250 2.1.5 Ok\r\n"
@@ -151,15 +114,7 @@ impl Sink {
                 b"DATA" if !to.is_empty() => {
                     let text = self.receive_text(stream).await?;
                     observer(Received { to: &std::mem::take(&mut to), is_tls, text: &text });
-                    // At once, since the program may exit after this message.
-                    stream.write_all(b"250 2.0.0 Ok\r\n").await?;
-                    stream.flush().await?;
-                    increment(&self.messages);
-                    if is_tls {
-                        increment(&self.tls_messages);
-                    }
-                    self.has_message.notify_one();
-                    continue;
+                    b"250 2.0.0 Ok\r\n"
                 }
                 b"DATA" => b"554 5.5.1 No valid recipients\r\n",
                 b"QUIT" => {
@@ -174,11 +129,6 @@ impl Sink {
             };
             stream.write_all(reply).await?;
         }
-    }
-
-    fn is_unknown(&self, line: &[u8]) -> bool {
-        let unknown = self.unknown.as_ref();
-        unknown.is_some_and(|text| memchr::memmem::find(line, text.as_bytes()).is_some())
     }
 
     async fn receive_text<S: Stream>(&self, stream: &mut Buffered<S>) -> io::Result<Text> {
@@ -200,8 +150,4 @@ type Buffered<S> = BufReader<BufWriter<S>>;
 
 fn buffered<S: Stream>(stream: S) -> Buffered<S> {
     BufReader::with_capacity(BUFFER_BYTES, BufWriter::new(stream))
-}
-
-fn increment(counter: &Cell<u64>) {
-    counter.set(counter.get() + 1);
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::{Ticketer, cipher_suite, default_provider, kx_group};
@@ -12,27 +12,17 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// `sessions`: `new` or `resumed`. `groups`: `x25519`, `hybrid`, or `p384`, which also offers
-/// X25519 in the second place.
-pub(crate) fn connector(sessions: &str, groups: &str) -> Result<TlsConnector> {
+/// TLS of the senders: a full handshake with X25519 for each connection.
+pub(crate) fn connector() -> Result<TlsConnector> {
     let mut provider = default_provider();
-    provider.kx_groups = match groups {
-        "x25519" => vec![kx_group::X25519],
-        "hybrid" => vec![kx_group::X25519MLKEM768, kx_group::X25519],
-        "p384" => vec![kx_group::SECP384R1, kx_group::X25519],
-        _ => bail!("groups={groups} is not x25519, hybrid or p384"),
-    };
+    provider.kx_groups = vec![kx_group::X25519];
     let provider = Arc::new(provider);
     let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
         .with_no_client_auth();
-    match sessions {
-        "new" => config.resumption = Resumption::disabled(),
-        "resumed" => {}
-        _ => bail!("tls={sessions} is not new or resumed"),
-    }
+    config.resumption = Resumption::disabled();
     Ok(TlsConnector::from(Arc::new(config)))
 }
 

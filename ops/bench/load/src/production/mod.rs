@@ -16,17 +16,17 @@ use std::rc::Rc;
 
 use anyhow::Result;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use self::customers::Customers;
 use self::ledger::Ledger;
 use self::mail::Corpus;
 use self::resolver::Resolver;
 use self::senders::Trial;
-use crate::{Options, tls};
+use crate::tls;
 
 #[derive(Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case")]
@@ -53,12 +53,12 @@ struct Network {
 }
 
 /// Carry out commands until the input ends.
-pub(crate) async fn run(options: &Options) -> Result<Value> {
-    let corpus = Corpus::sign(options.text("dkim_key")?)?;
+pub(crate) async fn run(customers_tls: TlsAcceptor, dkim_key_file: &str) -> Result<()> {
+    let corpus = Corpus::sign(dkim_key_file)?;
     let ledger = Rc::new(RefCell::new(Ledger::default()));
-    let customers = Customers::new(tls::acceptor(options.text("certificate")?)?, &ledger);
+    let customers = Customers::new(customers_tls, &ledger);
     let resolver = Resolver::start(corpus.key_record())?;
-    let tls = tls::connector("new", "x25519")?;
+    let tls = tls::connector()?;
     let (strangers, junk_open) = (Cell::new(0), Semaphore::new(senders::JUNK_OPEN_MAX));
     let network = Rc::new(Network { corpus, ledger, resolver, tls, strangers, junk_open });
     let mut lines = BufReader::new(stdin()).lines();
@@ -73,5 +73,5 @@ pub(crate) async fn run(options: &Options) -> Result<Value> {
         };
         println!("{answer}");
     }
-    Ok(Value::Null)
+    Ok(())
 }

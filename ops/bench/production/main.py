@@ -10,9 +10,9 @@ from pathlib import Path
 
 from processes import output
 
-from . import floods, hosts, incidents, rates, report
+from . import cost, floods, hosts, incidents, rates, report
 from .network import DOWN_PORT, Network
-from .relays import Fleet, Floor, TunedPostfix
+from .relays import Fleet, Floor, PostfixHosts, TunedPostfix
 
 
 def machine():
@@ -23,46 +23,53 @@ def machine():
             "postfix": output("postconf", "-dh", "mail_version").strip()}
 
 
-def compare(network, rounds):
-    """Everything that is measured with mixed traffic on one core."""
-    one, postfix, floor = Fleet(network, "mxfleet", 1), TunedPostfix(network), Floor(network)
-    three = Fleet(network, "three hosts", 3)
-    cheap = Fleet(network, "P-256", 1, certificate=network.cheap_certificate)
-    relays, figures = [one, postfix, three, cheap], {}
-    for relay in relays:
-        # This starts processes, and has the largest message.
-        network.trial(relay, 10, 50, first=0, seconds=2)
-    for name, traffic in (("junk", rates.WITH_JUNK), ("no_junk", rates.WITHOUT_JUNK)):
-        figures[name] = rates.compare(network, [one, postfix], traffic, rounds)
-        most = statistics.median(best["rate"] for best in figures[name][one.name]["best"])
-        # Three hosts must manage it on one core.
-        figures[name]["costs"] = rates.costs(network, [floor, one, three, cheap], traffic,
-                                             0.4 * most, rounds)
-        if traffic.junk_share:
-            figures["disk"] = one.bytes_per_attempt(network.attempts[one.name])
-    figures["incidents"] = incidents.disturb(network, [one, postfix], rounds)
+def fleets(network, earlier):
+    """Three hosts of mxfleet and of Postfix, and perhaps of an earlier build."""
+    return [Fleet(network, "fleet", 3), PostfixHosts(network, "three Postfix", 3),
+            *([Fleet(network, "earlier", 3, program=earlier)] if earlier else [])]
+
+
+def finish(network, relays):
+    """Check that each accepted message has arrived once, and stop the relays."""
     network.call("open", port=DOWN_PORT)
-    figures["verified"] = {relay.name: network.verify(relay) for relay in relays}
-    for relay in (*relays, floor):
+    balances = {relay.name: network.verify(relay) for relay in relays if not relay.discards}
+    for relay in relays:
         relay.stop()
-    return figures
+    return balances
 
 
-def main(rounds, into):
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: terminated"))
+def compare(network, rounds, earlier):
+    """Everything that is measured with mixed traffic."""
+    threes, one, postfix = fleets(network, earlier), Fleet(network, "mxfleet", 1), TunedPostfix(network)
+    cheap = Fleet(network, "P-256", 1, certificate=network.cheap_certificate)
+    relays = [*threes, one, cheap, Floor(network)]
+    figures = {"cost": cost.measure(network, relays, rounds)}
+    wide = Fleet(network, "all cores", 1, is_pinned=False)
+    for relay in postfix, wide:
+        network.trial(relay, 10, 50, first=0, seconds=3)
+    for name, traffic in (("junk", rates.WITH_JUNK), ("no_junk", rates.WITHOUT_JUNK)):
+        figures[name] = rates.compare(network, [*threes[:2], one, postfix, wide], traffic, rounds)
+        if traffic.junk_share:
+            figures["disk"] = wide.bytes_per_attempt(network.attempts[wide.name])
+    figures["incidents"] = incidents.disturb(network, [one, postfix], rounds)
+    return figures | {"verified": finish(network, [*relays, postfix, wide])}
+
+
+def short(network, rounds, earlier):
+    relays = fleets(network, earlier)
+    figures = {"cost": cost.measure(network, relays, rounds)}
+    accepted = sum(balance["accepted"] for balance in finish(network, relays).values())
+    print(f"{report.costs(figures)}\n\nAll {accepted:,} accepted messages arrived once.")
+
+
+def whole(network, rounds, earlier, into):
     start, figures = time.monotonic(), {"machine": machine(), "rounds": rounds}
-    with tempfile.TemporaryDirectory(prefix="mxfleet-bench-", ignore_cleanup_errors=True) as folder:
-        try:
-            network = Network(Path(folder))
-            figures["hosts"], balance = hosts.grow(network, rounds)
-            figures["backlog"] = incidents.backlog(network)
-            figures |= compare(network, rounds)
-            best = figures["junk"]["mxfleet"]["best"]
-            capacity = statistics.median(one["rate"] for one in best)
-            figures["floods"] = floods.measure(network, capacity)
-            figures["verified"] |= {"growing fleet": balance} | figures["floods"].pop("verified")
-        finally:
-            os.kill(-1, signal.SIGKILL)  # all other processes of this namespace
+    figures["hosts"], balance = hosts.grow(network, rounds)
+    figures["backlog"] = incidents.backlog(network)
+    figures |= compare(network, rounds, earlier)
+    capacity = statistics.median(best["rate"] for best in figures["junk"]["mxfleet"]["best"])
+    figures["floods"] = floods.measure(network, capacity)
+    figures["verified"] |= {"growing fleet": balance} | figures["floods"].pop("verified")
     figures["minutes"] = (time.monotonic() - start) / 60
     into.mkdir(parents=True, exist_ok=True)
     (into / "figures.json").write_text(json.dumps(figures) + "\n")
@@ -70,8 +77,19 @@ def main(rounds, into):
     print(f"The page and its graphs are in {into}.", file=sys.stderr)
 
 
+def main(mode, rounds, earlier, into):
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: terminated"))
+    with tempfile.TemporaryDirectory(prefix="mxfleet-bench-", ignore_cleanup_errors=True) as folder:
+        try:
+            if mode == "cost":
+                short(Network(Path(folder)), rounds, earlier)
+            else:
+                whole(Network(Path(folder)), rounds, earlier, Path(into))
+        finally:
+            os.kill(-1, signal.SIGKILL)  # all other processes of this namespace
+
+
 if __name__ == "__main__":
     if os.getpid() != 1:
         sys.exit("bench: start it with `ops/bench/run production`")
-    arguments = json.loads(sys.argv[1])
-    main(arguments["rounds"], Path(arguments["into"]))
+    main(**json.loads(sys.argv[1]))

@@ -71,14 +71,3 @@ def compare(network, relays, traffic, rounds):
             figures[relay.name]["best"].append(best)
             rates[relay.name] = best["rate"]
     return figures
-
-
-def costs(network, servers, traffic, rate, rounds):
-    """Returns the trials of each server at one rate. CPU times at different rates are not
-    comparable, because a busy server does more for each wakeup."""
-    figures = {server.name: [] for server in servers}
-    for number in range(rounds):
-        for server in servers:
-            trial = measure(network, server, traffic, rate, number, seconds=4, may_fail=False)
-            figures[server.name].append(trial)
-    return figures

@@ -17,7 +17,8 @@ from .floods import IN_TIME, MULTIPLES
 from .rates import LIMIT, SIMULATED
 
 PAGE = Path(__file__).parents[1] / "RESULTS.md"
-RELAYS = "mxfleet", "Postfix"
+RELAYS, FLEETS = ("mxfleet", "Postfix"), ("fleet", "three Postfix")
+COSTS = {"fleet": "mxfleet with copies", "earlier": "The earlier build", "three Postfix": "Postfix"}
 TRAFFIC = {"junk": "95% junk", "no_junk": "No junk"}
 FLOODS = {"connections": "A flood of connections", "guesses": "A dictionary attack"}
 SENDERS = {"mail": "known senders", "first_time": "first-time senders"}
@@ -62,27 +63,61 @@ def run(figures):
             f"and Postfix {machine['postfix']}.")
 
 
-def rates(figures):
-    rows = [("One host on one core", *RELAYS, "Lead of mxfleet, times")]
+def highest_rates(figures, relays, *titles):
+    rows = [titles]
     for traffic, name in TRAFFIC.items():
-        ours, theirs = (figures[traffic][relay]["best"] for relay in RELAYS)
+        ours, theirs = (figures[traffic][relay]["best"] for relay in relays)
         for key, what, order in (("rate", f"**{name}:** attempts per second", 1),
                                  ("cpu_ms", "CPU for each at that rate, ms", -1)):
             pair = each(ours, key), each(theirs, key)
             rows.append((what, *map(spread, pair), ratio(*pair[::order])))
-    most = (max(each(figures["junk"][relay]["trials"], "mib")) for relay in RELAYS)
+    most = (max(each(figures["junk"][relay]["trials"], "mib")) for relay in relays)
     return table(*rows, ("**Memory** after an overload with junk, MiB", *map(number, most), ""))
 
 
+def rates(figures):
+    return highest_rates(figures, FLEETS, "Three hosts that share one core", "mxfleet with copies",
+                         "Postfix", "Lead of mxfleet, times")
+
+
+def one_host(figures):
+    return highest_rates(figures, RELAYS, "One host on one core", *RELAYS, "Lead of mxfleet, times")
+
+
+def cores(figures):
+    return highest_rates(figures, ("all cores", "mxfleet"), "One host of mxfleet",
+                         f"{figures['machine']['cores']} cores, shared with the senders",
+                         "1 core of its own", "Gain, times")
+
+
 def costs(figures):
-    both = [figures[traffic]["costs"] for traffic in TRAFFIC]
-    rows = [("CPU for each attempt", *(
-        title for name, one in zip(TRAFFIC.values(), both)
-        for title in (f"{name} at {one['floor'][0]['rate']:.0f}/s, ms", "Times the floor")))]
-    for server, what in (("floor", "The floor"), ("mxfleet", "One host"),
-                         ("three hosts", "Three hosts with copies, together"),
-                         ("P-256", "One host with a P-256 certificate")):
-        times = [(each(one[server], "cpu_ms"), each(one["floor"], "cpu_ms")) for one in both]
+    relays = [relay for relay in COSTS if relay in figures["cost"]["idle"]]
+    rows = [("Three hosts together", *(COSTS[relay] for relay in relays))]
+    for traffic in reversed(TRAFFIC):
+        measured = [figures["cost"][traffic][relay] for relay in relays]
+        trials = [one["rounds"] for one in measured]
+        times = [each(one, "cpu_ms") for one in trials]
+        rows.append((f"**{TRAFFIC[traffic]},** {trials[0][0]['rate']:.0f} attempts per second: "
+                     "CPU for each, ms", *map(spread, times)))
+        rows.append(("Times that of mxfleet", *(ratio(one, times[0]) for one in times)))
+        for key, what in (("wakeups", "Wakeups"), ("kib", "KiB written")):
+            rows.append((what, *(spread(each(one, key)) for one in trials)))
+        for key, what in (("calls", "System calls"), ("syncs", "Syncs"), ("packets", "Packets")):
+            rows.append((what, *map(number, each(measured, key))))
+    idle = [figures["cost"]["idle"][relay] for relay in relays]
+    for key, what in (("cpu_ms", "**Idle:** CPU per second, ms"), ("wakeups", "Wakeups per second"),
+                      ("mib", "Memory, MiB")):
+        rows.append((what, *map(number, each(idle, key))))
+    return table(*rows)
+
+
+def floor(figures):
+    rows = [("CPU for each attempt",
+             *(title for name in TRAFFIC.values() for title in (f"{name}, ms", "Times the floor")))]
+    for server, what in (("floor", "The floor"), ("fleet", "Three hosts with copies, together"),
+                         ("mxfleet", "One host"), ("P-256", "One host with a P-256 certificate")):
+        times = [[each(figures["cost"][traffic][one]["rounds"], "cpu_ms") for one in (server, "floor")]
+                 for traffic in TRAFFIC]
         rows.append((what, *(cell for pair in times for cell in (spread(pair[0]), ratio(*pair)))))
     return table(*rows)
 
@@ -169,7 +204,7 @@ def sizes(figures):
 
 def verified(figures):
     balances = [*figures["verified"].values(), *figures["backlog"].values()]
-    checked = [figures["verified"][relay] for relay in RELAYS]
+    checked = [figures["verified"][relay] for relay in FLEETS]
     counts = each(checked, "checked")
     return (f"All {sum(each(balances, 'accepted')):,} accepted messages arrived once. Of "
             f"{counts[0]:,} signed messages through mxfleet and {counts[1]:,}\nthrough Postfix, "
@@ -181,9 +216,9 @@ def draw(figures, path):
     """The 99th percentile of each trial. Those that are off the scale are on its upper edge."""
     top, script = 4, []
     for traffic, name in TRAFFIC.items():
-        for relay in RELAYS:
+        for relay, fleet in zip(RELAYS, FLEETS):
             points = "".join(f"{trial['rate']:.1f} {min(trial['mail']['p99'], top):.3f}\n"
-                             for trial in figures[traffic][relay]["trials"])
+                             for trial in figures[traffic][fleet]["trials"])
             script.append(f"${relay} << END\n{points}END")
         script.append(f"""set title "{name}"
 plot $Postfix title "Postfix" pt 5 ps 0.7 lc "#d55e00", \
@@ -193,7 +228,7 @@ $mxfleet title "mxfleet" pt 7 ps 0.8 lc "#0072b2", \
     subprocess.run(["gnuplot"], check=True, text=True, input=f"""
 set terminal svg size 900,380 font "sans-serif,13" background "white"
 set output "{path}"
-set xlabel "Attempts per second on one core"
+set xlabel "Attempts per second, three hosts on one core"
 set ylabel "Connect to delivery, 99th percentile, s"
 set xrange [0:*]; set yrange [0:{top}]; set grid lc "gray80"; set border 3; set tics nomirror
 set key below reverse Left samplen 2 height 1; set multiplot layout 1,2
@@ -229,7 +264,8 @@ set key below reverse Left samplen 4 height 1; set multiplot layout 1,2
 def write(figures, folder):
     """Returns the text of the page."""
     parts = {part.__name__: part
-             for part in (run, rates, costs, stall, floods, days, backlog, hosts, sizes, verified)}
+             for part in (run, costs, rates, one_host, cores, floor, stall, floods, days, backlog,
+                          hosts, sizes, verified)}
     text = re.sub(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)",
                   lambda found: f"{found[1]}{parts[found[2]](figures)}\n{found[3]}",
                   PAGE.read_text(), flags=re.DOTALL)

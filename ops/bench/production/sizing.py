@@ -25,12 +25,13 @@ GIB = 1 << 30
 
 
 def median_cpu(figures, server):
-    return statistics.median(trial["cpu_ms"] for trial in figures["junk"]["costs"][server]) / 1000
+    trials = figures["cost"]["junk"][server]["rounds"]
+    return statistics.median(trial["cpu_ms"] for trial in trials) / 1000
 
 
 def needs(figures, attempts):
     peak = attempts / 86_400 * PEAK
-    rsa = median_cpu(figures, "three hosts")
+    rsa = median_cpu(figures, "fleet")
     p256 = rsa - median_cpu(figures, "mxfleet") + median_cpu(figures, "P-256")
     queued = attempts * MAIL_SHARE * QUEUED_DAYS / HOSTS
     addresses = attempts * (1 - MAIL_SHARE) * BLACKLIST_DAYS * DISTINCT_SHARE

@@ -16,18 +16,6 @@ use super::shared::Shared;
 /// Memory of the buffer that is kept between rounds.
 const BUFFER_KEPT_BYTES: usize = 1024 * 1024;
 
-/// Zeros are written this far ahead of the records.
-///
-/// The first sync over space that is only reserved must wait for the file system's journal as well:
-/// it took 0.23 ms instead of 0.13 ms.
-const ZEROS_BYTES: u64 = 1024 * 1024;
-/// Larger writes are not followed by zeros. Under load syncs are shared and few, and writing
-/// everything twice would cost more than it saves.
-const ZEROS_FOR_BYTES: usize = 32 * 1024;
-
-/// The source of zeros for one write.
-static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
-
 /// An open segment with a buffer of records.
 pub(super) struct Active {
     pub(super) segment: u32,
@@ -38,8 +26,6 @@ pub(super) struct Active {
     written: u32,
     /// End of the synced part.
     synced: u32,
-    /// End of the part that has been filled with zeros or records.
-    zeroed: u32,
     buffer: Vec<u8>,
 }
 
@@ -79,7 +65,7 @@ impl Active {
             capacity,
             written: end,
             synced: end,
-            zeroed: end,
+
             buffer: Vec::new(),
         })
     }
@@ -129,28 +115,9 @@ impl Active {
         }
         self.file.write_at(u64::from(self.written), &self.buffer)?;
         self.written = self.end();
-        if self.written > self.zeroed && self.buffer.len() <= ZEROS_FOR_BYTES {
-            self.write_zeros();
-        }
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_KEPT_BYTES);
         Ok(())
-    }
-
-    /// Write zeros after the records, to make the next syncs faster.
-    fn write_zeros(&mut self) {
-        let end = (u64::from(self.written) + ZEROS_BYTES).min(self.capacity);
-        let mut at = u64::from(self.written);
-        while at < end {
-            let zeros = usize::try_from(end - at).unwrap_or(usize::MAX).min(ZEROS.len());
-            // This is only an optimization, so after a failure it is not tried again.
-            if self.file.write_at(at, &ZEROS[..zeros]).is_err() {
-                self.zeroed = u32::MAX;
-                return;
-            }
-            at += zeros as u64;
-        }
-        self.zeroed = u32::try_from(at).unwrap_or(u32::MAX);
     }
 
     /// Sync the written part. After an error the segment must be abandoned.

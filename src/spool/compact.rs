@@ -192,7 +192,12 @@ impl<'a> Run<'a> {
     fn chunk(&mut self, id: EntryId, text: Vec<u8>) {
         self.throttle(text.len() as u64);
         let (answer, answered) = oneshot::channel();
-        self.shared.queue.push(Request::Chunk { id, text, answer, room: None });
+        self.shared.queue.push(Request::Chunks {
+            id,
+            texts: vec![text.into()],
+            answer,
+            room: None,
+        });
         // If this fails, the copy of the entry fails because of the missing chunk.
         let _ = answered.blocking_recv();
     }

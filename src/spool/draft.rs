@@ -1,7 +1,8 @@
 //! A message being written.
 //!
-//! A small message stays in memory and becomes one record. A larger one is sent to the writer in
-//! chunks: one is written while the next is filled, so it needs the memory of two chunks.
+//! Most messages stay in memory until they are complete, and wake the writer once. A very large one,
+//! or any beyond a chunk while memory is short, is sent to the writer in steps: one is written while
+//! the next is filled. On the disk, a small message is one record, and all others are in chunks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::error::SpoolError;
 use super::format::CHUNK_BYTES;
+use super::fresh::Reservation;
 use super::message::TextReader;
 use super::queue::{Commit, Expected, Receipt, Request};
 use super::replica::{Replica, TextStream};
@@ -35,9 +37,12 @@ pub struct Draft {
     /// Lets the writer wait for this message, so that others share its sync.
     expected: Option<Expected>,
     id: EntryId,
-    /// The text of a small message, or the current chunk.
+    /// The text that the writer has not received yet.
     buffer: Vec<u8>,
+    /// The memory of a buffer that is larger than each session may have.
+    reservation: Option<Reservation>,
     bytes: u64,
+    /// The number of chunks that the writer has received.
     chunks: usize,
     /// Copies the message to another host.
     replica: Option<Arc<dyn Replica>>,
@@ -63,6 +68,7 @@ impl Draft {
             shared: Arc::clone(shared),
             id,
             buffer: Vec::new(),
+            reservation: None,
             bytes: 0,
             chunks: 0,
             replica,
@@ -92,7 +98,7 @@ impl Draft {
 
     /// Add text as sent by the client: dot-stuffed, with CRLF, without the final dot. Waits if the
     /// disk is slower than the client.
-    pub async fn push(&mut self, text: &[u8]) -> Result<(), SpoolError> {
+    pub async fn push(&mut self, mut text: &[u8]) -> Result<(), SpoolError> {
         if self.broken {
             return Err(SpoolError::Incomplete);
         }
@@ -102,29 +108,40 @@ impl Draft {
             return Err(SpoolError::TooLarge);
         }
         self.bytes = bytes;
-        let inline_max = self.shared.limits.inline_message_bytes_max;
-        if self.chunks == 0 && bytes <= inline_max as u64 {
-            self.buffer.extend_from_slice(text);
-            return Ok(());
-        }
-        let chunk_bytes = inline_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES);
         // If this future is cancelled while it waits, the rest of `text` is lost.
         self.broken = true;
-        let mut text = text;
-        loop {
-            let room = chunk_bytes.saturating_sub(self.buffer.len());
-            let (now, later) = text.split_at(room.min(text.len()));
+        while !text.is_empty() {
+            let filled = self.buffer.len() % self.chunk_bytes();
+            if filled == 0 && !self.buffer.is_empty() && !self.grow() {
+                self.send_buffer().await?;
+            }
+            let (now, later) = text.split_at(text.len().min(self.chunk_bytes() - filled));
             self.buffer.extend_from_slice(now);
             text = later;
-            if self.buffer.len() < chunk_bytes {
-                break;
-            }
-            let rest = self.buffer.split_off(chunk_bytes);
-            let chunk = std::mem::replace(&mut self.buffer, rest);
-            self.send_chunk(chunk).await?;
         }
         self.broken = false;
         Ok(())
+    }
+
+    /// Make room for another chunk in the buffer, if the limits allow that.
+    fn grow(&mut self) -> bool {
+        let (limits, length) = (&self.shared.limits, self.buffer.len());
+        if self.chunks == 0 && length < limits.inline_message_bytes_max {
+            return true;
+        } else if length >= limits.fresh_message_bytes_max {
+            return false;
+        }
+        let capacity = (length + self.chunk_bytes()).next_power_of_two();
+        self.reservation = None;
+        self.reservation = self.shared.fresh.reserve(capacity);
+        if self.reservation.is_some() {
+            self.buffer.reserve_exact(capacity - length);
+        }
+        self.reservation.is_some()
+    }
+
+    fn chunk_bytes(&self) -> usize {
+        self.shared.limits.inline_message_bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES)
     }
 
     /// The text so far, which can be read several times.
@@ -133,17 +150,16 @@ impl Draft {
             return Err(SpoolError::Incomplete);
         }
         if self.chunks == 0 {
-            let text = Bytes::copy_from_slice(&self.buffer);
+            let text = self.shared.fresh.wrap(self.buffer.clone()).0;
             return Ok(TextReader::in_memory(&self.shared, self.id, text));
         }
         if !self.buffer.is_empty() {
             // If this future is cancelled while it waits, the rest is lost.
             self.broken = true;
-            let rest = std::mem::take(&mut self.buffer);
-            self.send_chunk(rest).await?;
+            self.send_buffer().await?;
             self.broken = false;
         }
-        self.chunk_written().await?;
+        self.chunks_written().await?;
         let (answer, answered) = oneshot::channel();
         self.shared.queue.push(Request::Parts { id: self.id, answer });
         let parts = answered.await.map_err(|_| SpoolError::Closed)?;
@@ -232,16 +248,12 @@ impl Draft {
         if json.len() > ENVELOPE_BYTES_MAX {
             return Err(SpoolError::TooLarge);
         }
-        let mut whole = std::mem::take(&mut self.buffer);
-        if self.chunks > 0 {
-            if !whole.is_empty() {
-                self.send_chunk(std::mem::take(&mut whole)).await?;
-            }
-            self.chunk_written().await?;
+        let ((rest, kept), is_whole) = (self.take_buffer(), self.chunks == 0);
+        let (mut text, mut last_chunks) = (rest.clone(), Vec::new());
+        if !is_whole || rest.len() > self.shared.limits.inline_message_bytes_max {
+            last_chunks = self.next_chunks(std::mem::take(&mut text)).await?;
         }
-        let room = self.shared.queue.room(whole.len() + json.len()).await?;
-        let text_crc = crc32fast::hash(&whole);
-        let (text, kept) = self.shared.fresh.wrap(whole);
+        let room = self.shared.queue.room(rest.len() + json.len()).await?;
         let (answer, answered) = oneshot::channel();
         let recipients = envelope.recipients.len();
         self.ended = true;
@@ -249,9 +261,10 @@ impl Draft {
             id: self.id,
             envelope: json,
             recipients,
-            text: text.clone(),
-            text_crc,
-            chunks: self.chunks,
+            text_crc: crc32fast::hash(&text),
+            text,
+            chunks: self.chunks + last_chunks.len(),
+            last_chunks,
             updates: updates_for(&states),
             ownership,
             answer,
@@ -261,7 +274,7 @@ impl Draft {
             id: self.id,
             bytes: self.bytes,
             envelope: Arc::new(envelope),
-            text: (kept && self.chunks == 0).then_some(text),
+            text: (kept && is_whole).then_some(rest),
             states,
             hold: ownership.hold_on(self.shared.node_id),
         };
@@ -274,25 +287,43 @@ impl Draft {
         Ok((queued, stored))
     }
 
-    pub(super) async fn send_chunk(&mut self, text: Vec<u8>) -> Result<(), SpoolError> {
-        self.chunk_written().await?;
-        self.shared.space.check(self.bytes)?;
+    /// The content of the buffer, and whether it may stay in memory.
+    fn take_buffer(&mut self) -> (Bytes, bool) {
+        self.reservation = None;
+        self.shared.fresh.wrap(std::mem::take(&mut self.buffer))
+    }
+
+    async fn send_buffer(&mut self) -> Result<(), SpoolError> {
+        let (text, _) = self.take_buffer();
+        self.send_chunks(text).await
+    }
+
+    /// Let the writer append a part of the text.
+    pub(super) async fn send_chunks(&mut self, text: Bytes) -> Result<(), SpoolError> {
         if self.chunks == 0 && self.streams {
             self.stream = self.replica.as_ref().and_then(|replica| replica.stream(self.id));
         }
-        if let Some(stream) = self.stream.as_mut().filter(|_| self.streams) {
-            self.streams = stream.send(&text).await;
-        }
-        let room = self.shared.queue.room(text.len()).await?;
+        let (bytes, texts) = (text.len(), self.next_chunks(text).await?);
+        let room = self.shared.queue.room(bytes).await?;
         let (answer, answered) = oneshot::channel();
         self.in_flight = Some(answered);
-        self.chunks += 1;
-        self.shared.queue.push(Request::Chunk { id: self.id, text, answer, room });
+        self.chunks += texts.len();
+        self.shared.queue.push(Request::Chunks { id: self.id, texts, answer, room });
         Ok(())
     }
 
-    /// Wait until the last chunk is written.
-    pub(super) async fn chunk_written(&mut self) -> Result<(), SpoolError> {
+    /// Cut the next part of the text into chunks, and send it to the host that has the earlier ones.
+    async fn next_chunks(&mut self, text: Bytes) -> Result<Vec<Bytes>, SpoolError> {
+        self.chunks_written().await?;
+        self.shared.space.check(self.bytes)?;
+        if let Some(stream) = self.stream.as_mut().filter(|_| self.streams && !text.is_empty()) {
+            self.streams = stream.send(&text).await;
+        }
+        Ok(text.chunks(self.chunk_bytes()).map(|chunk| text.slice_ref(chunk)).collect())
+    }
+
+    /// Wait until the last chunks are written.
+    pub(super) async fn chunks_written(&mut self) -> Result<(), SpoolError> {
         match self.in_flight.take() {
             Some(answered) => answered.await.map_err(|_| SpoolError::Closed)?,
             None => Ok(()),

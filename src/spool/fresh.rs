@@ -17,12 +17,22 @@ impl FreshCache {
         Arc::new(Self { bytes: AtomicUsize::new(0), bytes_max })
     }
 
+    /// Count `bytes` until the result is dropped; `None` if they exceed the limit.
+    pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
+        let (reservation, fits) = self.count(bytes);
+        fits.then_some(reservation)
+    }
+
     /// The text as shared bytes, and whether the limit allows to keep it. Its memory is counted
     /// until the last copy is dropped.
     pub(super) fn wrap(self: &Arc<Self>, text: Vec<u8>) -> (Bytes, bool) {
-        let counted = text.capacity();
-        let kept = self.bytes.fetch_add(counted, Ordering::Relaxed) + counted <= self.bytes_max;
-        (Bytes::from_owner(Fresh { cache: Arc::clone(self), counted, text }), kept)
+        let (_reservation, kept) = self.count(text.capacity());
+        (Bytes::from_owner(Fresh { _reservation, text }), kept)
+    }
+
+    fn count(self: &Arc<Self>, bytes: usize) -> (Reservation, bool) {
+        let fits = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= self.bytes_max;
+        (Reservation { cache: Arc::clone(self), bytes }, fits)
     }
 
     #[cfg(test)]
@@ -31,9 +41,14 @@ impl FreshCache {
     }
 }
 
-struct Fresh {
+/// A part of the limit, released on drop.
+pub(super) struct Reservation {
     cache: Arc<FreshCache>,
-    counted: usize,
+    bytes: usize,
+}
+
+struct Fresh {
+    _reservation: Reservation,
     text: Vec<u8>,
 }
 
@@ -43,9 +58,9 @@ impl AsRef<[u8]> for Fresh {
     }
 }
 
-impl Drop for Fresh {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.cache.bytes.fetch_sub(self.counted, Ordering::Relaxed);
+        self.cache.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -36,10 +36,10 @@ const GRACE: Duration = Duration::from_micros(400);
 
 /// A request to the writer.
 pub(super) enum Request {
-    /// Append a part of a large message.
-    Chunk {
+    /// Append parts of a large message.
+    Chunks {
         id: EntryId,
-        text: Vec<u8>,
+        texts: Vec<Bytes>,
         answer: oneshot::Sender<Result<(), SpoolError>>,
         room: Room,
     },
@@ -72,6 +72,9 @@ pub(super) struct Commit {
     /// The text of a small message.
     pub(super) text: Bytes,
     pub(super) text_crc: u32,
+    /// The end of the text of a large message.
+    pub(super) last_chunks: Vec<Bytes>,
+    /// The number of all its chunks.
     pub(super) chunks: usize,
     /// Updates from another host.
     pub(super) updates: Vec<StatusUpdate>,

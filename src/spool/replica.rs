@@ -54,8 +54,8 @@ pub struct TextStream {
 
 impl TextStream {
     /// Send a piece. `false` if the host is slower than the client, or has failed.
-    pub(super) async fn send(&mut self, text: &[u8]) -> bool {
-        let sent = self.pieces.send(Bytes::copy_from_slice(text));
+    pub(super) async fn send(&mut self, text: &Bytes) -> bool {
+        let sent = self.pieces.send(text.clone());
         let is_sent = matches!(timeout(PIECE_TIMEOUT, sent).await, Ok(Ok(())));
         self.sent_bytes += if is_sent { text.len() as u64 } else { 0 };
         is_sent

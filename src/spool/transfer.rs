@@ -27,8 +27,8 @@ impl Spool {
     /// Write and sync a small text that belongs to no message.
     pub async fn test_disk(&self) -> Result<(), SpoolError> {
         let mut draft = self.begin_copy(self.handle.shared.next_id(), 0)?;
-        draft.send_chunk(b"test".to_vec()).await?;
-        draft.chunk_written().await?;
+        draft.send_chunks(bytes::Bytes::from_static(b"test")).await?;
+        draft.chunks_written().await?;
         self.flush().await
     }
 

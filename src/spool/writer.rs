@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::active::Active;
@@ -178,7 +179,10 @@ impl Writer {
     /// Add the record of a request to the buffer.
     fn accept(&mut self, request: Request) {
         match request {
-            Request::Chunk { id, text, answer, room: _room } => self.chunk(id, &text, answer),
+            Request::Chunks { id, texts, answer, room: _room } => match self.chunks(id, &texts) {
+                Ok(()) => self.unsynced.push(Unsynced::Chunk { answer: Some(answer) }),
+                Err(error) => drop(answer.send(Err(error))),
+            },
             Request::Commit(commit) => self.commit(*commit),
             Request::Parts { id, answer } => {
                 let _ = answer.send(self.drafts.get(&id).cloned().unwrap_or_default());
@@ -208,13 +212,14 @@ impl Writer {
         }
     }
 
-    fn chunk(&mut self, id: EntryId, text: &[u8], answer: oneshot::Sender<Result<(), SpoolError>>) {
+    /// Append chunks of a message. After an error, it has none.
+    fn chunks(&mut self, id: EntryId, texts: &[Bytes]) -> Result<(), SpoolError> {
+        texts.iter().try_for_each(|text| self.chunk(id, text)).inspect_err(|_| self.give_up(id))
+    }
+
+    fn chunk(&mut self, id: EntryId, text: &[u8]) -> Result<(), SpoolError> {
         let header = record::header(Kind::Chunk, id, &[], text);
-        if let Err(error) = self.place(header.record_bytes()) {
-            self.give_up(id);
-            let _ = answer.send(Err(error));
-            return;
-        }
+        self.place(header.record_bytes())?;
         let at = self.put(&header, &[], text);
         let part = Part { segment: at.segment, offset: at.offset, size: header.text_bytes };
         let mut index = self.shared.index.lock();
@@ -224,7 +229,7 @@ impl Writer {
         }
         drop(index);
         self.drafts.entry(id).or_default().push(part);
-        self.unsynced.push(Unsynced::Chunk { answer: Some(answer) });
+        Ok(())
     }
 
     fn commit(&mut self, commit: Commit) {
@@ -232,7 +237,8 @@ impl Writer {
         let (ownership, answer, _room) = (commit.ownership, commit.answer, commit.room);
         // Make room first: it can make a segment fail, with chunks of this message.
         let updates_bytes: u64 = updates.iter().map(record::update_size).sum();
-        if let Err(error) = self.place(entry_bytes(&envelope, &text, chunks) + updates_bytes) {
+        let bytes = entry_bytes(&envelope, &text, chunks) + updates_bytes;
+        if let Err(error) = self.chunks(id, &commit.last_chunks).and_then(|()| self.place(bytes)) {
             self.give_up(id);
             let _ = answer.send(Err(error));
             return;

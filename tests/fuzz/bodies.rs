@@ -184,6 +184,7 @@ fn config() -> SpoolConfig {
         segment_bytes: 1 << 20,
         disk_reserve_bytes: 0,
         inline_message_bytes_max: 2048,
+        fresh_message_bytes_max: 8192,
         ..Limits::default()
     };
     SpoolConfig { dir: PathBuf::from("/spool"), node_id: 1, limits: Arc::new(limits) }

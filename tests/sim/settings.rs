@@ -93,8 +93,12 @@ impl Settings {
 
     /// The sizes are always small enough that a few hundred messages reach them.
     pub(crate) fn limits(&self) -> Limits {
-        let (segment_bytes, inline_message_bytes_max) = (128 << 10, 4 << 10);
-        let limits = Limits { segment_bytes, inline_message_bytes_max, ..Limits::default() };
+        let limits = Limits {
+            segment_bytes: 128 << 10,
+            inline_message_bytes_max: 4 << 10,
+            fresh_message_bytes_max: 8 << 10,
+            ..Limits::default()
+        };
         let timeout = Duration::from_secs(15);
         match self.timers {
             Timers::Default => limits,

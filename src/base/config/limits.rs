@@ -242,9 +242,12 @@ recipients_max: usize = 1000, 100..=2000;
     role_waiting_bytes_max: u64 = 64 * MIB, 0..;
     /// Size of a message to our own postmaster while no operators are configured to read it.
     unread_message_bytes_max: u64 = MIB, 0..;
-    /// Messages up to this size are one record, and are first delivered from memory.
+    /// Messages up to this size are one record, which is read whenever its envelope is needed.
     inline_message_bytes_max: usize = 64 * KIB, 0..;
-    /// Memory for the texts of messages that were just received. It saves reading them from disk.
+    /// Messages up to this size are stored in one write, and are copied and first delivered from
+/// memory. That is about 98% of all mail. Larger ones are written in steps of this size.
+fresh_message_bytes_max: usize = KIB * KIB, 0..;
+/// Memory for these texts together. Without room, messages are written in steps of 64 KiB.
     fresh_cache_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// Text waiting to be written to disk; beyond it clients wait.
     spool_queue_bytes_max: usize = 64 * KIB * KIB, 0..;

@@ -12,6 +12,8 @@ use crate::client::{Text, TextError, TextSource};
 
 /// The part of a text that is searched for the end of its header.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
+/// A longer text is sent in pieces, so that it is not copied, and the fence is checked near its end.
+const PIECE_BYTES: usize = 64 * 1024;
 
 /// A message that can be sent.
 pub struct LoadedMessage {
@@ -150,13 +152,14 @@ impl LoadedMessage {
     /// The text as it is sent.
     pub fn text(&self) -> Text {
         let added = self.added.clone();
-        match &self.body {
-            Body::Memory(text) => Text::Whole(added.whole(text.clone())),
-            Body::Spool(message) => {
-                let (chunk, rest) = (Bytes::new(), message.text());
-                Text::Pieces(Box::new(SpoolText { added, chunk, rest }))
+        let rest = match &self.body {
+            Body::Memory(text) if text.len() <= PIECE_BYTES => {
+                return Text::Whole(added.whole(text.clone()));
             }
-        }
+            Body::Memory(text) => Unread::Memory(text.clone()),
+            Body::Spool(message) => Unread::Spool(message.text()),
+        };
+        Text::Pieces(Box::new(LargeText { added, chunk: Bytes::new(), rest }))
     }
 }
 
@@ -164,21 +167,30 @@ fn size(added: &Inserter) -> u64 {
     added.pending().map(|fields| fields.len() as u64).sum()
 }
 
-struct SpoolText {
+struct LargeText {
     added: Inserter,
     /// What is left of the last chunk.
     chunk: Bytes,
-    rest: TextReader,
+    rest: Unread,
 }
 
-impl TextSource for SpoolText {
+enum Unread {
+    Memory(Bytes),
+    Spool(TextReader),
+}
+
+impl TextSource for LargeText {
     fn next_piece(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TextError>> {
         Box::pin(async {
             loop {
                 if let Some(piece) = self.added.next(&mut self.chunk) {
                     return Ok(Some(piece));
                 }
-                let next = self.rest.next_chunk().await;
+                let next = match &mut self.rest {
+                    Unread::Memory(text) if text.is_empty() => Ok(None),
+                    Unread::Memory(text) => Ok(Some(text.split_to(PIECE_BYTES.min(text.len())))),
+                    Unread::Spool(reader) => reader.next_chunk().await,
+                };
                 match next.map_err(|error| TextError::Unreadable(error.to_string()))? {
                     Some(chunk) => self.chunk = chunk,
                     None => return Ok(None),

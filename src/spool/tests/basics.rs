@@ -12,18 +12,30 @@ use crate::{OpenError, OsFs, Outcome, RecoveredDestination, Spool, SpoolConfig};
 #[tokio::test]
 async fn a_committed_message_is_loaded_unchanged() {
     let (spool, _) = open(&SimFs::new());
-    for bytes in [0, 1, 4096, 8192, 8193, 65_536, 65_537, 300_000] {
+    for bytes in [0, 1, 4096, 8192, 8193, 16_384, 16_385, 65_536, 65_537, 300_000] {
         let text = text(bytes as u64, bytes);
         let queued = put(&spool, &["a@one.test", "b@two.test"], &text).await.unwrap();
         assert_eq!(queued.bytes, bytes as u64);
-        assert_eq!(queued.text.is_some(), bytes <= 8192);
+        assert_eq!(queued.text.as_deref(), (bytes <= 16_384).then_some(&text[..]));
         let message = spool.load(queued.id).unwrap().unwrap();
         assert_eq!(message.envelope, queued.envelope);
         assert_eq!(message.states, queued.states);
         assert_eq!(text_of(&message).await, text, "{bytes}");
     }
-    assert_eq!(spool.stats().messages, 8);
-    assert_eq!(spool.stats().recipients, 16);
+    assert_eq!(spool.stats().messages, 10);
+    assert_eq!(spool.stats().recipients, 20);
+}
+
+#[tokio::test]
+async fn a_message_goes_to_the_disk_in_steps_while_others_use_the_memory() {
+    let (spool, _) = open(&SimFs::new());
+    let (shared, text) = (&spool.handle.shared, text(1, 12_000));
+    let others = shared.fresh.reserve(shared.limits.fresh_cache_bytes_max - 10_000).unwrap();
+    let queued = put(&spool, &["a@one.test"], &text).await.unwrap();
+    assert!(queued.text.is_none());
+    assert_eq!(text_of(&spool.load(queued.id).unwrap().unwrap()).await, text);
+    drop(others);
+    assert!(put(&spool, &["a@one.test"], &text).await.unwrap().text.is_some());
 }
 
 #[tokio::test]

@@ -22,6 +22,7 @@ pub(super) fn limits() -> Limits {
         segment_bytes: 64 * KIB as u64,
         disk_reserve_bytes: 0,
         inline_message_bytes_max: 8 * KIB,
+        fresh_message_bytes_max: 16 * KIB,
         compact_bytes_per_second: u64::MAX,
         ..Limits::default()
     }

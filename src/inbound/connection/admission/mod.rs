@@ -9,6 +9,7 @@ mod shedder;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use mxfleet_base::system::clock::{self, wall_time};
 use mxfleet_base::system::known_networks::KnownNetworks;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use self::sample::Sample;
@@ -37,8 +39,12 @@ struct Inner {
     known: KnownNetworks,
     exempt: Vec<IpNet>,
     shedder: Mutex<Shedder>,
-    /// `None` until the lag is measured.
+    /// `None` while the lag is not measured.
     sample: Mutex<Option<Sample>>,
+    /// [`count_parks`] at the last admission.
+    parks: AtomicU64,
+    /// No thread has run out of work between two admissions.
+    busy: Notify,
     refused_at: Mutex<Option<Instant>>,
 }
 
@@ -55,19 +61,30 @@ impl Admission {
     /// Clients in `exempt` networks are always admitted.
     pub fn new(known: KnownNetworks, exempt: Vec<IpNet>) -> Self {
         let (shedder, refused_at) = (Mutex::new(Shedder::new(clock::now())), Mutex::default());
-        Self(Arc::new(Inner { known, exempt, shedder, sample: Mutex::default(), refused_at }))
+        let (sample, parks, busy) = Default::default();
+        Self(Arc::new(Inner { known, exempt, shedder, sample, parks, busy, refused_at }))
     }
 
-    /// Measure the lag forever. This must run on the runtime of the sessions.
+    /// Measure the lag whenever the sessions keep all threads busy. This must run on their runtime.
     pub async fn run(self) {
         loop {
-            let due = clock::now() + SAMPLE_PAUSE;
-            *self.0.sample.lock() = Some(Sample::new(due, count_parks()));
-            tokio::time::sleep_until(due.into()).await;
-            wait_behind_all_tasks().await;
-            let (mut shedder, now) = (self.0.shedder.lock(), clock::now());
-            shedder.observe(self.lag(now), now);
+            self.0.busy.notified().await;
+            self.0.shedder.lock().observe(Duration::ZERO, clock::now()); // the quiet time ends
+            while self.measure().await {}
+            *self.0.sample.lock() = None;
         }
+    }
+
+    /// Take one sample. Returns whether another one is needed.
+    async fn measure(&self) -> bool {
+        let (due, parks) = (clock::now() + SAMPLE_PAUSE, count_parks());
+        *self.0.sample.lock() = Some(Sample::new(due, parks));
+        tokio::time::sleep_until(due.into()).await;
+        wait_behind_all_tasks().await;
+        let (mut shedder, now) = (self.0.shedder.lock(), clock::now());
+        let lag = self.lag(now);
+        shedder.observe(lag, now);
+        shedder.is_shedding() || !lag.is_zero() || count_parks() == parks
     }
 
     /// The lag of the current sample so far.
@@ -91,6 +108,10 @@ impl Admission {
 
     /// Admit a new connection, or not.
     pub(super) fn admit(&self, client: IpAddr) -> Option<Ticket> {
+        let parks = count_parks();
+        if self.0.parks.swap(parks, Ordering::Relaxed) == parks {
+            self.0.busy.notify_one();
+        }
         let is_exempt = self.0.exempt.iter().any(|network| network.contains(&client));
         let is_known = is_exempt || self.0.known.contains(client, wall_time());
         let (mut shedder, now) = (self.0.shedder.lock(), clock::now());

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 
 use super::author;
 use super::dkim::Signed;
+use super::dmarc::Records;
+use crate::smtp::authentication::Finding;
 use crate::smtp::dots::Unstuffer;
 
 /// The state of one message.
@@ -22,7 +24,7 @@ pub struct Evidence {
 enum Stage {
     /// The header so far.
     Header(Vec<u8>),
-    Body(Sealed),
+    Body(Box<Sealed>),
 }
 
 /// What the header shows.
@@ -33,6 +35,8 @@ pub(super) struct Sealed {
     /// Otherwise those that a reader may take for it; `None` if they are unknown.
     pub(super) candidates: Option<BTreeSet<String>>,
     pub(super) signed: Signed,
+    /// The result of SPF and the records of DMARC; `None` until they and the keys were looked up.
+    pub(super) found: Option<(Finding, Records)>,
 }
 
 impl Evidence {
@@ -55,10 +59,12 @@ impl Evidence {
                 if is_complete {
                     let header = std::mem::take(header);
                     self.stage =
-                        Stage::Body(read(header, &self.sender_domain, self.signatures_max));
+                        Stage::Body(read(header, &self.sender_domain, self.signatures_max).into());
                 } else if !text.is_empty() {
                     let signed = Signed::unreadable();
-                    self.stage = Stage::Body(Sealed { author: None, candidates: None, signed });
+                    self.stage = Stage::Body(
+                        Sealed { author: None, candidates: None, signed, found: None }.into(),
+                    );
                 }
             }
             if let Stage::Body(sealed) = &mut self.stage {
@@ -67,12 +73,20 @@ impl Evidence {
         }
     }
 
+    /// `None` until the header is complete.
+    pub(super) fn header(&mut self) -> Option<&mut Sealed> {
+        match &mut self.stage {
+            Stage::Header(_) => None,
+            Stage::Body(sealed) => Some(sealed),
+        }
+    }
+
     /// The text is complete.
     pub(super) fn seal(self) -> Sealed {
         match self.stage {
             // A message without a body may lack the empty line too.
             Stage::Header(header) => read(header, &self.sender_domain, self.signatures_max),
-            Stage::Body(sealed) => sealed,
+            Stage::Body(sealed) => *sealed,
         }
     }
 }
@@ -95,5 +109,5 @@ fn read(header: Vec<u8>, sender_domain: &str, signatures_max: usize) -> Sealed {
     let author = author::domain(&header);
     let candidates = author.is_none().then(|| author::candidates(&header)).flatten();
     let domains = [author.as_deref().unwrap_or_default(), sender_domain];
-    Sealed { signed: Signed::new(header, domains, signatures_max), author, candidates }
+    Sealed { signed: Signed::new(header, domains, signatures_max), author, candidates, found: None }
 }

@@ -59,14 +59,14 @@ pub struct Authenticator {
     cluster: Cluster,
     hostname: Arc<str>,
     limits: Arc<Limits>,
-    /// A permit for each lookup of a key that runs beside another one of the same message.
+    /// A permit for each lookup of a message beyond two at a time.
     spare_lookups: Arc<Semaphore>,
 }
 
 impl Authenticator {
     /// An authenticator that identifies itself as `hostname`.
     pub fn new(cluster: Cluster, dns: Dns, hostname: &str, limits: Arc<Limits>) -> Self {
-        let spare_lookups = Arc::new(Semaphore::new(limits.authentication_parallel_keys_max));
+        let spare_lookups = Arc::new(Semaphore::new(limits.authentication_parallel_lookups_max));
         let silence = Silence::new(dns);
         Self { silence, cluster, hostname: hostname.into(), limits, spare_lookups }
     }
@@ -115,33 +115,73 @@ impl Authenticator {
         Evidence::new(domain, header_bytes_max, self.limits.authentication_signatures_max)
     }
 
-    /// The result after the text is complete. SPF and DKIM together take at most
-    /// `authentication_timeout`, and then DMARC does.
+    /// The name of the client, as [`Self::client_name`] finds it. If the header is complete, the
+    /// lookups for [`Self::check`] are made at the same time.
+    pub async fn prepare(
+        &self,
+        evidence: &mut Evidence,
+        client: Client<'_>,
+        sender: Option<&Address>,
+    ) -> Option<String> {
+        let name = self.client_name(client.ip);
+        let (Some(header), Ok(_socket)) = (evidence.header(), self.spare_lookups.try_acquire())
+        else {
+            return name.await;
+        };
+        let (name, found) = tokio::join!(name, self.look_up(header, client, sender));
+        header.found = Some(found);
+        name
+    }
+
+    /// Check SPF, and look up the keys of DKIM and the policy of DMARC, all within one timeout.
+    async fn look_up(
+        &self,
+        header: &mut Sealed,
+        client: Client<'_>,
+        sender: Option<&Address>,
+    ) -> (Finding, dmarc::Records) {
+        let domain = &spf_domain(client, sender);
+        let local_part = sender.map_or("postmaster", Address::local_part);
+        let subject = Subject { ip: client.ip, helo: client.helo, local_part, domain };
+        let (dns, until, mut records) =
+            (self.silence.dns(), self.deadline(), dmarc::Records::default());
+        let keys = header.signed.look_up(&dns, until, &self.spare_lookups);
+        let policy = async {
+            if let Some(author) = &header.author
+                && self.cluster.view().filters().authentication
+                && let Ok(_socket) = self.spare_lookups.try_acquire()
+            {
+                let _ = timeout_at(until, records.look_up(&dns, author)).await; // `check` goes on
+            }
+        };
+        let (spf, (), ()) = tokio::join!(self.spf(&dns, subject, until), keys, policy);
+        if Instant::now() >= until {
+            self.silence.suspect();
+        }
+        (spf, records)
+    }
+
+    /// The result after the text is complete. The independent lookups together take at most
+    /// `authentication_timeout`, and then the rest of DMARC does.
     pub async fn check(
         &self,
         evidence: Evidence,
         client: Client<'_>,
         sender: Option<&Address>,
     ) -> Authentication {
-        let Sealed { author, candidates, signed } = evidence.seal();
-        // Without a sender, SPF checks the name of the client (RFC 7208 section 2.4). If that is no
-        // domain, the result is `none` (section 4.3).
-        let helo = || author::to_ascii(client.helo).unwrap_or_default();
-        let domain = sender.map_or_else(helo, |sender| sender.domain().to_owned());
-        let local_part = sender.map_or("postmaster", Address::local_part);
-        let subject = Subject { ip: client.ip, helo: client.helo, local_part, domain: &domain };
-        let (dns, until) = (self.silence.dns(), self.deadline());
-        let dkim = signed.verify(&dns, until, &self.spare_lookups);
-        let (spf, dkim) = tokio::join!(self.spf(&dns, subject, until), dkim);
-        if Instant::now() >= until {
-            self.silence.suspect();
-        }
+        let mut header = evidence.seal();
+        let (spf, records) = match header.found.take() {
+            Some(found) => found,
+            None => self.look_up(&mut header, client, sender).await,
+        };
+        let Sealed { author, candidates, signed, .. } = header;
+        let (dns, domain, dkim) = (self.silence.dns(), spf_domain(client, sender), signed.verify());
         count("spf", spf);
         dkim.iter().for_each(|signature| count("dkim", signature.result));
         let identity = dmarc::Identity { sender: &domain, spf, dkim: &dkim };
         let dmarc = match author {
             _ if !self.cluster.view().filters().authentication => None,
-            Some(author) => Some(self.dmarc(&dns, &author, identity).await),
+            Some(author) => Some(self.dmarc(&dns, &author, identity, records).await),
             None => Some(self.dmarc_without_author(&dns, candidates, identity).await),
         };
         dmarc.iter().for_each(|dmarc| count("dmarc", dmarc.result));
@@ -183,8 +223,14 @@ impl Authenticator {
         timeout_at(until, checked).await.unwrap_or(Finding::TempError)
     }
 
-    async fn dmarc(&self, dns: &Dns, author: &str, identity: dmarc::Identity<'_>) -> Dmarc {
-        let checked = dmarc::check(dns, author, identity);
+    async fn dmarc(
+        &self,
+        dns: &Dns,
+        author: &str,
+        identity: dmarc::Identity<'_>,
+        known: dmarc::Records,
+    ) -> Dmarc {
+        let checked = dmarc::check(dns, author, identity, known);
         timeout(self.limits.authentication_timeout, checked).await.unwrap_or_else(|_| {
             self.silence.suspect();
             Dmarc { result: Finding::TempError, policy: None, from: author.to_owned() }
@@ -199,7 +245,10 @@ impl Authenticator {
         candidates: Option<BTreeSet<String>>,
         identity: dmarc::Identity<'_>,
     ) -> Dmarc {
-        let checks = candidates.iter().flatten().map(|one| self.dmarc(dns, one, identity));
+        let checks = candidates
+            .iter()
+            .flatten()
+            .map(|one| self.dmarc(dns, one, identity, dmarc::Records::default()));
         let failed = join_all(checks).await.into_iter().filter(|one| one.result == Finding::Fail);
         let policy = match candidates {
             Some(_) => failed.filter_map(|one| one.policy).max(),
@@ -207,6 +256,13 @@ impl Authenticator {
         };
         Dmarc { result: Finding::PermError, policy, from: String::new() }
     }
+}
+
+/// Without a sender, SPF checks the name of the client (RFC 7208 section 2.4). If that is no domain,
+/// the result is `none` (section 4.3).
+fn spf_domain(client: Client<'_>, sender: Option<&Address>) -> String {
+    let helo = || author::to_ascii(client.helo).unwrap_or_default();
+    sender.map_or_else(helo, |sender| sender.domain().to_owned())
 }
 
 /// Only customers' servers read the result.

@@ -224,9 +224,9 @@ async fn signatures_of_the_author_and_the_sender_are_verified_first() {
 #[tokio::test]
 async fn a_key_that_is_late_concerns_only_its_signature() {
     let message = signature("esp.test", RELAXED) + &signed(RELAXED);
-    for authentication_parallel_keys_max in [0, 1] {
+    for authentication_parallel_lookups_max in [0, 1] {
         let zones = vec![acme_key(), ("s._domainkey.esp.test".into(), Zone::Silent)];
-        let limits = Limits { authentication_parallel_keys_max, ..Limits::default() };
+        let limits = Limits { authentication_parallel_lookups_max, ..Limits::default() };
         let world = World::with(zones, limits).await;
         let found = world.check(&on_the_wire(&message), "192.0.2.9", "a@acme.test").await;
         let results: Vec<_> = found.dkim.iter().map(|one| (one.result, &*one.domain)).collect();
@@ -344,5 +344,33 @@ async fn a_client_is_named_only_by_a_host_name_that_leads_back() {
     assert_eq!(ask("192.0.2.1").await.as_deref(), Some("out.client.test"));
     for other in ["192.0.2.2", "192.0.2.3", "192.0.2.4", "127.0.0.1"] {
         assert_eq!(ask(other).await, None, "{other}");
+    }
+}
+
+#[tokio::test]
+async fn no_lookup_of_a_message_waits_for_the_answer_to_another() {
+    let names =
+        ["9.2.0.192.in-addr.arpa", "acme.test", "s._domainkey.acme.test", "_dmarc.acme.test"];
+    let never = Duration::from_hours(1);
+    let limits = Limits { authentication_timeout: never, dns_timeout: never, ..Limits::default() };
+    let silent = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let dns = Dns::new(&[silent.local_addr().unwrap()], &limits);
+    let authenticator =
+        Authenticator::new(Cluster::detached(), dns, "mx1.relay.test", limits.into());
+    let (sender, client) =
+        (address("a@acme.test"), Client { ip: [192, 0, 2, 9].into(), helo: "client.test" });
+    let mut evidence = authenticator.evidence(&sender);
+    evidence.see(on_the_wire(&signed(RELAXED)).as_bytes());
+    let all_asked = async {
+        let (mut missing, mut packet) = (BTreeSet::from(names), [0; 512]);
+        while !missing.is_empty() {
+            let length = silent.recv(&mut packet).await.unwrap();
+            let query = hickory_proto::op::Message::from_vec(&packet[..length]).unwrap();
+            missing.remove(&*crate::resolver::name::text(query.queries[0].name()));
+        }
+    };
+    tokio::select! {
+        _ = authenticator.prepare(&mut evidence, client, Some(&sender)) => panic!("nobody answers"),
+        asked = timeout(never / 60, all_asked) => asked.unwrap(),
     }
 }

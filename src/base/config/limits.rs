@@ -127,8 +127,9 @@ recipients_max: usize = 1000, 100..=2000;
     /// Memory for all bodies that milters have replaced and that are not stored yet; a message
     /// beyond it is deferred. It must exceed `smtp.message_size_max`.
     filter_body_bytes_max: usize = 256 * KIB * KIB, KIB * KIB..=1024 * 1024 * KIB * KIB;
-    /// Time for SPF and DKIM of one message, and again for DMARC. Then the result is `temperror`.
-    authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
+    /// Time for the independent lookups of one message, and again for the rest of DMARC. Then the
+/// result is `temperror`.
+authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
     /// Time for one DNS lookup with all its retries. Then it fails temporarily.
     dns_timeout: Duration = 10 * SECOND, MILLISECOND..;
     /// Time for one run of `dns.command`. Then all its processes are killed, and it is retried. No
@@ -305,9 +306,9 @@ fresh_message_bytes_max: usize = KIB * KIB, 0..;
     /// DKIM signatures verified, those of the author's and the sender's domain first. Each costs a
     /// DNS lookup and processor time.
     authentication_signatures_max: usize = 5, 0..;
-    /// DKIM keys of all messages that are looked up beside the first key of each. Then the keys
-    /// of a message are looked up in turn. Each lookup needs up to three sockets.
-    authentication_parallel_keys_max: usize = 1024, 0..=1_000_000;
+    /// Lookups of all messages that run beside SPF and the first DKIM key of each. Beyond it, they
+/// are made in turn. Each lookup needs up to three sockets.
+authentication_parallel_lookups_max: usize = 1024, 0..=1_000_000;
 
     // Mail to the operators.
     /// Calls of the webhook per hour; the next one then reports how many were left out. Customers

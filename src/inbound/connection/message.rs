@@ -23,6 +23,8 @@ pub(super) struct Message<D> {
     pub(super) incoming: Box<Incoming>,
     /// The client's name in the Received field.
     client_name: Option<String>,
+    /// Whether that field is stored.
+    has_begun: bool,
     /// When the text must be complete.
     pub(super) due: Instant,
     /// `None` once the message is going to be rejected.
@@ -75,8 +77,8 @@ impl<D: Draft> Source for DraftText<'_, D> {
 }
 
 impl<D: Draft> Message<D> {
-    /// Begin the message in the spool with the Received field.
-    pub(super) async fn open<I: Intake<Draft = D>>(
+    /// Begin the message in the spool.
+    pub(super) fn open<I: Intake<Draft = D>>(
         inbound: &Inbound<I>,
         incoming: Box<Incoming>,
         framing: Framing,
@@ -88,32 +90,49 @@ impl<D: Draft> Message<D> {
         let authenticator = inbound.authenticator.as_ref();
         let evidence =
             authenticator.and_then(|a| a.arrival(incoming.sender(), incoming.recipients()));
-        // Filters behind this relay see the client only in our field.
-        let client_name = match authenticator.filter(|_| evidence.is_some()) {
-            Some(authenticator) => authenticator.client_name(incoming.ip()).await,
-            None => None,
-        };
-        let (name, id) = (client_name.as_deref(), draft.id());
-        let trace = incoming.trace(server.hostname(), name, &id, clock::wall_us());
         let of_domain = incoming.recipients().first().and_then(|to| inbound.policy.bytes_max(to));
         let bytes_max = inbound.policy.message_bytes_max().min(of_domain.unwrap_or(u64::MAX));
-        let mut message = Self {
+        Ok(Self {
             text: Text::new(server, framing, own_fields(inbound, incoming.recipients()), bytes_max),
-            client_name,
+            client_name: None,
+            has_begun: false,
             due,
             draft: Some(draft),
             share: inbound.shares.as_ref().map(|shares| shares.incoming(incoming.recipients())),
             evidence: evidence.map(|found| Box::new(Original::new(found, inbound.limits()))),
             size: inbound.filters.as_ref().filter(|f| f.checks_text()).map(|_| Size::default()),
             incoming,
-        };
-        message.push(trace.as_bytes()).await;
-        Ok(message)
+        })
+    }
+
+    /// Store the Received field, unless that was done. Filters behind this relay see the client's
+    /// name only there. This waits for the first piece of the text, which nearly always has the whole
+    /// header, so that the name is looked up together with all that the header needs.
+    async fn begin<I: Intake>(&mut self, inbound: &Inbound<I>) {
+        let Some(id) = self.draft.as_ref().filter(|_| !self.has_begun).map(D::id) else { return };
+        let incoming = &self.incoming;
+        if let (Some(authenticator), Some(original)) = (&inbound.authenticator, &mut self.evidence)
+        {
+            let (client, sender) =
+                (Client { ip: incoming.ip(), helo: incoming.helo() }, incoming.sender().as_ref());
+            // In a box, because few sessions need this large future at the same time.
+            self.client_name =
+                Box::pin(authenticator.prepare(&mut original.evidence, client, sender)).await;
+        }
+        let (hostname, name) = (inbound.server.hostname(), self.client_name.as_deref());
+        let trace = incoming.trace(hostname, name, &id, clock::wall_us());
+        self.push(trace.as_bytes()).await;
+        self.has_begun = true;
     }
 
     /// Store a piece of text, unless the message is going to be rejected. `nuls`: the positions
     /// at which it had a NUL.
-    pub(super) async fn keep(&mut self, piece: &[u8], nuls: &[usize]) {
+    pub(super) async fn keep<I: Intake>(
+        &mut self,
+        inbound: &Inbound<I>,
+        piece: &[u8],
+        nuls: &[usize],
+    ) {
         // Also after a fault, so that the reply does not depend on how the text arrives.
         let (header, body) = self.text.normalize(piece);
         if self.text.fault().is_some() {
@@ -128,6 +147,7 @@ impl<D: Draft> Message<D> {
         if let Some(evidence) = &mut self.evidence {
             evidence.see(piece, nuls);
         }
+        self.begin(inbound).await;
         self.push(&header).await;
         self.push(body).await;
     }

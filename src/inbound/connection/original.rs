@@ -11,7 +11,7 @@ use crate::session::Normalizer;
 
 /// Collects the evidence of one message.
 pub(super) struct Original {
-    evidence: Evidence,
+    pub(super) evidence: Evidence,
     header: Normalizer,
 }
 

@@ -25,7 +25,7 @@ where
 {
     /// DATA: send 354 and read the text up to the final dot.
     pub(super) async fn data(&mut self, incoming: Box<Incoming>) -> Result<(), End> {
-        let mut message = match self.open(incoming, Framing::Data).await {
+        let mut message = match self.open(incoming, Framing::Data) {
             Ok(message) => message,
             Err(step) => return self.check_end(&step),
         };
@@ -34,7 +34,7 @@ where
         loop {
             self.read_text(&mut message.due).await?;
             let Scan { text, nuls, consumed, end } = message.text.scan(&self.input);
-            message.keep(&text, &nuls).await;
+            message.keep(self.inbound, &text, &nuls).await;
             drop(text);
             self.input.advance(consumed);
             if end {
@@ -51,7 +51,7 @@ where
         incoming: Option<Box<Incoming>>,
     ) -> Result<(), End> {
         let opened = match incoming {
-            Some(incoming) => self.open(incoming, Framing::Chunks).await.map(Some),
+            Some(incoming) => self.open(incoming, Framing::Chunks).map(Some),
             None => Ok(self.message.take()),
         };
         let mut message = match opened {
@@ -77,7 +77,7 @@ where
             }
             let take = self.part_of_input(left);
             let scan = message.text.scan(&self.input[..take]);
-            message.keep(&scan.text, &scan.nuls).await;
+            message.keep(self.inbound, &scan.text, &scan.nuls).await;
             drop(scan);
             self.input.advance(take);
             left -= take as u64;
@@ -85,7 +85,7 @@ where
         }
         if chunk.last {
             let missing = message.text.finish_chunks();
-            message.keep(missing, &[]).await;
+            message.keep(self.inbound, missing, &[]).await;
             return self.finish(message).await;
         }
         let fault = message.text.fault();
@@ -121,14 +121,13 @@ where
         Ok(())
     }
 
-    async fn open(
+    fn open(
         &mut self,
         incoming: Box<Incoming>,
         framing: Framing,
     ) -> Result<Message<I::Draft>, SessionAction> {
         let due = self.text_is_due();
         Message::open(self.inbound, incoming, framing, due)
-            .await
             .map_err(|reply| self.session.reject_message(reply, &mut self.out))
     }
 

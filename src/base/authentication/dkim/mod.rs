@@ -7,6 +7,7 @@ mod body;
 mod signature;
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
@@ -30,6 +31,8 @@ pub(super) struct Signed {
     /// For each signature, what is left to verify, or its result.
     claims: Vec<Result<Claim, Signature>>,
     hashes: Vec<BodyHash>,
+    /// By the name of their record.
+    keys: HashMap<String, Result<Key, Finding>>,
 }
 
 impl Signed {
@@ -52,13 +55,23 @@ impl Signed {
                 hashes.push(BodyHash::new(claim.body_form));
             }
         }
-        Self { header: if hashes.is_empty() { Vec::new() } else { header }, claims, hashes }
+        Self {
+            header: if hashes.is_empty() { Vec::new() } else { header },
+            claims,
+            hashes,
+            keys: HashMap::new(),
+        }
     }
 
     /// A message whose header is too long to be examined.
     pub(super) fn unreadable() -> Self {
         let unknown = Signature { result: Finding::Neutral, domain: String::new() };
-        Self { header: Vec::new(), claims: vec![Err(unknown)], hashes: Vec::new() }
+        Self {
+            header: Vec::new(),
+            claims: vec![Err(unknown)],
+            hashes: Vec::new(),
+            keys: HashMap::new(),
+        }
     }
 
     /// Add the next piece of the body.
@@ -66,42 +79,34 @@ impl Signed {
         self.hashes.iter_mut().for_each(|hash| hash.write(text));
     }
 
-    /// The result of each signature. A key that is not found by `until` concerns only its own.
+    /// Look up the keys. A key that is not found by `until` concerns only its own signature.
     ///
     /// The keys are looked up at the same time if `spare` has a permit for each further one, and
     /// otherwise in turn. So the sockets are limited, and no message waits for another.
-    pub(super) async fn verify(
-        mut self,
-        dns: &Dns,
-        until: Instant,
-        spare: &Semaphore,
-    ) -> Vec<Signature> {
-        self.compare_body();
+    pub(super) async fn look_up(&mut self, dns: &Dns, until: Instant, spare: &Semaphore) {
         let mut lookups = Vec::new();
-        for claim in self.claims.iter().flatten() {
-            lookups.push(key(dns, &claim.key_name, until));
+        for Claim { key_name: name, .. } in self.claims.iter().flatten() {
+            lookups.push(async move { (name.clone(), key(dns, name, until).await) });
         }
         let further = u32::try_from(lookups.len().saturating_sub(1)).unwrap_or(u32::MAX);
-        let mut keys = Vec::new();
+
         if let Ok(_permits) = spare.try_acquire_many(further) {
-            keys = join_all(lookups).await;
+            self.keys.extend(join_all(lookups).await);
         } else {
             for lookup in lookups {
-                keys.push(lookup.await);
+                self.keys.extend([lookup.await]);
             }
         }
-        self.results(keys)
     }
 
-    /// The same if each key has this record, for the fuzz targets.
+    /// The results if each key has this record, for the fuzz targets.
     pub(super) fn verify_with(mut self, record: &str) -> Vec<Signature> {
-        self.compare_body();
-        let key = |_| Key::among(&[record.to_owned()]).ok_or(Finding::PermError);
-        let keys = self.claims.iter().flatten().map(key).collect();
-        self.results(keys)
+        let key = || Key::among(&[record.to_owned()]).ok_or(Finding::PermError);
+        self.keys = self.claims.iter().flatten().map(|it| (it.key_name.clone(), key())).collect();
+        self.verify()
     }
 
-    /// Signatures of another body fail without a lookup.
+    /// Signatures of another body fail whatever their key is.
     fn compare_body(&mut self) {
         for hash in self.hashes.drain(..) {
             let (form, hash) = (hash.form, hash.finish());
@@ -116,18 +121,19 @@ impl Signed {
         }
     }
 
-    /// `keys` has an item for each claim that is left to verify.
-    fn results(self, keys: Vec<Result<Key, Finding>>) -> Vec<Signature> {
-        let (index, mut keys) = (Index::of(&self.header), keys.into_iter());
-        let mut verify = |claim: Claim| {
-            let result = match keys.next().unwrap_or(Err(Finding::TempError)) {
-                Ok(key) if claim.is_signed_by(&key, &index) => Finding::Pass,
+    /// The result of each signature, after the body is complete and the keys were looked up.
+    pub(super) fn verify(mut self) -> Vec<Signature> {
+        self.compare_body();
+        let index = Index::of(&self.header);
+        let verify = |claim: Claim| {
+            let result = match self.keys.get(&claim.key_name).unwrap_or(&Err(Finding::TempError)) {
+                Ok(key) if claim.is_signed_by(key, &index) => Finding::Pass,
                 Ok(_) => Finding::Fail,
-                Err(finding) => finding,
+                Err(finding) => *finding,
             };
             Signature { result, domain: claim.domain }
         };
-        self.claims.into_iter().map(|claim| claim.map_or_else(|known| known, &mut verify)).collect()
+        self.claims.into_iter().map(|claim| claim.map_or_else(|known| known, verify)).collect()
     }
 }
 

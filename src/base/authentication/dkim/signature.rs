@@ -38,6 +38,12 @@ pub(super) struct Key {
     allows_subdomains: bool,
 }
 
+impl std::fmt::Debug for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Key").finish_non_exhaustive()
+    }
+}
+
 /// The fields of a header by their names in lower case. Without it, a long `h=` and many fields
 /// would take quadratic time.
 pub(super) struct Index<'a>(HashMap<Vec<u8>, Vec<Field<'a>>>);

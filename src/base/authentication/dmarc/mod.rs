@@ -24,9 +24,25 @@ pub(super) struct Identity<'a> {
     pub(super) dkim: &'a [Signature],
 }
 
+/// The records that were looked up for one message, by domain.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Records(HashMap<String, Result<Option<Record>, LookupError>>);
+
+impl Records {
+    /// Look up the policy of `author`, which depends neither on SPF nor on DKIM.
+    pub(super) async fn look_up(&mut self, dns: &Dns, author: &str) {
+        let _ = Check { dns, author, known: self }.policy().await; // `check` finds an error again
+    }
+}
+
 /// Check a message whose From field is in the domain `author`.
-pub(super) async fn check(dns: &Dns, author: &str, identity: Identity<'_>) -> Dmarc {
-    let mut check = Check { dns, author, known: HashMap::new() };
+pub(super) async fn check(
+    dns: &Dns,
+    author: &str,
+    identity: Identity<'_>,
+    mut known: Records,
+) -> Dmarc {
+    let mut check = Check { dns, author, known: &mut known };
     let (result, policy) = match check.policy().await {
         Err(_) => (Finding::TempError, None),
         Ok(None) => (Finding::None, None),
@@ -44,7 +60,7 @@ struct Check<'a> {
     dns: &'a Dns,
     author: &'a str,
     /// Each name is looked up once, whatever its TTL is.
-    known: HashMap<&'a str, Result<Option<Record>, LookupError>>,
+    known: &'a mut Records,
 }
 
 impl<'a> Check<'a> {
@@ -113,12 +129,12 @@ impl<'a> Check<'a> {
     }
 
     async fn record(&mut self, domain: &'a str) -> Result<Option<Record>, LookupError> {
-        if let Some(known) = self.known.get(domain) {
+        if let Some(known) = self.known.0.get(domain) {
             return known.clone();
         }
         let texts = self.dns.texts(&format!("_dmarc.{domain}")).await;
         let found = texts.map(|texts| record::parse(&texts));
-        self.known.insert(domain, found.clone());
+        self.known.0.insert(domain.to_owned(), found.clone());
         found
     }
 }

@@ -17,8 +17,20 @@ async fn outcome(records: &[(&str, &str)], author: &str, signer: &str, result: F
     let zones = zones.chain([("www.x.test".to_owned(), Zone::Has(Vec::new()))]).collect();
     let dns = Dns::new(&[serve(zones).await.0], &Limits::default());
     let dkim = [Signature { result, domain: signer.to_owned() }];
-    let found = check(&dns, author, Identity { sender: "", spf: Finding::None, dkim: &dkim }).await;
-    let by_spf = check(&dns, author, Identity { sender: signer, spf: result, dkim: &[] }).await;
+    let found = check(
+        &dns,
+        author,
+        Identity { sender: "", spf: Finding::None, dkim: &dkim },
+        Records::default(),
+    )
+    .await;
+    let by_spf = check(
+        &dns,
+        author,
+        Identity { sender: signer, spf: result, dkim: &[] },
+        Records::default(),
+    )
+    .await;
     assert_eq!(found, by_spf);
     let policy = found.policy.map(|policy| format!(" {policy:?}")).unwrap_or_default();
     found.result.as_str().to_owned() + &policy.to_lowercase()

@@ -6,7 +6,7 @@
 //! The modules form layers. Each uses only the ones before it:
 //!
 //! - `hex`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`,
-//!   `timers`: formats and small tools.
+//!   `timers`, `ticks`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
 //! - `identity`: the keys and certificates of this host and of the fleet.
@@ -46,6 +46,7 @@ mod since;
 mod start;
 mod state;
 mod tasks;
+mod ticks;
 pub mod timers;
 mod transport;
 
@@ -108,5 +109,6 @@ pub use state::{MtaStsCommand, MtaStsMode, MtaStsPolicy, MtaStsView, MtaStsWait,
 pub use state::{PatternError, RuleTable, SenderCommand, Senders, sender_pattern};
 pub use state::{Tenure, TraceLogCommand, TraceLogView};
 pub use tasks::{block_in_place, results_of, spawn_blocking};
+pub use ticks::{Ticks, tick};
 pub use transport::wire::Topic;
 pub use transport::{PathQuality, Resolver, no_resolver};

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::known_networks::{KNOWN_FOR, KnownNetwork, KnownNetworks};
-use mxfleet_cluster::{Cluster, Topic};
+use mxfleet_cluster::{Cluster, Topic, tick};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -107,7 +107,7 @@ impl NetworkKeeper {
 
     async fn save_periodically(&self) {
         loop {
-            sleep(if self.save().await { SAVE_PAUSE } else { CHECK_EVERY }).await;
+            tick(if self.save().await { SAVE_PAUSE } else { CHECK_EVERY }).await;
         }
     }
 

@@ -10,15 +10,14 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use mxfleet_base::system::clock::{ticks, wall_time};
-use mxfleet_cluster::{Cluster, Command, UnixTime, settings};
+use mxfleet_base::system::clock::wall_time;
+use mxfleet_cluster::{Cluster, Command, Ticks, UnixTime, settings};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Shorter than any leadership.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// The precision of a loss that begins with the end of this process.
-const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// Shorter than any leadership. It is also the precision of a loss that begins with the end of this
+/// process.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// For the log of commands.
 const ACTOR: &str = "fleet";
 
@@ -30,8 +29,8 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
     let saved_at =
         saved.map_or_else(|| cluster.view().changed_at(), |since| UnixTime::EPOCH + since);
     let mut before_start = wall_time() - saved_at;
-    let (mut confirmed, mut written) = (Instant::now(), None::<Instant>);
-    let (mut checks, mut unrecorded) = (ticks(CHECK_EVERY), None);
+    let mut confirmed = Instant::now();
+    let (mut checks, mut unrecorded) = (Ticks::new(CHECK_EVERY), None);
     let mut saving: Option<JoinHandle<()>> = None;
     while stop.run_until_cancelled(checks.tick()).await.is_some() {
         if !cluster.is_current() {
@@ -60,8 +59,7 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
                 Some(Err(error)) => tracing::debug!(%error, "an outage is recorded later"),
                 None => {}
             }
-        } else if written.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
-            written = Some(confirmed);
+        } else {
             let path = path.clone();
             // A disk that stalls must not look like an absence, so nothing waits for this.
             if saving.as_ref().is_none_or(JoinHandle::is_finished) {

@@ -21,7 +21,7 @@ use mxfleet_admin::http::public::{self, Endpoint, Health};
 use mxfleet_base::config::{Config, Limits};
 use mxfleet_base::system::supervisor::{Inherited, Supervisor};
 use mxfleet_base::system::{pid_file, private};
-use mxfleet_cluster::Cluster;
+use mxfleet_cluster::{Cluster, tick};
 use mxfleet_fleet::outbound::OutboundReporter;
 use mxfleet_inbound::connection;
 use mxfleet_reports::bounce::verp;
@@ -365,7 +365,7 @@ async fn wait_for_signal(
 async fn disk_failure(node: &Node) -> SpoolError {
     let mut failures = 0;
     loop {
-        tokio::time::sleep(DISK_TEST_EVERY).await;
+        tick(DISK_TEST_EVERY).await;
         if node.cluster.raft_failure().is_some()
             && node.spool.test_disk().await.is_err()
             && let Err(error @ SpoolError::Disk(_)) = node.spool.flush().await
@@ -384,7 +384,7 @@ async fn disk_failure(node: &Node) -> SpoolError {
 /// no mail while this one answers them. An orderly shutdown would wait for that write.
 async fn exit_if_disk_hangs(spool: Spool, limit: Duration) {
     while spool.busy_for() < limit {
-        tokio::time::sleep(DISK_TEST_EVERY).await;
+        tick(DISK_TEST_EVERY).await;
     }
     tracing::error!(
         "a write to the spool has hung for {} seconds (limits.disk_hang_timeout); exiting, so that \

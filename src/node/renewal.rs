@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mxfleet_cluster::tick;
 use mxfleet_inbound::connection::{CertificateFiles, TlsError, TlsIdentity};
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
@@ -37,7 +38,7 @@ impl Renewal {
     /// Check the files until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let (mut seen, mut used) = (None, None);
-        while stop.run_until_cancelled(tokio::time::sleep(CHECK_EVERY)).await.is_some() {
+        while stop.run_until_cancelled(tick(CHECK_EVERY)).await.is_some() {
             let files = self.files.lock().clone();
             let read = tokio::task::spawn_blocking(move || (digest(&files), files));
             let Some(read) = stop.run_until_cancelled(read).await else { break };

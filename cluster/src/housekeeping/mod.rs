@@ -13,12 +13,11 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
-
 use crate::handle::{Cluster, Shared, contact, freshness};
 use crate::membership::reconcile;
 use crate::panics;
 use crate::tasks::spawn_blocking;
+use crate::ticks::Ticks;
 use crate::timers;
 
 /// Commands that the fleet issues itself have this actor in the audit log.
@@ -27,9 +26,9 @@ const ACTOR: &str = "fleet";
 /// Start all periodic tasks. They end with the cluster's shutdown or its last handle.
 pub(crate) fn start(cluster: &Cluster) {
     let shared = Arc::downgrade(&cluster.shared);
-    let (millis, seconds) = (Duration::from_millis, Duration::from_secs);
-    every(&shared, millis(250), async |cluster| reconcile::step(&cluster).await);
-    every(&shared, timers::heartbeat(), async |cluster| {
+    let seconds = Duration::from_secs;
+    every(&shared, seconds(1), async |cluster| reconcile::run(&cluster).await);
+    every(&shared, timers::heartbeat().min(seconds(1)), async |cluster| {
         freshness::check(&cluster).await;
     });
     every(&shared, seconds(1), async |cluster| contact::keep(&cluster).await);
@@ -58,8 +57,8 @@ where
 {
     let shared = Weak::clone(shared);
     tokio::spawn(async move {
-        let mut ticks = interval(period);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = Ticks::new(period);
+
         loop {
             ticks.tick().await;
             let Some(shared) = shared.upgrade() else { return };

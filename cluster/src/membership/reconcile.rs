@@ -18,17 +18,27 @@ use crate::transport::wire::Ask;
 
 /// A change of the membership needs two log entries on a quorum.
 const CHANGE_TIMEOUT: Duration = timers::round_trips(15);
+/// The pause after a step, in which a new learner can catch up.
+const STEP_PAUSE: Duration = Duration::from_millis(250);
 /// A leader whose clock is wrong hands over leadership after this time.
 const WRONG_CLOCK_LEADS: Duration = Duration::from_secs(10);
 
-/// Take the next step if this node leads and one is due.
-pub(crate) async fn step(cluster: &Cluster) {
-    let Ok(node) = cluster.node() else { return };
-    let Some(leader_for) = leader_for(node) else { return };
-    let state = cluster.view();
-    if state.hosts().iter().next().is_none() {
-        return; // the first host is not in the table yet
+/// Take the steps that are due, if this node leads.
+pub(crate) async fn run(cluster: &Cluster) {
+    while let Some(result) = step(cluster).await {
+        if let Err(error) = result {
+            tracing::warn!(%error, "the Raft membership was not changed; it will be tried again");
+        }
+        tokio::time::sleep(STEP_PAUSE).await;
     }
+}
+
+/// `None` if no step is due.
+async fn step(cluster: &Cluster) -> Option<Result<(), String>> {
+    let node = cluster.node().ok()?;
+    let leader_for = leader_for(node)?;
+    let state = cluster.view();
+    state.hosts().iter().next()?; // the first host may not be in the table yet
     let membership = node.raft.metrics().borrow().membership_config.membership().clone();
     let configs = membership.get_joint_config();
     let result = if let [_, last] = configs.as_slice() {
@@ -43,14 +53,10 @@ pub(crate) async fn step(cluster: &Cluster) {
         let step = next_step(&views, node.id(), voters_max, leader_for);
         let is_unfit =
             node.has_wrong_clock() && voters.len() > 1 && leader_for >= WRONG_CLOCK_LEADS;
-        match step.or(is_unfit.then_some(MembershipChange::TransferLeadership)) {
-            Some(step) => take(node, &state, step, voters).await,
-            None => return,
-        }
+        let step = step.or(is_unfit.then_some(MembershipChange::TransferLeadership))?;
+        take(node, &state, step, voters).await
     };
-    if let Err(error) = result {
-        tracing::warn!(%error, "the Raft membership was not changed; it will be tried again");
-    }
+    Some(result)
 }
 
 /// How long this node has been the leader; `None` if it is not.

@@ -11,7 +11,7 @@ use quinn::{Connection, PathStats, SendStream, VarInt};
 use tokio::io::BufReader;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::dial::Dialer;
 use super::greeting::{Greeter, GreetingError};
@@ -21,6 +21,7 @@ use super::wire::Answer;
 use super::{CallError, Tail};
 use crate::identity::authority::node_name;
 use crate::state::HostId;
+use crate::ticks::tick;
 use crate::timers;
 
 const PIECE_BYTES: usize = 256 << 10;
@@ -221,7 +222,7 @@ impl Links {
 
 /// Measure the path of a connection until it is closed.
 async fn measure(link: Weak<Link>, connection: Connection, received: impl Fn() -> u64) {
-    while timeout(SAMPLE_EVERY, connection.closed()).await.is_err()
+    while timeout_at(tick(SAMPLE_EVERY).deadline(), connection.closed()).await.is_err()
         && let Some(link) = link.upgrade()
     {
         let PathStats { rtt, sent_packets, lost_packets, .. } = connection.stats().path;

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_base::system::clock::{ticks, wall_time};
+use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, random_id, timers,
+    AuditEntry, AuditEvent, AuditKind, Cluster, Command, Request, Ticks, random_id, timers,
 };
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +24,8 @@ use super::pending::Pending;
 const BATCH_MAX: usize = 250;
 /// The pause between two commands, and so the highest rate of Raft entries for events.
 const PAUSE: Duration = Duration::from_millis(200);
+/// How often the records of other hosts are logged, and failed logins are summarized.
+const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a command that failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How long a reader of the log, or a node that stops, waits for the events of this host.
@@ -43,13 +46,18 @@ struct Shared {
     pending: Mutex<Pending>,
     /// Whether events have left `pending` and are not in the log yet.
     is_sending: AtomicBool,
+    /// `pending` has a new event.
+    added: Notify,
 }
 
 impl Recorder {
     /// The recorder of the node with this name. It needs [`Self::run`].
     pub fn new(cluster: Cluster, node: &str) -> Self {
-        let (pending, is_sending) = Default::default();
-        Self { cluster, shared: Arc::new(Shared { node: node.to_owned(), pending, is_sending }) }
+        let (pending, is_sending, added) = Default::default();
+        Self {
+            cluster,
+            shared: Arc::new(Shared { node: node.to_owned(), pending, is_sending, added }),
+        }
     }
 
     /// Add an event to the audit log. Never waits.
@@ -64,9 +72,7 @@ impl Recorder {
             Event::Denied { what, why } => self.add(new(AuditKind::Denied, &what).refused(&why)),
             Event::Search { what } => self.search(actor, &what, ""),
             // The hosts that made the change have logged it.
-            Event::Change { what } => {
-                self.shared.pending.lock().push(new(AuditKind::Change, &what))
-            }
+            Event::Change { what } => self.push(new(AuditKind::Change, &what)),
         }
     }
 
@@ -88,7 +94,12 @@ impl Recorder {
             None,
             event.refused.as_deref(),
         );
+        self.push(event);
+    }
+
+    fn push(&self, event: AuditEvent) {
         self.shared.pending.lock().push(event);
+        self.shared.added.notify_one();
     }
 
     fn is_settled(&self) -> bool {
@@ -115,7 +126,8 @@ impl Recorder {
     /// Send events and log records until `stop`.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut logged, mut ticks) = (self.cluster.view().applied_index(), ticks(PAUSE));
+            let (mut logged, mut ticks) =
+                (self.cluster.view().applied_index(), Ticks::new(FOLLOW_EVERY));
             let follow = async {
                 while stop.run_until_cancelled(ticks.tick()).await.is_some() {
                     self.summarize(false);
@@ -146,6 +158,7 @@ impl Recorder {
                 events
             };
             if events.is_empty() {
+                self.shared.added.notified().await;
                 continue;
             }
             // All attempts have one ID, so the events are recorded once.

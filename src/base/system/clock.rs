@@ -4,7 +4,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 use mxfleet_cluster::UnixTime;
-use tokio::time::{Interval, MissedTickBehavior};
 
 /// Microseconds since 1970, UTC; 0 if the clock is before that.
 pub fn wall_us() -> u64 {
@@ -24,13 +23,6 @@ pub fn wall_us() -> u64 {
 /// The monotonic time. Unlike `Instant::now`, it follows tokio's clock, which tests can advance.
 pub fn now() -> Instant {
     tokio::time::Instant::now().into_std()
-}
-
-/// Ticks at once, and then every `period`. Ticks that were missed are not made up for.
-pub fn ticks(period: Duration) -> Interval {
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
 }
 
 /// A duration in whole microseconds.

@@ -22,9 +22,8 @@ use mxfleet_admin::client::{AdminClient, ClientError};
 use mxfleet_admin::cluster::{ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{ApiError, CallOptions, ErrorKind};
 use mxfleet_admin::settings::{SettingRow, SettingsCall};
-use mxfleet_base::system::clock;
 use mxfleet_cluster::duration::millis;
-use mxfleet_cluster::{Cluster, MemberRole, Status};
+use mxfleet_cluster::{Cluster, MemberRole, Status, Ticks};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
@@ -98,7 +97,7 @@ async fn serve(
     file.refresh();
     file.write()?;
     print(&tour::cheat_sheet(&file, &link, has_traffic));
-    let mut ticks = clock::ticks(LOOK_PAUSE);
+    let mut ticks = Ticks::new(LOOK_PAUSE);
     loop {
         ticks.tick().await;
         for child in children.iter_mut() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::{self, wall_us};
-use mxfleet_cluster::settings;
+use mxfleet_cluster::{Ticks, settings};
 use mxfleet_spool::EntryId;
 use tokio_util::sync::CancellationToken;
 
@@ -57,7 +57,7 @@ pub(super) struct DelaySearch(pub(super) Arc<Engine>);
 impl DelaySearch {
     /// Search until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut ticks = clock::ticks(INTERVAL);
+        let mut ticks = Ticks::new(INTERVAL);
         let mut pass = Pass::default();
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.search(&mut pass, &stop).await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::{self, wall_time, wall_us};
-use mxfleet_cluster::settings;
+use mxfleet_cluster::{Ticks, settings};
 use mxfleet_spool::EntryId;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ pub(super) struct Expiry(pub(super) Arc<Engine>);
 impl Expiry {
     /// Search until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut ticks = clock::ticks(INTERVAL);
+        let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.search(&stop).await;
             self.0.sweep_kept().await;

@@ -48,7 +48,7 @@ use mxfleet_base::telemetry::delivery_log::{
     self, Acceptance, Delays, DeliveryLog, DuplicateCause, Status,
 };
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Cluster, State, settings, spawn_blocking};
+use mxfleet_cluster::{Cluster, State, Ticks, settings, spawn_blocking};
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
@@ -181,7 +181,7 @@ impl QueueManager {
             let suspended = tokio::spawn(SuspendedSearch(Arc::clone(engine)).run(stop.clone()));
             let mut tables = engine.parts.cluster.watch();
             let mut known = engine.parts.cluster.view();
-            let mut reread = tokio::time::interval(REREAD_PAUSE);
+            let mut reread = Ticks::new(REREAD_PAUSE);
             let mut scan_at = clock::now();
             loop {
                 let may_scan = scan_at <= clock::now();
@@ -216,7 +216,7 @@ impl QueueManager {
     /// list, hold and delete them.
     pub async fn pause(&self, stop: CancellationToken) {
         self.report_suspects().await;
-        let mut ticks = clock::ticks(REREAD_PAUSE);
+        let mut ticks = Ticks::new(REREAD_PAUSE);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.engine.update(|state, now| state.drop_stale(now));
             self.engine.sweep_kept().await;

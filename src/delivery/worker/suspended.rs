@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Enhanced, Envelope};
-use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
+use mxfleet_cluster::Ticks;
 use mxfleet_spool::EntryId;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +24,7 @@ impl SuspendedSearch {
     /// Log them until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
         let engine = &self.0;
-        let mut ticks = clock::ticks(INTERVAL);
+        let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let jobs = engine.lock().schedule.suspended(MESSAGES_MAX);
             for Suspended { id, recipients, error } in jobs {

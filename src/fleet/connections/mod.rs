@@ -12,10 +12,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command, HostId};
+use mxfleet_cluster::{CONNECTION_REPORTS_MAX, Cluster, Command, HostId, tick};
 use mxfleet_delivery::schedule;
 use mxfleet_delivery::worker::{ConnectionShares, QueueManager};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use share::HostShares;
@@ -24,17 +25,21 @@ use share::HostShares;
 const ACTOR: &str = "fleet";
 /// How often the need of this host is compared with its shares.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// The same while the equal shares are enough for all hosts.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shares of this host.
 pub struct FleetConnections {
     cluster: Cluster,
     shares: Mutex<HostShares>,
+    /// Mail waits for a server to which this host may have no connection.
+    starved: Notify,
 }
 
 impl FleetConnections {
     /// The shares of the host that `cluster` runs on.
     pub fn new(cluster: Cluster) -> Self {
-        Self { cluster, shares: Mutex::default() }
+        Self { cluster, shares: Mutex::default(), starved: Notify::new() }
     }
 
     /// Adapt the shares to the queue until `stop`.
@@ -43,9 +48,11 @@ impl FleetConnections {
         let mut tables = self.cluster.watch();
         let mut was_current = true;
         loop {
+            let is_idle = self.shares.lock().is_empty();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tick(if is_idle { IDLE_INTERVAL } else { INTERVAL }) => {}
+                () = self.starved.notified(), if is_idle => {}
                 Ok(()) = tables.changed() => {}
             }
             let is_current = self.cluster.is_current();
@@ -55,7 +62,9 @@ impl FleetConnections {
             if is_current {
                 self.adapt(host, queue).await;
                 let pause = queue.schedule(schedule::scan_pause);
-                stop.run_until_cancelled(tokio::time::sleep(pause)).await;
+                if !pause.is_zero() {
+                    stop.run_until_cancelled(tokio::time::sleep(pause)).await;
+                }
             }
         }
     }
@@ -84,6 +93,10 @@ impl ConnectionShares for FleetConnections {
     fn share(&self, server: SocketAddr, limit: u32) -> u32 {
         let Some(host) = self.cluster.node_id() else { return limit };
         let share = self.cluster.view().connections().share(server, host, limit);
-        self.shares.lock().allowed(server, &share, self.cluster.is_current())
+        let allowed = self.shares.lock().allowed(server, &share, self.cluster.is_current());
+        if allowed == 0 {
+            self.starved.notify_one();
+        }
+        allowed
     }
 }

@@ -57,6 +57,11 @@ struct Pledge {
 }
 
 impl HostShares {
+    /// Whether no host needs more than its equal share of any server.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// How many connections the host may have.
     pub(super) fn allowed(
         &self,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::settings::CopyRule;
-use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, settings, timers};
+use mxfleet_cluster::{Cluster, Host, HostId, HostState, Presence, State, settings, tick, timers};
 use mxfleet_spool::{EntryId, Ownership, Spool};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -115,7 +115,7 @@ impl Context {
     pub(crate) async fn pause(&self, time: Duration) {
         let (work, mut state) = (self.wake.work.notified(), self.cluster.watch());
         state.mark_unchanged();
-        sleep(time).await;
+        tick(time).await;
         let (stats, others) = (self.spool.stats(), self.others());
         let agrees =
             |host: &HostId| self.track(|it| !it.peer(*host).is_silent() && it.peer(*host).agrees());

@@ -11,8 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mxfleet_cluster::{Host, HostId};
-use tokio::time::sleep;
+use mxfleet_cluster::{Host, HostId, tick};
 use tokio_util::sync::CancellationToken;
 
 pub use self::handler::{StatsAnswer, StatsHandler, StatsQuery, Subject};
@@ -60,7 +59,7 @@ async fn write(hosts: &QueryAll<StatsHandler>) {
             (Err(_), true) | (Ok(()), false) => {}
         }
         is_failing = written.is_err();
-        sleep(WRITE_EVERY).await;
+        tick(WRITE_EVERY).await;
     }
 }
 
@@ -82,7 +81,7 @@ async fn copy(hosts: &QueryAll<StatsHandler>, node: HostId) {
                 break;
             }
         }
-        sleep(pause).await;
+        tick(pause).await;
     }
 }
 
@@ -108,7 +107,8 @@ async fn sample(hosts: &QueryAll<StatsHandler>) {
     let cluster = &hosts.local().cluster;
     let mut scopes = 0;
     loop {
-        sleep(SAMPLE_PAUSE_MAX.min(SAMPLE_EVERY + SAMPLE_PAUSE_EACH * scopes)).await;
+        let pause = SAMPLE_PAUSE_MAX.min(SAMPLE_EVERY + SAMPLE_PAUSE_EACH * scopes);
+        tick(Duration::from_secs(pause.as_secs())).await;
         if cluster.is_current() && !cluster.is_leader() {
             continue;
         }

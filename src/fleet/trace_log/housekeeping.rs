@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::HostId;
+use mxfleet_cluster::{HostId, tick};
 use tokio::time::sleep;
 
 use super::calls::{Call, CallAnswer};
@@ -28,7 +28,7 @@ pub(super) async fn watch_owners(inner: &Inner) {
         }
     };
     loop {
-        sleep(EVERY).await;
+        tick(EVERY).await;
         let owners = inner.trace.witnessed().into_iter().filter(|(_, age)| *age >= EVERY);
         join_all(owners.map(|(owner, _)| settle(owner))).await;
     }
@@ -37,7 +37,7 @@ pub(super) async fn watch_owners(inner: &Inner) {
 /// Unpack the trace logs of hosts that have left, and those that somebody searches.
 pub(super) async fn tidy(inner: &Inner) {
     for round in 0_u64.. {
-        sleep(EVERY).await;
+        tick(EVERY).await;
         let (state, is_due) = (inner.cluster.view(), round.is_multiple_of(TIDY_ROUNDS));
         let mut results = Vec::new();
         for host in state.trace_log().tenures().filter(|host| host.id != inner.node) {

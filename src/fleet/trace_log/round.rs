@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mxfleet_cluster::{Host, HostId, State};
+use mxfleet_cluster::{Host, HostId, State, tick};
 use mxfleet_reports::trace::{Holding, address_hash};
 use tokio::time::sleep;
 
@@ -53,7 +53,7 @@ pub(super) async fn run(inner: &Inner) {
             }
             progress.obstacle = obstacle;
         }
-        sleep(EVERY).await;
+        tick(EVERY).await;
     }
 }
 

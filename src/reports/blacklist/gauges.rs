@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{BlacklistCounts, Cluster};
+use mxfleet_cluster::{BlacklistCounts, Cluster, Ticks};
 
-const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Update the metrics until dropped. Counters start at 0 with the process, like all others.
 pub(super) async fn run(cluster: &Cluster) {
-    let mut ticks = clock::ticks(UPDATE_INTERVAL);
+    let mut ticks = Ticks::new(UPDATE_INTERVAL);
     let mut before = cluster.view().blacklist().counts();
     loop {
         ticks.tick().await;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Announcement, Customer, HostCommand, State, settings};
+use mxfleet_cluster::{Announcement, Customer, HostCommand, State, settings, tick};
 use mxfleet_inbound::policy::contacts::contacts;
 use tokio::time::sleep;
 
@@ -28,7 +28,7 @@ const ACTOR: &str = "fleet";
 /// Run until this future is dropped.
 pub async fn run(mailer: Mailer) {
     loop {
-        sleep(STEP_EVERY).await;
+        tick(STEP_EVERY).await;
         let (state, now) = (mailer.cluster.view(), wall_time());
         let settle = SETTLE_MAX.min(state.settings().get(settings::delivery::ADDRESS_NOTICE) / 100);
         let open = state.hosts().announcement().filter(|open| open.at + settle <= now);
@@ -38,7 +38,7 @@ pub async fn run(mailer: Mailer) {
                 let progress = HostCommand::Announced { at: open.at, until };
                 while let Err(error) = mailer.cluster.change(ACTOR, now, progress.clone()).await {
                     tracing::debug!(%error, "cannot record notifications of new addresses yet");
-                    sleep(STEP_EVERY).await;
+                    tick(STEP_EVERY).await;
                 }
             }
             Err(error) => {

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::resolver::Dns;
 use mxfleet_cluster::settings::{self, CopyRule, FilterFailure, FilterMode, UnknownDomain};
-use mxfleet_cluster::{Cluster, State};
+use mxfleet_cluster::{Cluster, State, tick};
 use mxfleet_fleet::copies::Copies;
 use mxfleet_inbound::connection::Admission;
 use mxfleet_inbound::filter::{Filter, FilterFault, Filters, Tally};
 use mxfleet_inbound::policy::Policy;
 use mxfleet_spool::{DiskFault, STALL_AFTER, Spool, SpoolError};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Severity::{Degraded, Failing, Paused};
 use super::{Check, HostHealth, Listening, Problem, network};
@@ -128,7 +128,7 @@ impl Local {
                 }
                 None | Some(DiskFault::Full | DiskFault::Failing) => {}
             }
-            sleep(DISK_EVERY).await;
+            tick(DISK_EVERY).await;
         }
     }
 
@@ -145,7 +145,7 @@ impl Local {
     async fn watch_filters(&self, is_reported: &impl Fn(Check) -> bool) {
         let (mut before, mut tested) = (HashMap::<Filter, Tally>::new(), Instant::now());
         loop {
-            sleep(TEST_EVERY).await;
+            tick(TEST_EVERY).await;
             let now: HashMap<Filter, Tally> = self.parts.filters.tallies().into_iter().collect();
             let is_doubtful = |(filter, tally): (&Filter, &Tally)| {
                 let before = before.get(filter).copied().unwrap_or_default();
@@ -177,7 +177,7 @@ impl Local {
     async fn watch_resolver(&self) {
         let (Parts { cluster, dns, .. }, mut replies) = (&self.parts, 0);
         loop {
-            sleep(FILES_EVERY).await;
+            tick(FILES_EVERY).await;
             let is_needed = cluster.view().filters().unknown_domain != UnknownDomain::Accept;
             let is_silent = is_needed && dns.replies() == replies && !dns.responds().await;
             let cause = "no name server answers, so sender.unknown_domain defers all mail";
@@ -193,7 +193,7 @@ impl Local {
     async fn watch_files(&self) {
         loop {
             self.test_files().await;
-            sleep(FILES_EVERY).await;
+            tick(FILES_EVERY).await;
         }
     }
 

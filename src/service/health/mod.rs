@@ -16,12 +16,11 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{HostCommand, Topic};
+use mxfleet_cluster::{HostCommand, Topic, tick};
 use mxfleet_fleet::peers::{NodeAnswer, QueryAll, QueryError, QueryHandler};
 use mxfleet_inbound::connection::arrivals;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use self::local::Local;
@@ -137,7 +136,7 @@ impl Monitor {
             self.polled.lock().retain(|name, _| is_asked(name));
             let own = self.own();
             log_change(&std::mem::replace(&mut logged, own.clone()), &own);
-            tokio::join!(self.record(), sleep(POLL_EVERY));
+            tokio::join!(self.record(), tick(POLL_EVERY));
         }
     }
 
@@ -158,7 +157,7 @@ impl Monitor {
     async fn watch_port(&self) {
         let (mut port, mut seen) = (Reachability::default(), arrivals());
         loop {
-            sleep(PROBE_EVERY).await;
+            tick(PROBE_EVERY).await;
             if port.needs_probe(arrivals() > seen) {
                 let probed = self.probe().await;
                 let is_closed = port.record(probed.is_ok(), arrivals() > seen);

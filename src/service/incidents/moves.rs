@@ -10,12 +10,11 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Detour, HostId, State, settings};
+use mxfleet_cluster::{Cluster, Detour, HostId, State, settings, tick};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::Move;
 use mxfleet_spool::EntryId;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
 
 use super::timing;
 
@@ -54,7 +53,7 @@ struct Wait {
 }
 
 impl Mover {
-    /// The capacity for the channel to the transfers, which read it twice a second.
+    /// The capacity for the channel to the transfers.
     pub const REQUESTS_MAX: usize = 256;
 
     /// `receivers` returns the names of the hosts that may get mail now. `transfers` carries out the
@@ -74,7 +73,7 @@ impl Mover {
         let mut has_busy = false;
         loop {
             let (_, interval) = timing(&self.cluster.view());
-            sleep(if has_busy { BUSY_PAUSE } else { interval }).await;
+            tick(if has_busy { BUSY_PAUSE } else { interval }).await;
             let period = self.cluster.view().settings().get(settings::queue::LIFETIME) / PERIODS;
             if self.moved.len() >= MOVED_MAX || self.moved_since.elapsed() >= period {
                 (self.moved, self.moved_since) = (HashSet::new(), Instant::now());

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random_id};
+use mxfleet_cluster::{Cluster, Incident, IncidentCommand, Request, State, random_id, tick};
 use tokio::time::sleep;
 
 use super::contacts::contacts_outside;
@@ -47,7 +47,7 @@ impl IncidentNotifier {
                     self.end(&state, &customer, domains).await;
                 }
             }
-            sleep(interval).await;
+            tick(interval).await;
         }
     }
 

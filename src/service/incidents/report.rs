@@ -10,13 +10,12 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     AgreedTime, Cluster, Finding, HostId, Incident, IncidentCommand, OwnReport, ServerReport,
-    State, UnixTime,
+    State, UnixTime, tick,
 };
 use mxfleet_delivery::check::ServerCheck;
 use mxfleet_delivery::queue::Silence;
 use mxfleet_delivery::worker::QueueManager;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::timing;
 
@@ -62,7 +61,7 @@ impl IncidentReporter {
             if let Some(host) = self.cluster.node_id() {
                 self.report(host, &state, after, &mut checks).await;
             }
-            sleep(interval).await;
+            tick(interval).await;
         }
     }
 

@@ -5,17 +5,16 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Cluster, HostId, IncidentCommand, State, UnixTime, WaitedMail};
+use mxfleet_cluster::{Cluster, HostId, IncidentCommand, State, UnixTime, WaitedMail, tick};
 use mxfleet_delivery::worker::QueueManager;
-use tokio::time::sleep;
 
 use super::timing;
 
 /// How often the queue is read. It is soon empty when the server is back, so this is more often
 /// than counts are reported.
-const SAMPLE_PAUSE: Duration = Duration::from_millis(200);
-/// How much longer the pause is for each outage, so that reading takes a fixed part of a processor.
-const PAUSE_EACH: Duration = Duration::from_millis(1);
+const SAMPLE_PAUSE: Duration = Duration::from_secs(1);
+/// The outages for each further pause, so that reading takes a fixed part of a processor.
+const OUTAGES_PER_PAUSE: usize = 1000;
 /// Counts in one command. The others follow at the next check.
 const COUNTS_MAX: usize = 500;
 /// For the audit log.
@@ -43,7 +42,8 @@ impl WaitedCounter {
                 self.report(peaks.values().take(COUNTS_MAX).cloned().collect()).await;
                 reported = Instant::now();
             }
-            sleep(SAMPLE_PAUSE + PAUSE_EACH * u32::try_from(outages).unwrap_or(u32::MAX)).await;
+            tick(SAMPLE_PAUSE * u32::try_from(1 + outages / OUTAGES_PER_PAUSE).unwrap_or(u32::MAX))
+                .await;
         }
     }
 

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{Certificate, Cluster, HostId, State, UnixTime, VaultError};
+use mxfleet_cluster::{Certificate, Cluster, HostId, State, UnixTime, VaultError, tick};
 use mxfleet_inbound::connection::{CertificatePair, TlsError, TlsIdentity};
-use tokio::time::sleep;
 
 /// How often this node checks whether it has the key to open them.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -62,7 +61,7 @@ impl CertificateLoader {
             }
             tokio::select! {
                 _ = changed.changed() => {}
-                () = sleep(CHECK_EVERY) => {}
+                () = tick(CHECK_EVERY) => {}
             }
         }
     }

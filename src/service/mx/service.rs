@@ -6,19 +6,18 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Cluster, Command, HostCommand, HostId, HostState, Presence, State, TraceLogCommand,
+    Cluster, Command, HostCommand, HostId, HostState, Presence, State, Ticks, TraceLogCommand,
 };
 use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::trace_log::TraceReplicator;
 use mxfleet_inbound::connection::{Serving, ServingState};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_spool::Spool;
-use tokio::time::interval;
 
 /// How often this host checks its state.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// How often a host that leaves service reports the size of its queue.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The shortest pause between two reports about the queue, because each one causes another check.
+const REPORT_PAUSE: Duration = Duration::from_millis(500);
 /// For the audit log.
 const ACTOR: &str = "node";
 
@@ -39,7 +38,7 @@ pub(super) struct Service {
 impl Service {
     /// Accept mail or not, as the state requires, and report the size of the queue.
     pub(super) async fn run(&self) {
-        let (mut check, mut changed) = (interval(CHECK_EVERY), self.cluster.watch());
+        let (mut check, mut changed) = (Ticks::new(CHECK_EVERY), self.cluster.watch());
         let (mut reported, mut empty_since) = (Instant::now(), None);
         loop {
             tokio::select! {
@@ -67,7 +66,7 @@ impl Service {
                 let at = if messages == 0 { reports.len() } else { 0 };
                 reports.insert(at, HostCommand::QueueRemaining { id, messages, applied }.into());
             }
-            if !reports.is_empty() && reported.elapsed() >= REPORT_EVERY {
+            if !reports.is_empty() && reported.elapsed() >= REPORT_PAUSE {
                 self.report(reports).await;
                 reported = Instant::now();
             }

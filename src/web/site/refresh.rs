@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use crc32fast::hash;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::Cluster;
+use mxfleet_cluster::{Cluster, Ticks};
 use mxfleet_fleet::copies::{Copies, CopyStatus};
 use mxfleet_service::customers::onboarding::DeliveryHosts;
 use mxfleet_service::health::Monitor;
@@ -120,7 +120,7 @@ impl Renderer {
     }
 
     pub(super) async fn run(self, stop: CancellationToken) {
-        let mut pause = tokio::time::interval(SNAPSHOT_EVERY);
+        let mut pause = Ticks::new(SNAPSHOT_EVERY);
         let mut copies = CopyStatus::default();
         for round in (0..COPIES_EVERY).cycle() {
             if stop.run_until_cancelled(pause.tick()).await.is_none() {

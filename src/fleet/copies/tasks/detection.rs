@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{Host, HostId, HostState, LossCommand, settings};
+use mxfleet_cluster::{Host, HostId, HostState, LossCommand, Ticks, settings};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
-use tokio::time::{interval, timeout};
+use tokio::time::timeout;
 
 use crate::copies::context::{Context, STATUS_TIMEOUT};
 use crate::copies::messages::Call;
@@ -29,7 +29,7 @@ impl Context {
     /// As the leader, declare hosts lost that no host can reach.
     pub(crate) async fn watch_hosts(&self) {
         let mut silent_since: HashMap<HostId, Instant> = HashMap::new();
-        let (mut checks, mut lapsed) = (interval(CHECK_EVERY), None);
+        let (mut checks, mut lapsed) = (Ticks::new(CHECK_EVERY), None);
         loop {
             checks.tick().await;
             let state = self.cluster.view();

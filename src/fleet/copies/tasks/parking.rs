@@ -167,7 +167,8 @@ async fn await_holder(cx: &Context, id: EntryId) -> bool {
 /// Park the messages that wait, until the node stops.
 pub(crate) async fn run(cx: &Context, queue: &QueueManager) {
     loop {
-        cx.pause(PARK_EVERY).await;
+        let is_idle = cx.track(|tracker| tracker.active.is_empty());
+        cx.pause(if is_idle { PARK_AFTER } else { PARK_EVERY }).await;
         let (now, running) = (Instant::now(), queue.running());
         cx.track(|tracker| {
             tracker.pace.values_mut().for_each(|count| *count /= 2);

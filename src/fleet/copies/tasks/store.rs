@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::{HostId, timers};
+use mxfleet_cluster::{HostId, tick, timers};
 use mxfleet_spool::{Draft, EntryId, Full};
 use tokio::time::{timeout, timeout_at};
 
@@ -127,7 +127,7 @@ impl Responder {
             if is_zero {
                 self.cx.pause(TIDY_EVERY).await
             } else {
-                tokio::time::sleep(TIDY_EVERY).await
+                tick(TIDY_EVERY).await
             }
             self.texts.lock().retain(|_, text| text.at.elapsed() < MESSAGE_TIMEOUT);
             let (copies, uncopied) =

@@ -23,7 +23,7 @@ use crate::copies::peer::Lane;
 use crate::copies::tracker::{Cause, Jobs, Tracker};
 
 /// How often this host checks for work.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Messages that are handed over together.
 const BATCH: usize = 64;
 /// How long a host that did not take a message gets no other one.

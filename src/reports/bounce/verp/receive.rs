@@ -10,9 +10,9 @@ use std::time::Duration;
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::smtp::{Address, DsnKind, Enhanced, Failure, Reply};
-use mxfleet_base::system::clock::{self, wall_time, wall_us};
+use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_cluster::recipient_key;
+use mxfleet_cluster::{Ticks, recipient_key};
 use mxfleet_delivery::attempt::LoadedMessage;
 use mxfleet_delivery::route::Router;
 use mxfleet_delivery::verdict::{Class, DsnRecipient, Scope, Verdict, classify_dsn};
@@ -240,7 +240,7 @@ impl VerpReceiver {
 
     /// Count mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut ticks = clock::ticks(INTERVAL);
+        let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             self.accept_unreported().await;
         }

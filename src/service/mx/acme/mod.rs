@@ -18,10 +18,10 @@ use instant_acme::{
 };
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Certificate, CertificateCommand, Cluster, Command, State, VaultError, settings,
+    Certificate, CertificateCommand, Cluster, Command, State, VaultError, settings, tick,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use self::challenge::{Challenge, Progress};
 use self::order::{NewCertificate, due};
@@ -115,7 +115,7 @@ impl CertificateIssuer {
         let mut paused: HashMap<String, Instant> = HashMap::new();
         let mut used = None;
         loop {
-            sleep(CHECK_EVERY).await;
+            tick(CHECK_EVERY).await;
             let state = self.cluster.view();
             let directory = state.settings().get(settings::mx::ACME_DIRECTORY);
             let Some(directory) = directory.filter(|_| self.cluster.acts_for_fleet()) else {

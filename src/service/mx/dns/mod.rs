@@ -22,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use mxfleet_cluster::{Command, MxName, NameCommand, State, UnixTime};
-use tokio::time::{Instant, sleep};
+use mxfleet_cluster::{Command, MxName, NameCommand, State, UnixTime, tick};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::command::DnsCommand;
@@ -40,7 +40,7 @@ use self::publisher::{Synced, Target, Way};
 use self::sets::{Sets, desired};
 
 /// How often the controller checks whether there is something to do.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How often the servers are read while DNS is out of sync.
 pub(super) const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// How often it checks for changes by others while DNS is in sync.
@@ -86,7 +86,7 @@ impl DnsController {
             let mut memory = None;
             loop {
                 self.check(&mut memory).await;
-                sleep(CHECK_EVERY).await;
+                tick(CHECK_EVERY).await;
             }
         };
         stop.run_until_cancelled(work).await;

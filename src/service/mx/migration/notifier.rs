@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
-    Cluster, Command, CommandError, Migration, MigrationCommand, Request, State, random_id,
+    Cluster, Command, CommandError, Migration, MigrationCommand, Request, State, random_id, tick,
 };
 use mxfleet_inbound::policy::contacts::contacts;
-use tokio::time::sleep;
 
 use super::due::{self, is_ready};
 use super::notification;
@@ -46,7 +45,7 @@ impl MigrationNotifier {
                 };
             match has_more {
                 Ok(true) => {}
-                Ok(false) => sleep(CHECK_EVERY).await,
+                Ok(false) => tick(CHECK_EVERY).await,
                 Err(refusal) => {
                     tracing::error!(%refusal, "cannot record notifications; sending no more");
                     return;
@@ -123,7 +122,7 @@ impl MigrationNotifier {
                 Ok(decided) => return decided.map(drop),
                 Err(error) => tracing::debug!(%error, "cannot record notifications yet"),
             }
-            sleep(CHECK_EVERY).await;
+            tick(CHECK_EVERY).await;
         }
     }
 }

@@ -10,7 +10,7 @@ use mxfleet_base::resolver::{Dns, LookupError};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{
     Cluster, Command, CommandError, Migration, MigrationCommand, MtaStsMode, NameCommand,
-    NameStage, ProposeError, State, SurveyRow, settings,
+    NameStage, ProposeError, State, SurveyRow, settings, tick,
 };
 use mxfleet_delivery::route::Router;
 use parking_lot::Mutex;
@@ -79,7 +79,7 @@ impl Surveyor {
         // The state of the last survey, and when the last complete one ended.
         let mut last: Option<(Arc<State>, Instant)> = None;
         loop {
-            sleep(CHECK_EVERY).await;
+            tick(CHECK_EVERY).await;
             let state = self.cluster.view();
             if !self.cluster.acts_for_fleet() || !state.names().are_used() {
                 last = None;

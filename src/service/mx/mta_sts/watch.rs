@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_cluster::{MtaStsCommand, State, UnixTime};
+use mxfleet_cluster::{MtaStsCommand, State, UnixTime, tick};
 use tokio::time::{Instant, sleep};
 
 use super::Policies;
@@ -32,7 +32,7 @@ impl Policies {
 
     async fn watch_id(&self) {
         loop {
-            sleep(CHECK_EVERY).await;
+            tick(CHECK_EVERY).await;
             let state = self.cluster.view();
             let Some(newest) = state.mta_sts().id().filter(|_| self.cluster.acts_for_fleet())
             else {
@@ -56,7 +56,7 @@ impl Policies {
     async fn watch_hosts(&self) {
         let (mut changes, mut since) = (HashMap::new(), Instant::now());
         loop {
-            sleep(CHECK_EVERY).await;
+            tick(CHECK_EVERY).await;
             if since.elapsed() >= CHANGES_PERIOD {
                 (changes, since) = (HashMap::new(), Instant::now());
             }

@@ -1,0 +1,73 @@
+//! Timer coalescing: all periodic work of a runtime is due at the same moments.
+//!
+//! A node has dozens of checks that depend on time, and nearly always find nothing to do. To wake up
+//! costs more than all of them together. Their calls to other hosts also share packets this way.
+//! Periods should therefore be whole seconds; a task that must react sooner waits for an event.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::{Handle, Id};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// The time from which each runtime counts its ticks. In tests, runtimes have clocks of their own.
+static EPOCHS: LazyLock<Mutex<HashMap<Id, Instant>>> = LazyLock::new(Mutex::default);
+
+/// Wait for the next multiple of `period`, which takes at most that long.
+pub fn tick(period: Duration) -> Sleep {
+    sleep_until(next(period))
+}
+
+fn next(period: Duration) -> Instant {
+    let now = Instant::now();
+    let epoch = *EPOCHS.lock().entry(Handle::current().id()).or_insert(now);
+    now + period - Duration::from_nanos_u128((now - epoch).as_nanos() % period.as_nanos().max(1))
+}
+
+/// Like [`tick`], but the first tick is at once, and so is one that was missed.
+#[derive(Debug)]
+pub struct Ticks {
+    period: Duration,
+    due: Instant,
+}
+
+impl Ticks {
+    /// Ticks at the multiples of `period`.
+    pub fn new(period: Duration) -> Self {
+        Self { period, due: Instant::now() }
+    }
+
+    /// Wait for the next tick. If this is cancelled, no tick is lost.
+    pub async fn tick(&mut self) {
+        sleep_until(self.due).await;
+        self.due = next(self.period);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn tasks_that_begin_at_different_times_wake_up_together() {
+        let first = tick(2 * SECOND);
+        sleep(SECOND * 13 / 10).await;
+        assert_eq!(tick(SECOND).deadline(), first.deadline());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn missed_ticks_count_as_one() {
+        let (mut ticks, start) = (Ticks::new(SECOND), Instant::now());
+        for (work_ms, due_ms) in [(0, 0), (300, 1000), (3500, 4500), (0, 5000)] {
+            sleep(Duration::from_millis(work_ms)).await;
+            ticks.tick().await;
+            assert_eq!(start.elapsed().as_millis(), due_ms);
+        }
+    }
+}

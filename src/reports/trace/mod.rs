@@ -78,6 +78,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Trace {
     requests: mpsc::SyncSender<Request>,
+    /// It reads no requests while it collects a batch, unless it is unparked.
+    writer: std::thread::Thread,
     rejections: Arc<Rejections>,
     dropped: Arc<Dropped>,
     live: Arc<Live>,
@@ -138,11 +140,20 @@ impl Trace {
             Arc::clone(&dropped),
             Arc::clone(&logs),
         );
-        std::thread::Builder::new()
+        let thread = std::thread::Builder::new()
             .name("trace".to_owned())
             .spawn(move || writer.run(&received))?;
         let (live, ends) = (Arc::default(), Arc::default());
-        Ok(Self { requests, rejections, dropped, live, logs, ends, dir: dir.to_owned() })
+        Ok(Self {
+            requests,
+            writer: thread.thread().clone(),
+            rejections,
+            dropped,
+            live,
+            logs,
+            ends,
+            dir: dir.to_owned(),
+        })
     }
 
     /// Find messages and rejected recipients, newest first. Blocks.
@@ -211,6 +222,7 @@ impl Trace {
         self.requests
             .send(Request::Erase(Box::new(person.clone()), number, done))
             .map_err(|_| stopped())?;
+        self.writer.unpark();
         erased.recv().map_err(|_| stopped())?
     }
 
@@ -224,10 +236,9 @@ impl Trace {
     /// Wait until all earlier events are written; `false` after `timeout`. Blocks.
     pub fn flush(&self, timeout: Duration) -> bool {
         let (done, flushed) = mpsc::channel();
-        match self.requests.try_send(Request::Flush(done)) {
-            Ok(()) => flushed.recv_timeout(timeout).is_ok(),
-            Err(_) => false,
-        }
+        let is_sent = self.requests.try_send(Request::Flush(done)).is_ok();
+        self.writer.unpark();
+        is_sent && flushed.recv_timeout(timeout).is_ok()
     }
 
     fn send(&self, request: Request) {
@@ -235,6 +246,7 @@ impl Trace {
             self.requests.try_send(request)
         {
             self.dropped.add(1, wall_us());
+            self.writer.unpark();
         }
     }
 }

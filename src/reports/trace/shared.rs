@@ -43,6 +43,7 @@ impl Trace {
         let (done, added) = mpsc::channel();
         let stopped = || io::Error::other("the trace has stopped");
         self.requests.send(Request::Recover(piece, packed, done)).map_err(|_| stopped())?;
+        self.writer.unpark();
         added.recv().map_err(|_| stopped())?.map(drop)
     }
 

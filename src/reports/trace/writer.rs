@@ -19,11 +19,9 @@ use super::prune::prune;
 use super::rejections::Rejections;
 use super::{ErasedRecords, Request, TraceLimits, days, history, lines};
 
-/// Events are collected for this time and then written together.
+/// Events are collected for this time and then written together. To wake this thread for each
+/// would cost more time than to write it.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
-/// How often new events are read meanwhile. To wake this thread for each would cost more time than
-/// to write it.
-const POLL_EVERY: Duration = Duration::from_millis(50);
 /// Rejections are counted for this time.
 const REJECTIONS_EVERY: Duration = Duration::from_secs(10);
 /// Open databases: that of today, and those of messages that are retried.
@@ -87,12 +85,18 @@ impl Writer {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            let deadline = Instant::now() + COMMIT_EVERY;
-            while waiting.answers.is_empty() && Instant::now() < deadline {
-                std::thread::sleep(POLL_EVERY);
-                for request in requests.try_iter() {
+            // A host that asks only for the progress does not shorten a batch, and begins none.
+            let is_idle = !waiting.answers.is_empty();
+            let deadline = Instant::now() + if is_idle { Duration::ZERO } else { COMMIT_EVERY };
+            loop {
+                for request in requests.try_iter().take(self.limits.events_max) {
                     self.process(request, &mut batch, &mut waiting);
                 }
+                let left = deadline.saturating_duration_since(Instant::now());
+                if waiting.with_rejections || left.is_zero() {
+                    break;
+                }
+                std::thread::park_timeout(left);
             }
             self.commit(batch, waiting.with_rejections);
             self.dropped.save();

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_cluster::{HostId, tick};
-use tokio::time::sleep;
 
 use super::calls::{Call, CallAnswer};
 use super::{EVERY, Inner};
@@ -14,8 +13,10 @@ use super::{EVERY, Inner};
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The time for unpacking one trace log in a round. Searches in trace logs wait meanwhile.
 const UNPACK_MAX: Duration = Duration::from_secs(1);
+/// The pause between two rounds while nothing is being unpacked.
+const TIDY_EVERY: Duration = Duration::from_secs(4);
 /// Rounds after which unused databases are deleted.
-const TIDY_ROUNDS: u64 = 60;
+const TIDY_ROUNDS: u64 = 15;
 
 /// Write witnessed results into this host's trace, unless their owner confirms that they are safe.
 pub(super) async fn watch_owners(inner: &Inner) {
@@ -36,24 +37,30 @@ pub(super) async fn watch_owners(inner: &Inner) {
 
 /// Unpack the trace logs of hosts that have left, and those that somebody searches.
 pub(super) async fn tidy(inner: &Inner) {
+    let mut has_more = false;
     for round in 0_u64.. {
-        tick(EVERY).await;
+        tick(if has_more { EVERY } else { TIDY_EVERY }).await;
         let (state, is_due) = (inner.cluster.view(), round.is_multiple_of(TIDY_ROUNDS));
-        let mut results = Vec::new();
+        let mut origins = Vec::new();
         for host in state.trace_log().tenures().filter(|host| host.id != inner.node) {
             let (origin, has_left) = (host.id, host.left_at.is_some());
             let is_back =
                 is_due && !has_left && inner.ask(origin, Call::Kept, Vec::new()).await.is_ok();
-            let work = inner.blocking(move |trace| {
-                let logs = trace.logs();
-                if is_back {
-                    return logs.pack(origin);
-                }
-                logs.prepare(origin, has_left, Instant::now() + UNPACK_MAX)
-            });
-            results.push(work.await);
+            origins.push((origin, has_left, is_back));
         }
-        results.push(inner.blocking(|trace| trace.logs().make_room()).await);
+        let work = inner.blocking(move |trace| {
+            let logs = trace.logs();
+            let mut results = Vec::from_iter(origins.into_iter().map(
+                |(origin, has_left, is_back)| match is_back {
+                    true => logs.pack(origin).map(|()| false),
+                    false => logs.prepare(origin, has_left, Instant::now() + UNPACK_MAX),
+                },
+            ));
+            results.push(logs.make_room().map(|()| false));
+            Ok(results)
+        });
+        let Ok(results) = work.await else { return }; // the node stops
+        has_more = results.iter().any(|result| matches!(result, Ok(true)));
         if is_due {
             // Each round tries again, so once a minute is enough.
             for why in results.into_iter().filter_map(Result::err) {

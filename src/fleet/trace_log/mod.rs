@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use self::calls::{Call, CallAnswer};
 
 /// The pause between two rounds of each task.
-const EVERY: Duration = Duration::from_secs(1);
+const EVERY: Duration = Duration::from_secs(2);
 
 /// Exchanges the trace logs with other hosts. Clones share it.
 #[derive(Clone)]

@@ -9,9 +9,9 @@ use mxfleet_reports::trace::{Holding, Lengths};
 use super::Inner;
 use super::calls::{Call, CallAnswer};
 
-/// How often a replica learns that it is up to date. If the origin is lost, `mxfleet trace` reports
-/// its records as missing from the last such time on.
-const COMPARE_EVERY: Duration = Duration::from_secs(5);
+/// A replica learns that it is up to date in the first round after this time. If the origin is lost,
+/// `mxfleet trace` reports its records as missing from the last such round on.
+const COMPARE_AFTER: Duration = Duration::from_secs(3);
 /// The time for sending in one round, so that a large trace log leaves room for mail.
 const SENDING_MAX: Duration = Duration::from_secs(2);
 
@@ -49,7 +49,7 @@ impl Push<'_> {
         let has_sent = self.lacking(&known) > 0;
         while start.elapsed() < SENDING_MAX && self.send(&mut known).await? {}
         while start.elapsed() < SENDING_MAX && self.recover(&known).await? {}
-        let is_due = is_thorough || known.compared.elapsed() >= COMPARE_EVERY;
+        let is_due = is_thorough || known.compared.elapsed() >= COMPARE_AFTER;
         if if is_new { has_sent } else { is_due } {
             known = self.compare().await?;
         }
@@ -94,7 +94,7 @@ impl Push<'_> {
     /// Fetch the next piece that this host has lost. Returns whether there was one.
     async fn recover(&self, known: &Known) -> Result<bool, String> {
         let (origin, lengths) = (self.origin, known.lengths.clone());
-        if origin != self.inner.node {
+        if !self.may_have_lost(&lengths) {
             return Ok(false);
         }
         let lost = self.inner.blocking(move |trace| Ok(trace.logs().lost(&lengths))).await?;
@@ -107,8 +107,14 @@ impl Push<'_> {
         Ok(true)
     }
 
+    /// Whether this is the origin, and had fewer lines at the start of the round than the replica has.
+    fn may_have_lost(&self, theirs: &Lengths) -> bool {
+        let is_longer = |(stream, length)| self.holding.lengths.get(stream) < Some(length);
+        self.origin == self.inner.node && theirs.iter().any(is_longer)
+    }
+
     async fn check(&self, lengths: Lengths) -> Result<(), String> {
-        if self.origin != self.inner.node {
+        if !self.may_have_lost(&lengths) {
             return Ok(());
         }
         let check = self.inner.blocking(move |trace| {

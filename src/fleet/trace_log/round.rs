@@ -1,12 +1,11 @@
-//! Sends all trace logs on this host to their replicas, once a second.
+//! Sends all trace logs on this host to their replicas, every two seconds.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use mxfleet_cluster::{Host, HostId, State, tick};
-use mxfleet_reports::trace::{Holding, address_hash};
-use tokio::time::sleep;
+use mxfleet_reports::trace::{Holding, Trace, address_hash};
 
 use super::push::{Known, Push};
 use super::{EVERY, Inner};
@@ -65,9 +64,12 @@ impl Rounds<'_> {
             return Ok(());
         }
         let is_witness = !inner.trace.witnessed().is_empty();
-        let prepared = self.prepare(is_thorough).await;
-        let erased = self.erase(&state, prepared.is_ok()).await;
-        let holdings = inner.blocking(|trace| Ok(trace.logs().holdings())).await?;
+        let node = inner.node;
+        let local = inner.blocking(move |trace| {
+            Ok((prepare(trace, node, is_thorough), trace.logs().erased(), trace.logs().holdings()))
+        });
+        let (prepared, last_erased, holdings) = local.await?;
+        let erased = self.erase(&state, last_erased, prepared.is_ok()).await;
         let pushed = self.push(&state, &holdings, is_thorough).await;
         prepared.and(erased).and(pushed)?;
         if is_thorough && state.trace_log().replicas(inner.node).is_empty() {
@@ -79,29 +81,9 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    /// Complete this host's own trace log.
-    async fn prepare(&self, is_thorough: bool) -> Result<(), String> {
-        let node = self.inner.node;
-        let complete = self.inner.blocking(move |trace| {
-            trace.share(node)?;
-            if is_thorough && !trace.flush(FLUSH_TIMEOUT) {
-                return Ok(false);
-            }
-            let (until_us, start) = (trace.sync()?, Instant::now());
-            while !trace.logs().export()? && start.elapsed() < EXPORT_MAX {}
-            Ok(trace.logs().cover(until_us))
-        });
-        match complete.await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err("its earlier trace to be prepared for other hosts".to_owned()),
-            Err(why) => Err(format!("its trace to be prepared for other hosts: {why}")),
-        }
-    }
-
     /// Erase the addresses whose `mxfleet forget` did not reach this host. They are found in the
-    /// trace logs, so these must be complete.
-    async fn erase(&mut self, state: &State, is_complete: bool) -> Result<(), String> {
-        let done = self.inner.blocking(|trace| Ok(trace.logs().erased())).await?;
+    /// trace logs, so these must be complete. `done`: the number of the last erasure here.
+    async fn erase(&mut self, state: &State, done: u64, is_complete: bool) -> Result<(), String> {
         let last = state.trace_log().last_erasure();
         if done != last {
             // The command itself may be on its way, and wants to count the records.
@@ -181,6 +163,24 @@ impl Rounds<'_> {
         {
             tracing::warn!(origin, "cannot delete a trace log that other hosts keep now: {why}");
         }
+    }
+}
+
+/// Complete this host's own trace log. Blocks.
+fn prepare(trace: &Trace, node: HostId, is_thorough: bool) -> Result<(), String> {
+    let complete = || -> std::io::Result<bool> {
+        trace.share(node)?;
+        if is_thorough && !trace.flush(FLUSH_TIMEOUT) {
+            return Ok(false);
+        }
+        let (until_us, start) = (trace.sync()?, Instant::now());
+        while !trace.logs().export()? && start.elapsed() < EXPORT_MAX {}
+        Ok(trace.logs().cover(until_us))
+    };
+    match complete() {
+        Ok(true) => Ok(()),
+        Ok(false) => Err("its earlier trace to be prepared for other hosts".to_owned()),
+        Err(why) => Err(format!("its trace to be prepared for other hosts: {why}")),
     }
 }
 

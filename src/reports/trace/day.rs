@@ -133,7 +133,7 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 /// The log counts toward the size of the trace, so it gets at most this part of it.
 const LOG_PART: u64 = 16;
 /// SQLite's default.
-const PAGE_BYTES: u64 = 4096;
+pub(super) const PAGE_BYTES: u64 = 4096;
 
 /// Connect to the database at `path`. All connections must be made here.
 pub(crate) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {

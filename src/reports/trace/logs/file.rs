@@ -20,6 +20,8 @@ const PUT: &str = "INSERT OR REPLACE INTO block VALUES (?, ?, ?, ?, ?)";
 
 /// Lines are added to a block until it has this size, which is the window of LZ4.
 const BLOCK_BYTES: usize = 64 << 10;
+/// The length of the write-ahead log. Only the last block changes, so a short one is enough.
+const RECENT_PAGES: u64 = 128;
 /// Size of lines that were compressed together. One line has less than a tenth of it.
 pub const LINES_BYTES_MAX: usize = 64 << 20;
 
@@ -78,7 +80,11 @@ impl TraceLog {
         let db = day::connect(path, OpenFlags::default())?;
         // Otherwise an erased address could remain in unused parts of the file.
         db.pragma_update(None, "secure_delete", true)?;
-        db.pragma_update(None, "journal_mode", "truncate")?;
+        db.pragma_update(None, "journal_mode", "wal")?;
+        db.pragma_update(None, "synchronous", "full")?;
+        db.pragma_update(None, "wal_autocheckpoint", RECENT_PAGES)?;
+        db.pragma_update(None, "journal_size_limit", RECENT_PAGES * day::PAGE_BYTES)?;
+        db.pragma_update(None, "cache_size", RECENT_PAGES / 4)?;
         db.execute_batch(SCHEMA)?;
         Ok(Self(db))
     }
@@ -155,7 +161,9 @@ impl TraceLog {
                 }
             }
         }
-        Ok(transaction.commit()?)
+        transaction.commit()?;
+        // The write-ahead log may have the old lines.
+        Ok(self.0.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?)
     }
 
     /// The last block that begins at this position or before it.

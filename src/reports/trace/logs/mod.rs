@@ -31,6 +31,8 @@ use super::{TraceLimits, days};
 
 /// Size of the lines that are sent or unpacked together, about 2,000 messages.
 const PIECE_BYTES: usize = 1 << 20;
+/// After a restart, a replica may regard the records of this much more time as missing.
+const COVERAGE_SAVED_EVERY_US: u64 = 30_000_000;
 /// Clocks of different hosts differ by less than this.
 const SKEW_MAX_US: u64 = 300_000_000;
 
@@ -98,6 +100,12 @@ impl TraceLogs {
     pub(super) fn open(dir: &Path, trace_dir: &Path, limits: TraceLimits) -> Self {
         let store = Mutex::new(Store::open(dir, limits.bytes_max));
         Self { trace_dir: trace_dir.to_owned(), limits, unpacked: Mutex::default(), store }
+    }
+
+    /// Close the files, as the use of another day does. Until then, their caches hide damage.
+    #[cfg(test)]
+    pub(super) fn close_files(&self) {
+        self.store.lock().open.clear();
     }
 
     /// All trace logs by their origins, with that of this host.
@@ -172,11 +180,17 @@ impl TraceLogs {
         let first_us = store.first_us();
         // One from a clock that was ahead would never be replaced.
         let is_past = |known: &&Coverage| known.until_us <= wall_us() + SKEW_MAX_US;
-        let known = store.manifest.coverage.get(&origin).filter(is_past).map(|known| known.rank());
-        if let Some(coverage) = other.coverage.filter(|other| Some(other.rank()) > known)
+        let known = store.manifest.coverage.get(&origin).filter(is_past).copied();
+        if let Some(coverage) =
+            other.coverage.filter(|other| Some(other.rank()) > known.map(Coverage::rank))
             && other.beyond(first_us, &lengths).next().is_none()
         {
-            store.update(|manifest| _ = manifest.coverage.insert(origin, coverage))?;
+            let coarse = |it: Coverage| (it.since_us, it.until_us / COVERAGE_SAVED_EVERY_US);
+            if known.map(coarse) == Some(coarse(coverage)) {
+                store.manifest.coverage.insert(origin, coverage);
+            } else {
+                store.update(|manifest| _ = manifest.coverage.insert(origin, coverage))?;
+            }
         }
         Ok((first_us, lengths))
     }

@@ -35,6 +35,8 @@ pub(super) struct Manifest {
 /// All trace logs.
 pub(super) struct Store {
     dir: PathBuf,
+    /// The day of each origin that was used last.
+    pub(super) open: BTreeMap<HostId, (u64, TraceLog)>,
     pub(super) manifest: Manifest,
     pub(super) lengths: BTreeMap<HostId, Lengths>,
     /// The stream to which this process adds its records.
@@ -60,6 +62,7 @@ impl Store {
         });
         let mut store = Self {
             dir: dir.to_owned(),
+            open: BTreeMap::new(),
             manifest,
             lengths: BTreeMap::new(),
             live: wall_us(),
@@ -160,8 +163,13 @@ impl Store {
         work: impl FnOnce(&TraceLog) -> Result<T, TraceLogError>,
     ) -> io::Result<T> {
         let path = self.path(origin, day_us);
-        match TraceLog::open(&path).and_then(|trace_log| work(&trace_log)) {
-            Ok(done) => Ok(done),
+        let open = self.open.remove(&origin).filter(|(day, _)| *day == day_us && path.exists());
+        let open = open.map_or_else(|| TraceLog::open(&path), |(_, trace_log)| Ok(trace_log));
+        match open.and_then(|trace_log| Ok((work(&trace_log)?, trace_log))) {
+            Ok((done, trace_log)) => {
+                self.open.insert(origin, (day_us, trace_log));
+                Ok(done)
+            }
             Err(TraceLogError::Io(error)) => Err(error),
             Err(error @ TraceLogError::Damaged(_)) => {
                 tracing::error!("deleted {}: {error}", path.display());
@@ -208,6 +216,7 @@ impl Store {
             lengths.retain(|stream, _| stream.day_us != day_us);
         }
         self.lengths.retain(|_, lengths| !lengths.is_empty());
+        self.open.remove(&origin);
         days::remove(&self.path(origin, day_us))
     }
 }

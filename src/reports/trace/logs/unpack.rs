@@ -52,15 +52,16 @@ impl TraceLogs {
     }
 
     /// Unpack some more for later searches: all days of an origin that somebody searches, and as
-    /// many as fit of one that `has_left`.
-    pub fn prepare(&self, origin: HostId, has_left: bool, deadline: Instant) -> io::Result<()> {
+    /// many as fit of one that `has_left`. Returns whether more is left.
+    pub fn prepare(&self, origin: HostId, has_left: bool, deadline: Instant) -> io::Result<bool> {
         let mut unpacked = self.unpacked.lock();
         let since_us = match unpacked.is_in_use(origin) {
             true => 0,
             false if has_left => unpacked.cached_us,
-            false => return Ok(()),
+            false => return Ok(false),
         };
-        self.unpack_days(&mut unpacked, origin, &(since_us..=u64::MAX), deadline).map(drop)
+        self.unpack_days(&mut unpacked, origin, &(since_us..=u64::MAX), deadline)
+            .map(|day| day.is_some())
     }
 
     /// The first day of which the hosts that have left have databases, unless that is every day.

@@ -199,6 +199,7 @@ fn a_damaged_trace_log_is_written_again() {
     origin.share();
     origin.accept(1, "carol@partner.test", &["info@acme.test"]);
     origin.trace.sync().unwrap();
+    origin.trace.logs().close_files();
     std::fs::write(origin.trace_log(), [b'x'; 8192]).unwrap();
     origin.send(&replica).unwrap_err();
     assert!(!origin.trace.logs().cover(1));

@@ -14,6 +14,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_cluster::{Cluster, Command, ProposeError, RecipientObservation};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 /// Limits of one command.
 const BATCH_OBSERVATIONS_MAX: usize = 1000;
@@ -22,6 +23,9 @@ const BATCH_BYTES_MAX: usize = 44 << 10;
 const FRAME_BYTES: usize = 16;
 /// Pause after a proposal failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The shortest time between two commands that only record deliveries. Most mail is the first of the
+/// day for its mailbox, and a command costs the fleet more than the copy of a message does.
+const DELIVERIES_PAUSE: Duration = Duration::from_secs(2);
 /// The author of these changes in the audit log.
 const ACTOR: &str = "node";
 
@@ -51,6 +55,8 @@ struct Shared {
     /// Time to wait for more before a command is proposed.
     linger: Duration,
     added: Notify,
+    /// An answer to a callout is pending, which saves other hosts theirs, or a full batch is.
+    urgent: Notify,
 }
 
 impl Observations {
@@ -61,6 +67,7 @@ impl Observations {
             pending_max: limits.observations_waiting_max,
             linger: limits.observations_batch_delay,
             added: Notify::new(),
+            urgent: Notify::new(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -83,7 +90,12 @@ impl Observations {
             METRICS.recipient_observations_dropped_total.inc();
             return;
         }
+        let is_delivery = matches!(observation, RecipientObservation::Accepted { .. });
         pending.insert(key.to_owned(), observation);
+        if !is_delivery || pending.len() >= BATCH_OBSERVATIONS_MAX.min(self.shared.pending_max / 2)
+        {
+            self.shared.urgent.notify_one();
+        }
         drop(pending);
         self.shared.added.notify_one();
     }
@@ -100,7 +112,7 @@ impl Observations {
                 self.shared.added.notified().await;
             }
             tokio::time::sleep(self.shared.linger).await;
-            let batch = self.next_batch();
+            let (batch, is_all) = self.next_batch();
             let command = Command::Observations { observations: batch.clone() };
             match cluster.change(ACTOR, clock::wall_time(), command).await {
                 Ok(Ok(_)) => {}
@@ -115,17 +127,24 @@ impl Observations {
                 }
             }
             self.remove(&batch);
+            if is_all {
+                let _ = timeout(DELIVERIES_PAUSE, self.shared.urgent.notified()).await; // either ends the pause
+            }
         }
     }
 
-    fn next_batch(&self) -> Vec<RecipientObservation> {
+    /// The next observations to send, and whether they are all.
+    fn next_batch(&self) -> (Vec<RecipientObservation>, bool) {
         let mut bytes = 0;
         let fits = |observation: &&RecipientObservation| {
             bytes += observation.subject().len() + FRAME_BYTES;
             bytes <= BATCH_BYTES_MAX
         };
         let pending = self.shared.pending.lock();
-        pending.values().take(BATCH_OBSERVATIONS_MAX).take_while(fits).cloned().collect()
+        let batch =
+            Vec::from_iter(pending.values().take(BATCH_OBSERVATIONS_MAX).take_while(fits).cloned());
+        let is_all = batch.len() == pending.len();
+        (batch, is_all)
     }
 
     /// Remove a batch, except for addresses with a newer observation.

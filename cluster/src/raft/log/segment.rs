@@ -22,7 +22,9 @@ const SEGMENT_BYTES: usize = 4 << 20;
 const FREE_BYTES_MIN: u64 = 2 * SEGMENT_BYTES as u64;
 const HEADER_BYTES: usize = 17;
 const EXTENSION: &str = "log";
-static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+/// One page. Linux caches a file in folios of the size of its writes, and each small append would
+/// later make a whole folio dirty.
+static ZEROS: [u8; 4096] = [0; 4096];
 
 /// A change of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,6 +12,8 @@ use super::fs::SpoolFile;
 
 /// Minimum size of a read.
 const WINDOW_BYTES: usize = 256 * 1024;
+/// The same for the start of a record, whose text may not be needed.
+const RECORD_WINDOW_BYTES: usize = 8 * 1024;
 
 /// Bytes that can be read at any offset: a segment file, or a slice of memory.
 pub(super) trait ReadAt {
@@ -252,23 +254,23 @@ struct Window<R> {
 impl<R: ReadAt> Window<R> {
     /// `size` bytes at `offset`; fewer at the end of the source.
     fn get(&mut self, offset: u64, size: usize) -> io::Result<&[u8]> {
-        let rest = self.from(offset, size)?;
+        let rest = self.from(offset, size, RECORD_WINDOW_BYTES)?;
         Ok(&rest[..size.min(rest.len())])
     }
 
     /// Some bytes at `offset`, at least the size of a record header, except at the end of the
     /// source.
     fn some(&mut self, offset: u64) -> io::Result<&[u8]> {
-        self.from(offset, RECORD_HEADER_BYTES as usize)
+        self.from(offset, RECORD_HEADER_BYTES as usize, WINDOW_BYTES)
     }
 
     /// All bytes in memory from `offset` on. Reads more if they are fewer than `size`.
-    fn from(&mut self, offset: u64, size: usize) -> io::Result<&[u8]> {
+    fn from(&mut self, offset: u64, size: usize, read_min: usize) -> io::Result<&[u8]> {
         let skip = offset.checked_sub(self.start).and_then(|skip| usize::try_from(skip).ok());
         let skip =
             skip.filter(|skip| skip.checked_add(size).is_some_and(|needed| needed <= self.filled));
         if skip.is_none() {
-            let wanted = size.max(WINDOW_BYTES);
+            let wanted = size.max(read_min);
             if self.data.len() < wanted {
                 self.data = vec![0; wanted];
             }

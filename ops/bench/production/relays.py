@@ -68,7 +68,7 @@ class Host(Server):
 
     def __init__(self, network, name, core, certificate, program):
         self.program = program
-        self.port, self.cluster_port, self.http = next(PORTS), next(PORTS), next(PORTS)
+        self.port, self.cluster_port, self.http, self.console = itertools.islice(PORTS, 4)
         super().__init__(network.folder / f"mxfleet{self.port}", certificate)
         self.name, self.core, self.config = name, core, self.folder / "mxfleet.toml"
         self.config.write_text(f"""
@@ -80,6 +80,8 @@ data_dir = "{self.folder}/data"
 listen = "127.0.0.1:{self.cluster_port}"
 [http]
 listen = "127.0.0.1:{self.http}"
+[console]
+listen = "127.0.0.1:{self.console}"
 [log]
 deliveries = "{self.folder}/deliveries.log"
 [smtp]

@@ -229,8 +229,8 @@ pub(crate) fn has_left(host: &Host) -> bool {
 
 /// The default rule, with an empty name, and the domains that have their own.
 pub(crate) fn copy_rules(state: &State) -> impl Iterator<Item = (&str, CopyRule)> {
-    let own =
-        state.domains().iter().filter_map(|row| Some((row.name.as_str(), row.options.copies?)));
+    let rows = std::iter::once_with(|| state.domains().iter()).flatten(); // the default may decide
+    let own = rows.filter_map(|row| Some((row.name.as_str(), row.options.copies?)));
     std::iter::once(("", state.settings().get(settings::spool::COPIES))).chain(own)
 }
 

@@ -15,7 +15,7 @@ mod smtp;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use compact_str::CompactString;
 
@@ -38,6 +38,8 @@ use super::{CommandError, Outcome};
 pub struct Domains {
     /// `CompactString` stores nearly every name in the row itself.
     rows: Sharded<CompactString, Arc<Domain>>,
+    /// The rows in order of name, once somebody has needed that. To sort 100,000 takes 50 ms.
+    sorted: Arc<OnceLock<Vec<Arc<Domain>>>>,
     /// The names of each customer's domains. Derived from the rows.
     owned: Sharded<CompactString, Arc<BTreeSet<CompactString>>>,
     /// Who had names before.
@@ -77,7 +79,13 @@ impl Domains {
 
     /// All domains, in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &Domain> {
-        self.rows.sorted().into_iter().map(|row| row.value.as_ref())
+        let sort = || self.rows.sorted().into_iter().map(|row| Arc::clone(&row.value)).collect();
+        self.sorted.get_or_init(sort).iter().map(Arc::as_ref)
+    }
+
+    /// Whether it is certain that no row has changed since an earlier state. Cheap.
+    pub fn has_same_rows(&self, earlier: &Self) -> bool {
+        self.rows.is_clone_of(&earlier.rows)
     }
 
     /// The first `count` wanted domains whose names follow `after`, in order.
@@ -132,6 +140,7 @@ impl Domains {
         self.require(name)?;
         self.check_no_aliases(name, "be removed")?;
         if let Some(old) = self.rows.remove(name) {
+            self.sorted = Arc::default();
             self.budgets.set_list(&old.value, 0);
             self.count_out(&old.value);
             self.disown(&old.value);
@@ -167,6 +176,7 @@ impl Domains {
     fn store(&mut self, at: u64, domain: Domain) {
         let (name, domain) = (CompactString::from(&domain.name), Arc::new(domain));
         self.count_in(&domain);
+        self.sorted = Arc::default();
         let old = self.rows.put(name.clone(), at, Arc::clone(&domain));
         match old.inspect(|old| self.count_out(&old.value)) {
             Some(old) if old.value.customer == domain.customer => return,

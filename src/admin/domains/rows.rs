@@ -1,6 +1,6 @@
 //! Domains as rows.
 
-use mxfleet_cluster::{AgreedTime, Domain, SourceRow, State};
+use mxfleet_cluster::{AgreedTime, Domain, Incident, SourceRow, State};
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -70,10 +70,16 @@ pub(super) fn list(
     };
     let find = |after: &str, count| state.domains().page(after, count, is_wanted).collect();
     let domains: Vec<&Domain> = filter.page.rows(find)?;
-    Ok(domains.into_iter().map(|domain| domain_row(state, domain, now)).collect())
+    let open = state.incidents().open(now);
+    let row = |domain: &Domain| domain_row(state, domain, Incident::find(&open, &domain.name));
+    Ok(domains.into_iter().map(row).collect())
 }
 
-pub(super) fn domain_row(state: &State, domain: &Domain, now: AgreedTime) -> DomainRow {
+pub(super) fn domain_row(
+    state: &State,
+    domain: &Domain,
+    incident: Option<&Incident<'_>>,
+) -> DomainRow {
     let name = &domain.name;
     let observed = Observed {
         source: state.sources().of(&SourceRow::Domain(name.clone())).map(str::to_owned),
@@ -82,7 +88,7 @@ pub(super) fn domain_row(state: &State, domain: &Domain, now: AgreedTime) -> Dom
         uncounted_rejection: None,
         ownership: None,
         mta_sts_check: None,
-        incident: state.incidents().of_domain(name, now).as_ref().map(IncidentRow::new),
+        incident: incident.map(IncidentRow::new),
         maintenance: state.incidents().maintenance(name).map(MaintenanceRow::new),
         version: state.domains().version(name),
     };

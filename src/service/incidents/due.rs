@@ -61,7 +61,7 @@ impl Ended {
         let open = incidents.open(agreed);
         let is_open = |domain: &str| {
             // During maintenance nothing is known.
-            open.iter().any(|incident| incident.domain == domain)
+            Incident::find(&open, domain).is_some()
                 || incidents.maintenance_until(domain, agreed).is_some()
         };
         let mut due = BTreeMap::new();

@@ -74,7 +74,7 @@ impl IncidentReporter {
         let mut findings = self.queue.findings(state, after);
         let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
         checks.collect();
-        checks.doubted.retain(|domain| open.iter().any(|incident| incident.domain == domain));
+        checks.doubted.retain(|domain| Incident::find(&open, domain).is_some());
         // A connection shows nothing about later steps of the dialog.
         let reported = incidents.reported(host);
         let is_checked = |one: &&Incident<'_>| {
@@ -189,9 +189,11 @@ pub(super) fn changes(
 ) -> Vec<ServerReport> {
     let reported = state.incidents().reported(host);
     let is_change = |(domain, finding): &(String, Finding)| {
-        let is_served = state.domains().get(domain).is_some();
-        let is_maintained = state.incidents().maintenance_until(domain, now).is_some();
-        is_served && !is_maintained && is_new(finding, reported.get(domain.as_str()), now.time())
+        let known = reported.get(domain.as_str());
+        (known.is_some() || !state.incidents().is_full())
+            && is_new(finding, known, now.time())
+            && state.domains().get(domain).is_some()
+            && state.incidents().maintenance_until(domain, now).is_none()
     };
     let changed = findings.into_iter().filter(is_change).take(REPORTS_MAX);
     changed.map(|(domain, finding)| ServerReport { domain, finding }).collect()

@@ -9,8 +9,8 @@ use mxfleet_base::testing::new_host;
 use mxfleet_cluster::duration::{MINUTE, SECOND};
 use mxfleet_cluster::{
     AgreedTime, CLUSTER_VERSION, ClusterCommand, Command, Customer, CustomerCommand,
-    CustomerStatus, Domain, DomainCommand, HostCommand, HostId, IncidentCommand, NewHost,
-    ProblemKind, Request, ServerProblem, State, UnixTime,
+    CustomerStatus, Domain, DomainCommand, Finding, HostCommand, HostId, IncidentCommand, NewHost,
+    ProblemKind, Request, ServerProblem, ServerReport, State, UnixTime,
 };
 use mxfleet_delivery::health::{Observation, ServerHealth};
 use mxfleet_delivery::queue::add_problems;
@@ -251,4 +251,30 @@ fn recover(world: &mut World) {
     }
     notified.sort();
     assert_eq!(notified, ["c17", "c400"]);
+}
+
+#[test]
+fn problems_that_the_fleet_has_no_room_for_do_not_delay_the_report_of_a_recovery() {
+    let (mut world, name) = (World::new(), |n| format!("d{n:04}.test"));
+    let down = Finding::Fails(ServerProblem {
+        kind: ProblemKind::Down,
+        since: START,
+        reply: String::new(),
+    });
+    for n in 0..5300 {
+        world.apply(DomainCommand::Add(Domain::new(
+            &name(n),
+            &format!("c{}", n % CUSTOMERS),
+            "mx".parse().unwrap(),
+        )));
+    }
+    for first in (300..5300).step_by(500) {
+        let reports =
+            (first..first + 500).map(|n| ServerReport { domain: name(n), finding: down.clone() });
+        world.apply(IncidentCommand::Report { host: 1, servers: 9000, reports: reports.collect() });
+    }
+    let works = ServerReport { domain: name(5299), finding: Finding::Works { at: START + SECOND } };
+    let found =
+        (0..5299).map(|n| (name(n), down.clone())).chain([(name(5299), works.finding.clone())]);
+    assert_eq!(changes(&world.state, 1, found.collect(), AgreedTime::new(START + SECOND)), [works]);
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Finding, Incidents, MaintenanceWindow, Reported, ServerReport, WaitedMail, maintenance, outages,
+    DOMAINS_MAX, Finding, Incidents, MaintenanceWindow, Reported, ServerReport, WaitedMail,
+    maintenance, outages,
 };
 use crate::clocks::UnixTime;
 use crate::state::text::clip;
@@ -13,8 +14,6 @@ use crate::state::{CommandError, HostId, Outcome, State};
 
 /// Reports in one command.
 const REPORTS_MAX: usize = 500;
-/// Domains with reports. If there are more, the cause is hardly the customers' servers.
-const DOMAINS_MAX: usize = 5000;
 const REPLY_BYTES_MAX: usize = 400;
 
 /// A change of incidents.

@@ -34,6 +34,8 @@ pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 
 use notifications::Notifications;
 
+/// Domains with reports. If there are more, the cause is hardly the customers' servers.
+const DOMAINS_MAX: usize = 5000;
 /// A report expires after this time.
 const REPORT_LIFETIME: Duration = Duration::from_mins(30);
 

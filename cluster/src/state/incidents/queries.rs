@@ -6,7 +6,7 @@
 //! - If a host has problems with many servers that others reach, or with most of the servers that
 //!   it delivers to, it is the host's.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -64,6 +64,13 @@ pub struct Incident<'a> {
     pub working: Vec<&'a str>,
 }
 
+impl Incident<'_> {
+    /// The incident of a domain in the result of [`IncidentsView::open`].
+    pub fn find<'a>(open: &'a [Self], domain: &str) -> Option<&'a Self> {
+        open.get(open.binary_search_by(|one| one.domain.cmp(domain)).ok()?)
+    }
+}
+
 /// What a host has reported about a domain with a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwnReport<'a> {
@@ -115,7 +122,12 @@ impl<'a> IncidentsView<'a> {
     /// The number of different servers of these domains.
     pub fn servers(self, domains: impl Iterator<Item = &'a str>) -> usize {
         let servers = domains.filter_map(|domain| self.server_of(domain));
-        servers.collect::<BTreeSet<String>>().len()
+        servers.collect::<HashSet<_>>().len()
+    }
+
+    /// Whether problems of further domains are ignored, because too many have one.
+    pub fn is_full(self) -> bool {
+        self.state.incidents.domains.len() >= super::DOMAINS_MAX
     }
 
     /// The notifications that a customer received.
@@ -193,15 +205,17 @@ impl<'a> IncidentsView<'a> {
     /// Hosts that have problems with many servers. A slow server or a broken directory is never a
     /// host's fault.
     fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
-        /// Servers, by whether another host reaches them.
+        /// Servers, by whether another host reaches them. They are only counted, so no order matters.
         #[derive(Default)]
         struct Problems {
-            all: BTreeSet<String>,
-            own: BTreeSet<String>,
+            all: HashSet<usize>,
+            own: HashSet<usize>,
         }
         let mut hosts: BTreeMap<HostId, Problems> = BTreeMap::new();
-        for (domain, row) in self.state.incidents.domains.iter() {
+        let mut numbers = HashMap::new();
+        for (at, (domain, row)) in self.state.incidents.domains.iter().enumerate() {
             let Some(server) = self.server_of(domain) else { continue };
+            let server = *numbers.entry(server).or_insert(at);
             let is_relevant = |problem: &ServerProblem| {
                 problem.kind.is_unreachable() || problem.kind == ProblemKind::RejectsRelay
             };
@@ -209,9 +223,9 @@ impl<'a> IncidentsView<'a> {
             for (host, reported) in self.current(row, now) {
                 if reported.problem().is_some_and(is_relevant) {
                     let problems = hosts.entry(host).or_default();
-                    problems.all.insert(server.clone());
+                    problems.all.insert(server);
                     if works_elsewhere {
-                        problems.own.insert(server.clone());
+                        problems.own.insert(server);
                     }
                 }
             }
@@ -225,12 +239,10 @@ impl<'a> IncidentsView<'a> {
         hosts.into_iter().filter(is_faulty).map(|(host, _)| host).collect()
     }
 
-    /// Identifies the server of a domain: domains with the same fixed route share one.
-    fn server_of(self, domain: &str) -> Option<String> {
+    /// Identifies the server of a domain: domains with the same fixed route share one, and so do
+    /// those of a customer that are routed by their MX records.
+    fn server_of(self, domain: &str) -> Option<(&'a Route, Option<&'a str>)> {
         let row = self.state.domains.get(domain)?;
-        Some(match &row.route {
-            Route::Servers(_) | Route::MxOf { .. } | Route::Alias(_) => row.route.to_string(),
-            Route::Mx => row.customer.clone(),
-        })
+        Some((&row.route, (row.route == Route::Mx).then_some(&row.customer)))
     }
 }

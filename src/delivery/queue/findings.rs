@@ -76,8 +76,9 @@ impl Silence {
     pub fn domains(&mut self, queue: &QueueManager, after: Duration) -> Vec<String> {
         let now = clock::now();
         let domains: HashSet<String> = queue.schedule(|schedule| {
-            let running = schedule::summary(schedule).filter(|row| row.running > 0);
-            running.filter_map(|row| row.destination.relayed_domain().map(str::to_owned)).collect()
+            schedule::running(schedule)
+                .filter_map(|to| to.relayed_domain().map(str::to_owned))
+                .collect()
         });
         self.0.retain(|domain, _| domains.contains(domain));
         let is_silent = |domain: &String| {

@@ -288,8 +288,7 @@ impl QueueManager {
         let (now, timeline) = (clock::now(), self.timeline());
         let after = self.limits().stalled_after;
         let mut found: Vec<DestinationView> = self.schedule(|schedule| {
-            let wanted =
-                schedule::summary(schedule).filter(|summary| is_wanted(&summary.destination));
+            let wanted = schedule::summary_of(schedule, is_wanted);
             wanted.map(|summary| view(summary, now, &timeline, after)).collect()
         });
         let (mut rejecting, state) = (self.health().rejecting(), self.state());

@@ -60,11 +60,11 @@ pub use job::Recipients;
 pub use jobs::Jobs;
 pub use load::{ServerLoad, loads, scan_pause};
 pub use operate::Removal;
-pub(crate) use summary::census;
 pub use summary::{
     Census, Counts, DestinationSummary, FailingSummary, JobState, JobSummary, ServerSummary,
-    summary,
+    recipients, summary,
 };
+pub(crate) use summary::{census, running, summary_of};
 pub use suspended::Suspended;
 pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;

@@ -156,8 +156,26 @@ impl<I: Id> Schedule<I> {
 
 /// Every destination of a schedule, in no order.
 pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = DestinationSummary<I>> + '_ {
+    summary_of(schedule, |_| true)
+}
+
+/// The number of recipients at each destination, in no order. Much cheaper than [`summary`].
+pub fn recipients<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = (&Destination, u64)> {
+    schedule.jobs.destinations.iter().map(|queue| (&queue.destination, queue.recipients))
+}
+
+/// The destinations with a delivery in progress, in no order.
+pub(crate) fn running<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = &Destination> {
+    schedule.jobs.destinations.iter().filter(|it| it.running > 0).map(|it| &it.destination)
+}
+
+/// The wanted destinations of a schedule, in no order.
+pub(crate) fn summary_of<I: Id>(
+    schedule: &Schedule<I>,
+    is_wanted: impl Fn(&Destination) -> bool,
+) -> impl Iterator<Item = DestinationSummary<I>> {
     let Schedule { epoch, jobs, servers, .. } = schedule;
-    jobs.destinations.iter().map(|queue| {
+    jobs.destinations.iter().filter(move |queue| is_wanted(&queue.destination)).map(|queue| {
         let server = servers.rows.get(queue.server);
         let obstacle = Obstacle::of(queue, &servers.rows);
         let stuck_since = queue.stuck_since(&jobs.slab).filter(|_| obstacle.is_none());

@@ -5,6 +5,7 @@ use std::io;
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::{Cluster, Host, HostId, OwnerId, Topic, UnixTime};
+use mxfleet_delivery::schedule;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::stats::{Changes, Period, Row, Scope, Stats};
 use serde::{Deserialize, Serialize};
@@ -110,8 +111,12 @@ impl StatsHandler {
                     answer.rows.extend(self.stats.read(scope, period, now)?);
                 }
                 let host = self.cluster.node_id();
-                let queued = self.queue.destinations(|to| subject.includes(to, host));
-                answer.queued = vec![(scope, queued.iter().map(|view| view.recipients).sum())];
+                let queued = self.queue.schedule(|all| {
+                    let wanted =
+                        schedule::recipients(all).filter(|(to, _)| subject.includes(to, host));
+                    wanted.map(|(_, recipients)| recipients).sum()
+                });
+                answer.queued = vec![(scope, queued)];
             }
             StatsQuery::Sample => answer.queued = self.sample(),
             StatsQuery::Changes { after, by } => {
@@ -129,9 +134,12 @@ impl StatsHandler {
 
     fn sample(&self) -> Vec<(Scope, u64)> {
         let mut sums = HashMap::<Scope, u64>::new();
-        let all = self.queue.destinations(|to| to.relayed_domain().is_some());
-        for view in all.iter().filter(|view| view.recipients > 0) {
-            let (to, recipients) = (view.destination(), view.recipients);
+        let all: Vec<_> = self.queue.schedule(|all| {
+            schedule::recipients(all).map(|(to, count)| (to.clone(), count)).collect()
+        });
+        for (to, recipients) in
+            all.iter().filter(|(to, count)| *count > 0 && to.relayed_domain().is_some())
+        {
             let own = to
                 .owner()
                 .into_iter()

@@ -1,5 +1,7 @@
 //! The table of customers.
 
+use std::cell::LazyCell;
+
 use axum::extract::Query;
 use axum::response::{IntoResponse as _, Redirect};
 use maud::{Markup, html};
@@ -17,9 +19,14 @@ use super::change::add_call;
 use crate::components::health::{Health, Healths};
 use crate::components::{Level, Listing, Table, heading, status};
 
-/// A customer with the sums of its domains.
-pub(super) struct Row<'a> {
+/// A customer in a table. Its domains are looked up only if it is shown, or filtered or sorted by them.
+struct Row<'a> {
     customer: &'a Customer,
+    sums: LazyCell<Sums<'a>, Box<dyn FnOnce() -> Sums<'a> + 'a>>,
+}
+
+/// The sums of a customer's domains.
+pub(super) struct Sums<'a> {
     /// That of its worst domain.
     health: Health,
     /// That domain.
@@ -28,11 +35,11 @@ pub(super) struct Row<'a> {
     queued: u64,
 }
 
-impl<'a> Row<'a> {
+impl<'a> Sums<'a> {
     pub(super) fn new(of: &'a Standing, healths: &Healths<'_>, customer: &'a Customer) -> Self {
         let is_active = customer.status == CustomerStatus::Active;
         let health = if is_active { Health::Ok } else { Health::Suspended };
-        let mut row = Self { customer, health, worst: None, domains: 0, queued: 0 };
+        let mut row = Self { health, worst: None, domains: 0, queued: 0 };
         for domain in of.state.domains().of_customer(&customer.id) {
             let health = healths.of(domain);
             if health < row.health {
@@ -80,9 +87,14 @@ fn render(
 ) -> Markup {
     let (needle, state) = (listing.needle(), &standing.state);
     let rows = state.customers().iter().filter(|customer| matches(state, customer, &needle));
-    let rows = rows.map(|customer| Row::new(standing, healths, customer));
-    let rows = rows
-        .filter(|row| chosen.admits(row.health, || row.customer.status != CustomerStatus::Active));
+    let rows = rows.map(|customer| Row {
+        customer,
+        sums: LazyCell::new(Box::new(|| Sums::new(standing, healths, customer))),
+    });
+    let rows = rows.filter(|row| {
+        !chosen.is_filtered()
+            || chosen.admits(row.sums.health, || row.customer.status != CustomerStatus::Active)
+    });
     let is_all = needle.is_empty() && !chosen.is_filtered();
     let if_empty = if is_all { "There are no customers yet." } else { "No customer matches." };
     let table = Table::<Row<'_>>::new("Customers", if_empty)
@@ -92,13 +104,13 @@ fn render(
         .sorted(|a, b| folded(&a.customer.name).cmp(folded(&b.customer.name)))
         .column("Status", |row| {
             html! {
-                (row.status())
-                @if let Some(name) = row.worst { small { (domain_link(name)) } }
+                (row.sums.status())
+                @if let Some(name) = row.sums.worst { small { (domain_link(name)) } }
             }
         })
-        .sorted(|a, b| a.health.cmp(&b.health).then(b.queued.cmp(&a.queued)))
-        .count("Domains", |row| row.domains)
-        .count("Queued", |row| row.queued)
+        .sorted(|a, b| a.sums.health.cmp(&b.sums.health).then(b.sums.queued.cmp(&a.sums.queued)))
+        .count("Domains", |row| row.sums.domains)
+        .count("Queued", |row| row.sums.queued)
         .column("Contact", |row| html! { (row.customer.contacts.first().map_or("", |one| one)) });
     let may_add = standing.session.may(&add_call(CustomerArgs::default()));
     let add = html! { @if may_add { a .button href="/add-customer" { "Add customer" } } };

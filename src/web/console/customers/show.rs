@@ -46,7 +46,7 @@ pub(super) async fn show(
         let (session, id) = (&standing.session, &customer.id);
         let sums = standing.state.customers().get(id);
         let beside = html! {
-            @if let Some(row) = sums { (list::Row::new(standing, healths, row).status()) }
+            @if let Some(row) = sums { (list::Sums::new(standing, healths, row).status()) }
             (buttons(session, &customer))
         };
         let rows = standing.state.domains().of_customer(id);

@@ -17,6 +17,14 @@ pub(crate) fn is_unchanged(to: &Destination, old: &State, new: &State) -> bool {
     old == new
 }
 
+/// Whether a route or a limit of connections may differ. Most commands only concern recipients.
+pub(crate) fn affects_deliveries(old: &State, new: &State) -> bool {
+    !new.domains().has_same_rows(old.domains())
+        || new.settings() != old.settings()
+        || new.hosts().iter().ne(old.hosts().iter())
+        || [old, new].iter().any(|state| state.connections().servers().next().is_some())
+}
+
 /// Whether generated mail has the same smarthost in both states.
 pub(crate) fn has_same_smarthost(old: &State, new: &State) -> bool {
     let smarthost = settings::delivery::SMARTHOST.setting;

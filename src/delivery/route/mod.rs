@@ -37,7 +37,7 @@ use crate::client::{Hop, LoopDetector};
 
 pub use aliases::Aliases;
 pub use change::RouteInUse;
-pub(crate) use change::{has_same_smarthost, is_unchanged};
+pub(crate) use change::{affects_deliveries, has_same_smarthost, is_unchanged};
 pub use identity::{FleetIdentity, HostIdentity, interface_addresses};
 pub use ownership::Ownership;
 use plan::{Exchanger, Located, PlanBounds, Target};

@@ -61,6 +61,9 @@ impl Expiry {
         }
         let timeline = engine.parts.clock.timeline();
         let newest = timeline.before(lifetime);
+        if engine.parts.spool.stats().oldest.is_some_and(|oldest| oldest > newest) {
+            return;
+        }
         let is_expired = |destination: &Destination, id: EntryId| {
             // A domain's own lifetime is never shorter.
             let lifetime = || view.incidents().lifetime(destination.row(&view));

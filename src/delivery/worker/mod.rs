@@ -59,7 +59,7 @@ use tokio_util::task::TaskTracker;
 use crate::attempt::ReturnPaths;
 use crate::client::Client;
 use crate::health::ServerHealth;
-use crate::route::{Router, has_same_smarthost, is_unchanged};
+use crate::route::{Router, affects_deliveries, has_same_smarthost, is_unchanged};
 use crate::schedule::{Arrival, Bounds, Due, Flow, Limit, Permit, Recipients, Schedule};
 use delays::DelaySearch;
 use expiry::Expiry;
@@ -198,9 +198,12 @@ impl QueueManager {
                     }
                     () = tokio::time::sleep_until(scan_at.into()), if !may_scan => {}
                     Ok(()) = tables.changed(), if may_scan => {
-                        engine.apply_limits();
-                        known = engine.retry_rerouted(&known);
-                        scan_at = clock::now() + self.schedule(crate::schedule::scan_pause);
+                        let old = std::mem::replace(&mut known, engine.parts.cluster.view());
+                        if affects_deliveries(&old, &known) {
+                            engine.apply_limits();
+                            engine.retry_rerouted(&old, &known);
+                            scan_at = clock::now() + self.schedule(crate::schedule::scan_pause);
+                        }
                     }
                 }
             }
@@ -356,9 +359,8 @@ impl Engine {
     }
 
     /// Deliver waiting mail of domains whose servers, TLS policy or options differ from those in
-    /// `known`, because the reason for the delay may be gone. Returns the current state.
-    fn retry_rerouted(self: &Arc<Self>, known: &State) -> Arc<State> {
-        let view = self.parts.cluster.view();
+    /// `known`, because the reason for the delay may be gone.
+    fn retry_rerouted(self: &Arc<Self>, known: &State, view: &State) {
         // Mail of a new domain has just arrived: nothing has delayed it, and no reply is outdated.
         let is_new = |domain: &str| {
             known.row_of(domain).is_none() && known.domains().former_owners(domain).next().is_none()
@@ -367,18 +369,16 @@ impl Engine {
             let owner = |state: &State, name: &str| state.domains().get(name).map(|row| row.owner);
             let is_first_owner = |name: &str| is_new(name) && !view.domains().was_owned(name);
             self.health()
-                .forget(|name| owner(known, name) != owner(&view, name) && !is_first_owner(name));
+                .forget(|name| owner(known, name) != owner(view, name) && !is_first_owner(name));
         }
         let is_rerouted = |destination: &Destination| {
-            if matches!(destination, Destination::Generated(..))
-                && !has_same_smarthost(known, &view)
+            if matches!(destination, Destination::Generated(..)) && !has_same_smarthost(known, view)
             {
                 return true;
             }
-            !is_unchanged(destination, known, &view) && !is_new(destination.domain())
+            !is_unchanged(destination, known, view) && !is_new(destination.domain())
         };
         self.update(|state, now| state.schedule.retry_where(is_rerouted, now));
-        view
     }
 
     /// The position of the server that a connection may be opened to now. Without `servers`, the

@@ -1,9 +1,13 @@
 """Good mail beside more junk than a relay can take."""
+import time
+
 from .network import CUSTOMERS, UP_PORT
 from .relays import UNLISTED, Fleet, TunedPostfix
 
 # The junk, in multiples of mxfleet's highest rate.
 MULTIPLES = 0.5, 1, 2, 5, 10, 20
+# The same for a flood that hits an idle host.
+SUDDEN = 10
 # Messages per second of known senders, and of first-time senders.
 KNOWN, FIRST_TIME = 5, 3
 SECONDS = 20
@@ -18,7 +22,7 @@ def measure(network, capacity):
     customers = CUSTOMERS | {UNLISTED: ("198.19.2.244", UP_PORT)}
     relays = {"mxfleet": Fleet(network, "mxfleet's floods", 1, customers),
               "Postfix": TunedPostfix(network, "Postfix's floods", customers, has_postscreen=True)}
-    figures = {"capacity": capacity, "connections": {}, "guesses": {}, "verified": {}}
+    figures = {"capacity": capacity, "connections": {}, "guesses": {}, "sudden": {}, "verified": {}}
     for name, relay in relays.items():
         def trial(junk=0, **options):
             return network.trial(relay, KNOWN, junk, 1, seconds=SECONDS, patience=IN_TIME, **options)
@@ -30,6 +34,9 @@ def measure(network, capacity):
             return result
         # The relay gets to know the senders, and the mailboxes of the domain without a list.
         trial(guesses=0)
+        figures["sudden"][name] = trial(SUDDEN * capacity)
+        network.verify(relay)
+        time.sleep(IN_TIME)  # the relay stops shedding load
         figures["connections"][name] = [trial(times * capacity, first_time=FIRST_TIME)
                                         for times in MULTIPLES]
         network.verify(relay)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from processes import output
 
-from . import cost, floods, hosts, incidents, rates, report
+from . import cost, domains, floods, hosts, incidents, rates, report
 from .network import DOWN_PORT, Network
 from .relays import Fleet, Floor, PostfixHosts, TunedPostfix
 
@@ -65,6 +65,7 @@ def short(network, rounds, earlier):
 def whole(network, rounds, earlier, into):
     start, figures = time.monotonic(), {"machine": machine(), "rounds": rounds}
     figures["hosts"], balance = hosts.grow(network, rounds)
+    figures["domains"] = domains.measure(network)
     figures["backlog"] = incidents.backlog(network)
     figures |= compare(network, rounds, earlier)
     capacity = statistics.median(best["rate"] for best in figures["junk"]["mxfleet"]["best"])

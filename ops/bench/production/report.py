@@ -169,6 +169,23 @@ def floods(figures):
     return table(*rows)
 
 
+def sudden(figures):
+    trials = [figures["floods"]["sudden"][relay] for relay in RELAYS]
+    return table(
+        (f"{number(trials[0]['rate'])} connections per second hit an idle host", *RELAYS),
+        ("Known senders in time", *(f"{in_time(trial, 'mail'):.0f}%" for trial in trials)),
+        *((f"Until their mail is accepted, {what}, s", *map(number, each(trials, "acceptance", key)))
+          for key, what in (("p50", "median"), ("p99", "99th percentile"))))
+
+
+def domains(figures):
+    idle, pages = figures["domains"]["idle"], figures["domains"]["pages"]
+    return table(("Three hosts together", "CPU, ms"),
+                 (f"One second without mail ({number(idle['wakeups'])} wakeups)",
+                  number(idle["cpu_ms"])),
+                 *((page, spread(times)) for page, times in pages.items()))
+
+
 def backlog(figures):
     ours, theirs = (figures["backlog"][relay] for relay in RELAYS)
     rates = [[one["accepted"] / 10 / (end - start)
@@ -265,7 +282,7 @@ def write(figures, folder):
     """Returns the text of the page."""
     parts = {part.__name__: part
              for part in (run, costs, rates, one_host, cores, floor, stall, floods, days, backlog,
-                          hosts, sizes, verified)}
+                          sudden, domains, hosts, sizes, verified)}
     text = re.sub(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)",
                   lambda found: f"{found[1]}{parts[found[2]](figures)}\n{found[3]}",
                   PAGE.read_text(), flags=re.DOTALL)

@@ -65,7 +65,6 @@ impl Active {
             capacity,
             written: end,
             synced: end,
-
             buffer: Vec::new(),
         })
     }

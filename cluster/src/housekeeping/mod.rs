@@ -58,7 +58,6 @@ where
     let shared = Weak::clone(shared);
     tokio::spawn(async move {
         let mut ticks = Ticks::new(period);
-
         loop {
             ticks.tick().await;
             let Some(shared) = shared.upgrade() else { return };

@@ -128,8 +128,8 @@ recipients_max: usize = 1000, 100..=2000;
     /// beyond it is deferred. It must exceed `smtp.message_size_max`.
     filter_body_bytes_max: usize = 256 * KIB * KIB, KIB * KIB..=1024 * 1024 * KIB * KIB;
     /// Time for the independent lookups of one message, and again for the rest of DMARC. Then the
-/// result is `temperror`.
-authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
+    /// result is `temperror`.
+    authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
     /// Time for one DNS lookup with all its retries. Then it fails temporarily.
     dns_timeout: Duration = 10 * SECOND, MILLISECOND..;
     /// Time for one run of `dns.command`. Then all its processes are killed, and it is retried. No
@@ -246,9 +246,9 @@ authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
     /// Messages up to this size are one record, which is read whenever its envelope is needed.
     inline_message_bytes_max: usize = 64 * KIB, 0..;
     /// Messages up to this size are stored in one write, and are copied and first delivered from
-/// memory. That is about 98% of all mail. Larger ones are written in steps of this size.
-fresh_message_bytes_max: usize = KIB * KIB, 0..;
-/// Memory for these texts together. Without room, messages are written in steps of 64 KiB.
+    /// memory. That is about 98% of all mail. Larger ones are written in steps of this size.
+    fresh_message_bytes_max: usize = KIB * KIB, 0..;
+    /// Memory for these texts together. Without room, messages are written in steps of 64 KiB.
     fresh_cache_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// Text waiting to be written to disk; beyond it clients wait.
     spool_queue_bytes_max: usize = 64 * KIB * KIB, 0..;
@@ -307,8 +307,8 @@ fresh_message_bytes_max: usize = KIB * KIB, 0..;
     /// DNS lookup and processor time.
     authentication_signatures_max: usize = 5, 0..;
     /// Lookups of all messages that run beside SPF and the first DKIM key of each. Beyond it, they
-/// are made in turn. Each lookup needs up to three sockets.
-authentication_parallel_lookups_max: usize = 1024, 0..=1_000_000;
+    /// are made in turn. Each lookup needs up to three sockets.
+    authentication_parallel_lookups_max: usize = 1024, 0..=1_000_000;
 
     // Mail to the operators.
     /// Calls of the webhook per hour; the next one then reports how many were left out. Customers

@@ -89,7 +89,6 @@ impl Signed {
             lookups.push(async move { (name.clone(), key(dns, name, until).await) });
         }
         let further = u32::try_from(lookups.len().saturating_sub(1)).unwrap_or(u32::MAX);
-
         if let Ok(_permits) = spare.try_acquire_many(further) {
             self.keys.extend(join_all(lookups).await);
         } else {

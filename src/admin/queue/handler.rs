@@ -37,12 +37,11 @@ pub struct QueueHandler {
 impl QueueHandler {
     /// The summary with as many destinations as fit into an answer.
     async fn summary(&self, scope: &Scope, caveat: Option<String>) -> Answer<QueueAnswer> {
-        let mut summary = local::summary(&self.queue, scope).await?;
-        let rest = summary.destinations.split_off(summary.destinations.len().min(DESTINATIONS_MAX));
+        let (mut summary, omitted) = local::summary(&self.queue, scope, DESTINATIONS_MAX).await?;
         for row in summary.destinations.iter_mut().filter(|_| self.is_paused) {
             row.last_reply = Some(format!("this host is paused: {PAUSED}"));
         }
-        let omitted = match rest.iter().filter(|row| row.messages > 0).count() {
+        let omitted = match omitted {
             0 => None,
             count => Some(format!(
                 "only its {DESTINATIONS_MAX} largest queues are listed, not {count} more; select a \

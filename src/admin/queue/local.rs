@@ -33,7 +33,7 @@ enum Operation {
 
 answers! {
     QueueCall(queue: &QueueManager, copies: &Copies, actor: &str);
-    Summary(scope) => QueueSummary = summary(queue, &scope).await?;
+    Summary(scope) => QueueSummary = summary(queue, &scope, usize::MAX).await?.0;
     Kept(conditions) => KeptSummary = queue.kept_summary(&conditions.kept_filter()?).await?;
     List { conditions, after, limit } if conditions.failed => Vec<EntryView> =
         kept::list(queue, &conditions, after.as_deref(), limit.min(LIST_MAX)).await?;
@@ -68,18 +68,23 @@ answers! {
         operate(queue, copies, &selection, Operation::Bounce, actor).await?;
 }
 
-pub(super) async fn summary(queue: &QueueManager, scope: &Scope) -> Answer<QueueSummary> {
+/// The summary, and the number of destinations with mail beyond `destinations_max`.
+pub(super) async fn summary(
+    queue: &QueueManager,
+    scope: &Scope,
+    destinations_max: usize,
+) -> Answer<(QueueSummary, usize)> {
     let (state, domain) = (queue.state(), scope.domain.as_deref().map(destination).transpose()?);
     let is_wanted = |to: &Destination| {
-        let row = to.row(&state);
+        let row = || to.row(&state);
         let is_named = |name: &Destination| {
             to.with_owner(None) == name.with_owner(None)
-                || row.is_some_and(|row| name.relayed_domain() == Some(&row.name))
+                || row().is_some_and(|row| name.relayed_domain() == Some(&row.name))
         };
         domain.as_ref().is_none_or(is_named)
-            && scope.customer.as_ref().is_none_or(|id| row.is_some_and(|row| row.customer == *id))
+            && scope.customer.as_ref().is_none_or(|id| row().is_some_and(|row| row.customer == *id))
     };
-    Ok(queue.summary_with_replies(is_wanted, REPLIES_MAX).await?)
+    Ok(queue.summary_with_replies(is_wanted, destinations_max, REPLIES_MAX).await?)
 }
 
 /// Change messages, and wait until their copies have the change.

@@ -263,14 +263,17 @@ impl QueueManager {
         }
     }
 
-    /// A summary with the last reply about the oldest message of each wanted destination, for the
-    /// first `replies_max` destinations that work.
+    /// A summary with the largest wanted destinations, and the number of those with mail that are
+    /// omitted. The first `replies_max` that work have the last reply about their oldest message.
     pub async fn summary_with_replies(
         &self,
         is_wanted: impl Fn(&Destination) -> bool,
+        destinations_max: usize,
         replies_max: usize,
-    ) -> Result<QueueSummary, OperateError> {
-        let mut summary = self.summary_of(is_wanted);
+    ) -> Result<(QueueSummary, usize), OperateError> {
+        let (largest, omitted) =
+            self.schedule(|schedule| schedule::largest(schedule, is_wanted, destinations_max));
+        let mut summary = self.summary_of(|to| largest.contains(to));
         let answering = summary.destinations.iter_mut().filter(|found| found.error.is_none());
         for destination in answering.take(replies_max) {
             let its =
@@ -280,7 +283,7 @@ impl QueueManager {
             let mut waiting = recipients.filter(RecipientView::is_waiting);
             destination.last_reply = waiting.find_map(|recipient| recipient.last_reply);
         }
-        Ok(summary)
+        Ok((summary, omitted))
     }
 
     /// The destinations that are wanted, those with the most messages first.

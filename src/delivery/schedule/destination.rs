@@ -269,6 +269,11 @@ impl DestinationQueue {
         self.age.peek()
     }
 
+    /// All its jobs.
+    pub(super) fn messages(&self) -> usize {
+        self.queued() + self.held as usize + self.running as usize
+    }
+
     /// Jobs that are neither held nor running.
     pub(super) fn queued(&self) -> usize {
         self.age.len()

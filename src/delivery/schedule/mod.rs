@@ -64,7 +64,7 @@ pub use summary::{
     Census, Counts, DestinationSummary, FailingSummary, JobState, JobSummary, ServerSummary,
     recipients, summary,
 };
-pub(crate) use summary::{census, running, summary_of};
+pub(crate) use summary::{census, largest, running, summary_of};
 pub use suspended::Suspended;
 pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;

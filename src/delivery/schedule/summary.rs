@@ -1,5 +1,7 @@
 //! The state of the schedule for operators and metrics.
 
+use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -164,6 +166,22 @@ pub fn recipients<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = (&Desti
     schedule.jobs.destinations.iter().map(|queue| (&queue.destination, queue.recipients))
 }
 
+/// The `count` wanted destinations with the most messages, and the number of further ones with mail.
+pub(crate) fn largest<I: Id>(
+    schedule: &Schedule<I>,
+    is_wanted: impl Fn(&Destination) -> bool,
+    count: usize,
+) -> (HashSet<Destination>, usize) {
+    let wanted = schedule.jobs.destinations.iter().filter(|queue| is_wanted(&queue.destination));
+    let mut sizes: Vec<_> = wanted.map(|queue| (queue.messages(), &queue.destination)).collect();
+    if count < sizes.len() {
+        // The name breaks ties, so that hosts with the same queues choose the same ones.
+        sizes.select_nth_unstable_by_key(count, |&(messages, to)| (Reverse(messages), to.domain()));
+    }
+    let omitted = sizes.iter().skip(count).filter(|(messages, _)| *messages > 0).count();
+    (sizes.into_iter().take(count).map(|(_, to)| to.clone()).collect(), omitted)
+}
+
 /// The destinations with a delivery in progress, in no order.
 pub(crate) fn running<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = &Destination> {
     schedule.jobs.destinations.iter().filter(|it| it.running > 0).map(|it| &it.destination)
@@ -181,7 +199,7 @@ pub(crate) fn summary_of<I: Id>(
         let stuck_since = queue.stuck_since(&jobs.slab).filter(|_| obstacle.is_none());
         DestinationSummary {
             destination: queue.destination.clone(),
-            messages: queue.queued() + queue.held as usize + queue.running as usize,
+            messages: queue.messages(),
             recipients: queue.recipients,
             bytes: queue.bytes,
             due: queue.due(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::html;
 use mxfleet_admin::hosts::HostRow;
 use mxfleet_admin::names::NameRow;
-use mxfleet_cluster::{MxStatus, Notice, NoticeStatus, Upgrade, some_of};
+use mxfleet_cluster::{Notice, NoticeStatus, Upgrade, some_of};
 
 use super::problem::{FleetSignals, Problem, Side};
 use super::{causes, hosts};
@@ -75,11 +75,7 @@ impl FleetSignals<'_> {
     }
 
     fn dead_domains(&self) -> Option<Problem> {
-        let domains = self.state.domains().iter().map(|row| row.name.as_str());
-        let domains = self.state.settings().own_domains().chain(domains);
-        let dead: Vec<&str> = domains
-            .filter(|name| self.state.names().mx_status(name) == Some(MxStatus::Dead))
-            .collect();
+        let dead = self.state.names().dead_domains();
         let title = format!("{} without a working MX record", counted(dead.len() as u64, "domain"));
         let detail = format!("Senders return all mail to {}", some_of(&dead));
         let problem = Problem::new(Level::Issue, title, "/domains?status=mx", &detail);

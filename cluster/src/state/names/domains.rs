@@ -65,9 +65,7 @@ pub(super) fn record_domains(state: &mut State, rows: &[(String, DomainMx)]) -> 
             return Err(CommandError::invalid("a domain uses at most 64 names"));
         }
         // It may have been removed during the survey.
-        let exists = state.domains.get(domain).is_some()
-            || state.settings.own_domains().any(|own| own == domain);
-        if !exists || state.names().has_result(domain, found) {
+        if !exists(state, domain) || state.names().has_result(domain, found) {
             continue;
         }
         let row = (found.clone(), state.clock);
@@ -77,6 +75,10 @@ pub(super) fn record_domains(state: &mut State, rows: &[(String, DomainMx)]) -> 
         changed += 1;
     }
     Ok(changed)
+}
+
+fn exists(state: &State, domain: &str) -> bool {
+    state.domains.get(domain).is_some() || state.settings.own_domains().any(|own| own == domain)
 }
 
 impl<'a> NamesView<'a> {
@@ -95,6 +97,14 @@ impl<'a> NamesView<'a> {
     pub fn mx_status(self, domain: &str) -> Option<MxStatus> {
         let status = || self.surveyed(domain).map_or(MxStatus::Unknown, |(row, _)| row.status);
         self.are_used().then(status)
+    }
+
+    /// The domains whose status is [`MxStatus::Dead`], those of the service included, by name.
+    pub fn dead_domains(self) -> Vec<&'a str> {
+        let rows =
+            self.state.surveyed.0.first(usize::MAX, |row| row.value.0.status == MxStatus::Dead);
+        let names = rows.into_iter().map(|row| &*row.key);
+        names.filter(|name| self.are_used() && exists(self.state, name)).collect()
     }
 
     /// Whether this result of a survey is the recorded one.

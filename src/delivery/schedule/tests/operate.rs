@@ -91,3 +91,16 @@ fn a_message_or_a_destination_can_be_retried_now() {
     assert_eq!(world.schedule.retry_all(world.now), (3, 0));
     assert_eq!(world.open().len(), 1, "a failing destination is probed by one connection");
 }
+
+#[test]
+fn a_short_summary_has_the_largest_wanted_queues_and_counts_the_others() {
+    let mut world = World::new(100);
+    for (domain, messages) in
+        [("d.test", 2), ("c.test", 3), ("b.test", 2), ("a.test", 1), ("x.test", 9)]
+    {
+        world.fresh(domain, messages);
+    }
+    let chosen = |count| largest(&world.schedule, |to| to.domain() != "x.test", count);
+    assert_eq!(chosen(2), (["c.test".into(), "b.test".into()].into(), 2));
+    assert_eq!((chosen(4).0.len(), chosen(4).1), (4, 0));
+}

@@ -193,7 +193,7 @@ async fn an_operator_has_waiting_mail_tried_now() {
         assert!(Instant::now() < deadline, "{entries:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let summary = world.deliveries.summary_with_replies(|_| true, 10).await.unwrap();
+    let (summary, _) = world.deliveries.summary_with_replies(|_| true, 10, 10).await.unwrap();
     let [destination] = summary.destinations.as_slice() else { panic!("{summary:?}") };
     assert_eq!(destination.error, None, "the server answers");
     let reply = destination.last_reply.as_deref().unwrap_or_default();

@@ -72,7 +72,9 @@ fn render(
     let typed = domain_name(needle.rsplit('@').next().unwrap_or_default()).ok();
     let exact = typed.and_then(|name| standing.state.row_of(&name));
     let rows = standing.state.domains().iter().filter(|domain| {
-        exact.is_some_and(|exact| exact.name == domain.name) || matches(domain, &needle)
+        needle.is_empty()
+            || exact.is_some_and(|exact| exact.name == domain.name)
+            || matches(domain, &needle)
     });
     let rows = rows.map(|domain| Row::new(standing, healths, domain));
     let rows = rows.filter(|row| {

@@ -10,7 +10,7 @@ use mxfleet_base::store::{Store, Table};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::system::known_networks::{KNOWN_FOR, KnownNetwork, KnownNetworks};
 use mxfleet_cluster::{Cluster, Topic, tick};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
@@ -57,12 +57,16 @@ impl NetworkKeeper {
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let work = async {
-                self.load().await;
-                tokio::join!(self.fetch(), self.save_periodically())
+                stop.run_until_cancelled(self.load()).await;
+                tokio::join!(stop.run_until_cancelled(self.fetch()), self.save_until(&stop))
             };
-            stop.run_until_cancelled(work).await;
-            if timeout(LAST_SAVE_TIMEOUT, self.save()).await.is_err() {
-                tracing::debug!("the newest known senders are not saved");
+            let deadline = async {
+                stop.cancelled().await;
+                sleep(LAST_SAVE_TIMEOUT).await;
+            };
+            tokio::select! {
+                _ = work => {}
+                () = deadline => tracing::debug!("the newest known senders are not saved"),
             }
         })
     }
@@ -105,10 +109,13 @@ impl NetworkKeeper {
         Some(())
     }
 
-    async fn save_periodically(&self) {
-        loop {
-            tick(if self.save().await { SAVE_PAUSE } else { CHECK_EVERY }).await;
+    /// `stop` does not interrupt a save, because its shards no longer count as changed.
+    async fn save_until(&self, stop: &CancellationToken) {
+        while !stop.is_cancelled() {
+            let pause = if self.save().await { SAVE_PAUSE } else { CHECK_EVERY };
+            stop.run_until_cancelled(tick(pause)).await;
         }
+        self.save().await;
     }
 
     /// Returns whether anything had changed.

@@ -33,6 +33,7 @@ class Network:
         if len(cores) < 2:
             sys.exit("bench: two cores are needed")
         self.folder, self.relay_core, self.attempts = folder, cores[0], collections.Counter()
+        self.cores = len(cores)
         folder.chmod(0o755)
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
@@ -80,8 +81,11 @@ class Network:
             for key in ("p50", "p99"):
                 if times[key] is None:
                     times[key] = math.inf if times["count"] else 0
+        # A relay without a core of its own shares all of them with the senders.
+        load = (cpu + own_cpu) / self.cores if relay.core is None else cpu
         figures |= {"rate": mail + junk, "cpu_ms": cpu * 1000 / attempts, "busy": cpu / seconds,
-                    "generator_busy": own_cpu / seconds, "mib": relay.memory_mib(),
+                    "generator_busy": own_cpu / seconds, "load": load / seconds,
+                    "mib": relay.memory_mib(),
                     "undecided": self.balance(relay)["undecided"] - undecided}
         print(f"# {relay.name}: {mail:.0f} + {junk:.0f}/s, p99 {figures['mail']['p99']:.3f} and "
               f"{figures['junk']['p99']:.3f} s, {figures['cpu_ms']:.2f} CPU ms, busy "

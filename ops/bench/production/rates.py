@@ -27,7 +27,7 @@ def passes(trial):
     """A trial is too short for a queue to show a slight overload, so the work must also have
     fitted into its time."""
     return (trial["mail"]["p99"] < LIMIT + SIMULATED and trial["junk"]["p99"] < LIMIT
-            and trial["busy"] <= 1 and trial["undecided"] == 0)
+            and trial["load"] <= 1 and trial["undecided"] == 0)
 
 
 def highest(measure, rate):

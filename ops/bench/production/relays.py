@@ -244,6 +244,7 @@ class PostfixHosts(Hosts):
 
     def __init__(self, network, name, size):
         self.name, self.hosts = name, [TunedPostfix(network, name) for _ in range(size)]
+        self.core = network.relay_core
 
     def queued(self):
         return sum(host.queued() for host in self.hosts)

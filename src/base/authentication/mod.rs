@@ -151,7 +151,7 @@ impl Authenticator {
                 && self.cluster.view().filters().authentication
                 && let Ok(_socket) = self.spare_lookups.try_acquire()
             {
-                let _ = timeout_at(until, records.look_up(&dns, author)).await; // `check` goes on
+                records.look_up(&dns, author, until).await;
             }
         };
         let (spf, (), ()) = tokio::join!(self.spf(&dns, subject, until), keys, policy);

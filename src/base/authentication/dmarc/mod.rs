@@ -9,6 +9,8 @@ mod tests;
 
 use std::collections::HashMap;
 
+use tokio::time::{Instant, timeout_at};
+
 use crate::resolver::{Dns, LookupError};
 use crate::smtp::authentication::{Dmarc, DmarcPolicy, Finding, Signature};
 use record::Record;
@@ -30,8 +32,13 @@ pub(super) struct Records(HashMap<String, Result<Option<Record>, LookupError>>);
 
 impl Records {
     /// Look up the policy of `author`, which depends neither on SPF nor on DKIM.
-    pub(super) async fn look_up(&mut self, dns: &Dns, author: &str) {
-        let _ = Check { dns, author, known: self }.policy().await; // `check` finds an error again
+    /// If it is not found by `until`, [`check`] does not wait for it again.
+    pub(super) async fn look_up(&mut self, dns: &Dns, author: &str, until: Instant) {
+        if timeout_at(until, Check { dns, author, known: self }.policy()).await.is_err() {
+            let (name, why) = (format!("_dmarc.{author}"), "no answer in time".to_owned());
+            let error = LookupError { name, why, is_silence: true, is_slow_name: false };
+            self.0.insert(author.to_owned(), Err(error));
+        }
     }
 }
 

@@ -50,7 +50,7 @@ def compare(network, rounds, earlier):
     for name, traffic in (("junk", rates.WITH_JUNK), ("no_junk", rates.WITHOUT_JUNK)):
         figures[name] = rates.compare(network, [*threes[:2], one, postfix, wide], traffic, rounds)
         if traffic.junk_share:
-            figures["disk"] = wide.bytes_per_attempt(network.attempts[wide.name])
+            figures["disk"] = wide.bytes_per_attempt(network.served[wide.name])
     figures["incidents"] = incidents.disturb(network, [one, postfix], rounds)
     return figures | {"verified": finish(network, [*relays, postfix, wide])}
 

@@ -32,7 +32,7 @@ class Network:
         cores = sorted(os.sched_getaffinity(0))
         if len(cores) < 2:
             sys.exit("bench: two cores are needed")
-        self.folder, self.relay_core, self.attempts = folder, cores[0], collections.Counter()
+        self.folder, self.relay_core, self.served = folder, cores[0], collections.Counter()
         self.cores = len(cores)
         folder.chmod(0o755)
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -76,7 +76,7 @@ class Network:
                             is_dns_slow=is_dns_slow, discards=relay.discards, patience=patience,
                             guesses=guesses and round(guesses * seconds))
         cpu, own_cpu, attempts = relay.cpu() - cpu, self.cpu() - own_cpu, sum(counts.values())
-        self.attempts[relay.name] += attempts
+        self.served[relay.name] += attempts - sum(figures[kind]["failed"] for kind in rates)
         for times in (figures[kind] for kind in (*rates, "acceptance")):
             for key in ("p50", "p99"):
                 if times[key] is None:

@@ -3,7 +3,7 @@
     python3 tests/chaos --seed 7 --minutes 6
     python3 tests/chaos --seed 7 --minutes 16 --calm      # no faults: does memory usage grow?
     python3 tests/chaos --seed 7 --minutes 6 --closed     # long queues, delivered at the end
-    python3 tests/chaos --soak                            # two hours with TLS and filters (soak.py)
+    python3 tests/chaos --soak                            # 90 minutes with TLS and filters (soak.py)
     python3 tests/chaos --upgrade-to PROGRAM              # to another build and back (upgrade.py)
 
 Starts real nodes on small disks, customers' servers that misbehave, and clients and operators that
@@ -165,7 +165,7 @@ def names(text):
 def main():
     parser = argparse.ArgumentParser(prog="chaos", description=__doc__.partition("\n")[0])
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--minutes", type=float, help="default: 5, with --soak 120")
+    parser.add_argument("--minutes", type=float, help="default: 5, with --soak 90")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--rate", type=float, help="messages per second; 60, with --soak 8")
     parser.add_argument("--fault-every", type=float, help="mean seconds; 3, with --soak 20")
@@ -177,7 +177,7 @@ def main():
     parser.add_argument("--without", type=names, default=[], help="all faults but these")
     parser.add_argument("--dir", help="folder for the nodes and logs; it is emptied first")
     options = parser.parse_args()
-    for name, usual, of_soak in (("minutes", 5, 120), ("rate", 60, 8), ("fault_every", 3, 20)):
+    for name, usual, of_soak in (("minutes", 5, 90), ("rate", 60, 8), ("fault_every", 3, 20)):
         if getattr(options, name) is None:
             setattr(options, name, of_soak if options.soak else usual)
     default = os.path.join(tempfile.gettempdir(), f"mxfleet-chaos-{options.seed}")

@@ -1,4 +1,5 @@
 """Operators who change the fleet's tables and queues all the time."""
+import collections
 import contextlib
 import os
 import time
@@ -13,19 +14,25 @@ class Operator(Worker):
     acknowledged."""
 
     SETTINGS = ["site.title", "queue.warn_after", "mx.unused_after", "customer.link_lifetime"]
+    # The tables stay near these sizes, so memory that keeps growing is not explained by them.
+    CUSTOMERS_MAX, DOMAINS_MAX = 100, 20
 
     def __init__(self, run, random_, number):
         super().__init__(run, random_)
         self.number, self.created = number, 0
         self.customers, self.domains, self.lists, self.setting = {}, {}, {}, None
+        # Names are used again, but not so soon that a check could confuse two uses.
+        self.free_ids = collections.deque(f"w{number}c{n}" for n in range(4 * self.CUSTOMERS_MAX))
+        self.free_names = collections.deque(
+            f"w{number}d{n}.test" for n in range(4 * self.DOMAINS_MAX))
 
     def step(self):
         action = self.random.choice([
             self.add, self.add, self.change, self.remove, self.add_domain, self.move_domain,
-            self.remove_domain, self.set, self.upload])
-        if len(self.domains) > 50:  # the tables must not grow forever
+            self.set, self.upload])
+        if len(self.domains) > self.DOMAINS_MAX:
             action = self.remove_domain
-        elif len(self.customers) > 100:
+        elif len(self.customers) > self.CUSTOMERS_MAX:
             action = self.remove
         action()
         time.sleep(self.random.random() * 0.2)
@@ -44,7 +51,7 @@ class Operator(Worker):
 
     def add(self):
         self.created += 1
-        id_ = f"w{self.number}c{self.created}"
+        id_ = self.free_ids.popleft()
         contact = f"a{self.created}@{id_}.example"
         if self.apply({"call": "customer_add", "id": id_, "name": None, "contacts": [contact]}):
             self.customers[id_] = (id_, contact, "active")
@@ -69,14 +76,14 @@ class Operator(Worker):
         if id_ := self.pick(set(self.customers) - owners):
             del self.customers[id_]  # first, since a backup may see it before the answer comes
             self.apply({"call": "customer_remove", "id": id_})
+            self.free_ids.append(id_)
 
     def route(self):
         return f"127.0.0.1:{self.random.randrange(2000, 2400)}"
 
     def add_domain(self):
         if owner := self.pick(self.customers):
-            self.created += 1
-            name, route = f"w{self.number}d{self.created}.test", self.route()
+            name, route = self.free_names.popleft(), self.route()
             if self.apply({"call": "domain_add", "name": name, "customer": owner, "route": route}):
                 self.domains[name] = (owner, route)
 
@@ -92,6 +99,7 @@ class Operator(Worker):
             if self.apply({"call": "domain_remove", "name": name}):
                 del self.domains[name]
                 self.lists.pop(name, None)
+                self.free_names.append(name)
 
     def set(self):
         name = self.SETTINGS[self.number]
@@ -167,7 +175,7 @@ class DomainAdder(Worker):
 
     def step(self):
         self.created += 1
-        name = f"fresh{self.created}.test"
+        name = f"fresh{self.created % 20}.test"
         self.fleet.change(self.random, {"call": "domain_add", "name": name, "customer": "acme",
                                         "route": "127.0.0.1:2000"})
         added = time.time()

@@ -4,6 +4,7 @@ No fault ends the process of mx1, because a restart would hide what grows. It is
 off and drained, and takes over the mail of the others.
 """
 import contextlib
+import math
 import os
 import socket
 import ssl
@@ -128,7 +129,7 @@ class Reader(Worker):
 
 
 def report(folder, usage, minutes):
-    """Draw `soak.svg`, and compare the second and the last quarter of the run on mx1."""
+    """Draw `soak.svg`, and print what mx1 has used in each half hour."""
     nodes = sorted({row["node"] for row in usage})
     script = [f"set terminal svg size 900,900 font 'sans,12' background 'white'; "
               f"set output '{folder}/soak.svg'; set multiplot layout {len(GRAPHS)},1; "
@@ -143,7 +144,8 @@ def report(folder, usage, minutes):
         script += [f"set title '{title}, by minute'", "plot " + ", ".join(plots)]
     subprocess.run(["gnuplot"], check=True, text=True, input="\n".join([*script, "unset multiplot\n"]))
     spared = [row for row in usage if row["node"] == nodes[0]]
-    print(f"{nodes[0]} was started {spared[-1]['start']} times; its medians by quarter of the run:")
+    print(f"{nodes[0]} was started {spared[-1]['start']} times; its medians by half hour:")
     for key, title in GRAPHS:
-        quarters = [[row[key] for row in spared if row["t"] * 4 // (minutes * 60) == n] for n in range(4)]
-        print(f"  {title}: {[statistics.median(values) for values in quarters if values]}")
+        periods = [[row[key] for row in spared if row["t"] // 1800 == n]
+                   for n in range(math.ceil(minutes / 30))]
+        print(f"  {title}: {[statistics.median(values) for values in periods if values]}")

@@ -108,7 +108,7 @@ pub(super) struct Job<K> {
 /// The job has several recipients, which are in [`Slab::many`]. No index is this high.
 const MANY: u32 = u32::MAX;
 
-/// All jobs.
+/// All jobs, by slot. The `slab` crate would add a tag of 8 bytes to each job of 48.
 #[derive(Debug)]
 pub(super) struct Slab<K> {
     rows: Vec<Job<K>>,

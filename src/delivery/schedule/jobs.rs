@@ -37,7 +37,7 @@ impl<I: Id> Jobs<I> {
         Self {
             epoch,
             slab: Slab::new(),
-            index: Index::new(),
+            index: Index::default(),
             destinations: Table::new(),
             numbers: HashMap::new(),
             running: HashSet::new(),
@@ -50,7 +50,7 @@ impl<I: Id> Jobs<I> {
 
     /// The slot of the job of a message at a destination.
     pub(super) fn find(&self, id: I, destination: &Destination) -> Option<u32> {
-        self.index.find(&self.slab, id, *self.numbers.get(destination)?)
+        self.index.find(&self.slab, &id, *self.numbers.get(destination)?)
     }
 
     /// Add a job to the destination with this number. `false` if the message is already queued for
@@ -63,7 +63,7 @@ impl<I: Id> Jobs<I> {
         due_at: ScheduleTime,
     ) -> bool {
         let Arrival { id, recipients, bytes, flow, is_reputable, .. } = arrival;
-        if self.index.find(&self.slab, id, number).is_some() {
+        if self.index.find(&self.slab, &id, number).is_some() {
             return false;
         }
         let Some(destination) = self.destinations.get_mut(number) else { return false };

@@ -1,52 +1,47 @@
-//! Rows that others refer to by number. The numbers of removed rows are used again.
+//! A slab whose keys have 32 bits, because each job stores the key of its destination.
 
-/// Rows by number.
+/// Rows that others refer to by number. The numbers of removed rows are used again.
 #[derive(Debug)]
 pub(super) struct Table<T> {
-    rows: Vec<Option<T>>,
-    vacant: Vec<u32>,
+    rows: slab::Slab<T>,
+    end: u32,
 }
 
 impl<T> Table<T> {
     pub(super) fn new() -> Self {
-        Self { rows: Vec::new(), vacant: Vec::new() }
+        Self { rows: slab::Slab::new(), end: 0 }
     }
 
-    /// Numbers are lower than this.
+    /// Returns a number that is higher than that of every row.
     pub(super) fn end(&self) -> u32 {
-        u32::try_from(self.rows.len()).unwrap_or(u32::MAX)
+        self.end
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&T> {
-        self.rows.get(number as usize)?.as_ref()
+        self.rows.get(number as usize)
     }
 
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut T> {
-        self.rows.get_mut(number as usize)?.as_mut()
+        self.rows.get_mut(number as usize)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.rows.iter().flatten()
+        self.rows.iter().map(|(_, row)| row)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.rows.iter_mut().flatten()
+        self.rows.iter_mut().map(|(_, row)| row)
     }
 
-    /// Returns the number of the new row.
+    /// Adds a row, and returns its number.
     pub(super) fn insert(&mut self, row: T) -> u32 {
-        if let Some(number) = self.vacant.pop() {
-            self.rows[number as usize] = Some(row);
-            return number;
-        }
-        self.rows.push(Some(row));
         #[expect(clippy::expect_used, reason = "2^32 rows take a terabyte")]
-        u32::try_from(self.rows.len() - 1).expect("fewer than 2^32")
+        let number = u32::try_from(self.rows.insert(row)).expect("fewer than 2^32");
+        self.end = self.end.max(number + 1);
+        number
     }
 
     pub(super) fn remove(&mut self, number: u32) -> Option<T> {
-        let row = self.rows.get_mut(number as usize)?.take()?;
-        self.vacant.push(number);
-        Some(row)
+        self.rows.try_remove(number as usize)
     }
 }

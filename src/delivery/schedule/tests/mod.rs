@@ -250,7 +250,7 @@ fn jobs_are_listed_page_by_page_in_order_of_id() {
 #[test]
 fn a_job_uses_at_most_seventy_bytes() {
     // One more than fits in the index before it doubles.
-    const JOBS: u32 = (1 << 18) / 5 * 4 + 1;
+    const JOBS: u32 = (1 << 18) / 8 * 7 + 1;
     let now = Instant::now();
     let mut schedule = Schedule::new(&BOUNDS, now, 1);
     for n in 0..JOBS {

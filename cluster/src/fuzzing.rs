@@ -109,8 +109,8 @@ pub fn snapshot(data: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hex;
     use crate::state::mix;
+    use data_encoding::HEXLOWER;
 
     /// The bodies of all golden files.
     fn corpus() -> Vec<Vec<u8>> {
@@ -118,7 +118,7 @@ mod tests {
         let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         let read = |path| {
             let text = std::fs::read_to_string(path).unwrap();
-            hex::decode(text.trim_end()).unwrap().split_off(codec::HEAD_BYTES)
+            HEXLOWER.decode(text.trim_end().as_bytes()).unwrap().split_off(codec::HEAD_BYTES)
         };
         let mut all: Vec<Vec<u8>> = files.map(read).collect();
         all.sort();

@@ -5,7 +5,7 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `hex`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`,
+//! - `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`,
 //!   `timers`, `ticks`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
@@ -28,7 +28,6 @@ pub mod fuzzing;
 #[cfg(test)]
 mod golden;
 mod handle;
-mod hex;
 mod housekeeping;
 mod identity;
 mod membership;

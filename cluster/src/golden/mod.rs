@@ -11,6 +11,7 @@ mod releases;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use openraft::testing::log_id;
 use openraft::{EntryPayload, Membership};
 use serde::Serialize;
@@ -19,7 +20,6 @@ use crate::clocks::UnixTime;
 use crate::clocks::testing::at_ms;
 use crate::codec::{self, Kind};
 use crate::duration::MILLISECOND;
-use crate::hex;
 use crate::raft::{Batch, Entry, Peer, SnapshotMeta, Vote};
 use crate::state::{
     BlacklistCommand, Certificate, CertificateCommand, ClusterCommand, Command, ConnectionReport,
@@ -37,7 +37,7 @@ fn golden(name: &str, found: &[u8]) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
     if std::env::var_os("GOLDEN").is_some() && !path.exists() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, hex::encode(found) + "\n").unwrap();
+        std::fs::write(&path, HEXLOWER.encode(found) + "\n").unwrap();
     }
     std::fs::read_to_string(&path).unwrap().trim_end().to_owned()
 }
@@ -45,7 +45,7 @@ fn golden(name: &str, found: &[u8]) -> String {
 fn check<T: Serialize>(name: &str, kind: Kind, value: &T) {
     let found = codec::encode(kind, value).unwrap();
     let golden = golden(name, &found);
-    assert_eq!(hex::encode(&found), golden, "the format of {name} has changed");
+    assert_eq!(HEXLOWER.encode(&found), golden, "the format of {name} has changed");
 }
 
 /// Data compressed by an earlier version must be readable, but a new version may compress
@@ -64,7 +64,7 @@ fn compressed_data_of_earlier_versions_is_readable() {
     let report = Command::Blacklist(report);
     let batch = codec::encode(Kind::Batch, &[Request::new(7, "mx1", at_ms(9), report)]).unwrap();
     let found = codec::pack(Kind::PackedBatch, &batch).unwrap();
-    let golden = hex::decode(&golden("packed_batch", &found)).unwrap();
+    let golden = HEXLOWER.decode(golden("packed_batch", &found).as_bytes()).unwrap();
     assert!(golden.len() * 2 < batch.len() && codec::is_of(Kind::PackedBatch, &golden));
     assert_eq!(codec::unpack(Kind::PackedBatch, &golden), Ok(batch));
 }

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
+
 use super::{commands, customer, domain, host, name};
 use crate::clocks::UnixTime;
 use crate::codec::{self, Kind};
 use crate::duration::{DAY, MINUTE};
-use crate::hex;
 use crate::raft::snapshot;
 use crate::state::settings::{SETTINGS, Setting};
 use crate::state::{
@@ -117,7 +118,7 @@ fn replay(log: &[Request]) -> impl Iterator<Item = State> {
 }
 
 fn digests(log: &[Request]) -> Vec<String> {
-    replay(log).map(|state| hex::encode(&snapshot::digest(&state).unwrap()[..8])).collect()
+    replay(log).map(|state| HEXLOWER.encode(&snapshot::digest(&state).unwrap()[..8])).collect()
 }
 
 /// The settings of a cluster version: their defaults, and which values they accept.

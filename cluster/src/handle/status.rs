@@ -1,12 +1,12 @@
 //! The state of the fleet as this node sees it: leader, members and replication lag.
 
+use data_encoding::HEXLOWER;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::handle::upgrade::Upgrade;
 use crate::handle::{Cluster, Detached};
-use crate::hex;
 use crate::node::Node;
 use crate::node::network::progress;
 use crate::raft::Peer;
@@ -109,7 +109,7 @@ impl Cluster {
             upgrade: Upgrade::of(state.hosts()),
             is_standby: state.hosts().is_standby(),
             state_digest: match self.shared.view.digest(state).await {
-                Ok(digest) => hex::encode(&digest.hash),
+                Ok(digest) => HEXLOWER.encode(&digest.hash),
                 Err(error) => format!("failed: {error}"),
             },
             members,

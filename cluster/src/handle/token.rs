@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::hex;
+use data_encoding::HEXLOWER;
+
 use crate::state::Hash;
 
 const PREFIX: &str = "mxfleet1";
@@ -24,7 +25,12 @@ pub struct TokenError;
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}.{}.{}", hex::encode(&self.fingerprint), hex::encode(&self.secret))
+        write!(
+            f,
+            "{PREFIX}.{}.{}",
+            HEXLOWER.encode(&self.fingerprint),
+            HEXLOWER.encode(&self.secret)
+        )
     }
 }
 
@@ -44,7 +50,9 @@ impl FromStr for Token {
         let [Some(PREFIX), Some(fingerprint), Some(secret), None] = fields else {
             return Err(TokenError);
         };
-        let unhex = |text| hex::decode(text).and_then(|b| b.try_into().ok()).ok_or(TokenError);
+        let unhex = |text: &str| {
+            HEXLOWER.decode(text.as_bytes()).ok().and_then(|b| b.try_into().ok()).ok_or(TokenError)
+        };
         Ok(Self { fingerprint: unhex(fingerprint)?, secret: unhex(secret)? })
     }
 }

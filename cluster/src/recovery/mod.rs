@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{CommittedLeaderId, RaftLogReader as _};
 use parking_lot::Mutex;
@@ -23,7 +24,6 @@ use crate::clocks::UnixTime;
 use crate::duration::render_duration;
 use crate::file::replace_file;
 use crate::handle::{Cluster, ManageError};
-use crate::hex;
 use crate::identity::authority::{self, Authority};
 use crate::identity::{DataDir, Identity};
 use crate::node::ClusterConfig;
@@ -129,7 +129,7 @@ impl Cluster {
             let head = Head {
                 mxfleet_backup: FORMAT,
                 applied_index: state.applied_index(),
-                authority_hex: hex::encode(&authority),
+                authority_hex: HEXLOWER.encode(&authority),
                 authority_keys: keys,
                 needs,
             };
@@ -164,8 +164,9 @@ impl Cluster {
         check_version_file(&head.needs, backup, config)?;
         let (_, mut state) = snapshot::read_from(file, None).map_err(io)?;
         is_new_enough(config, &state)?;
-        let certificate =
-            CertificateDer::from(hex::decode(&head.authority_hex).unwrap_or_default());
+        let certificate = CertificateDer::from(
+            HEXLOWER.decode(head.authority_hex.as_bytes()).unwrap_or_default(),
+        );
         let keys = head.authority_keys;
         let key_pem = keys.iter().find(|pem| authority::belongs(&certificate, pem));
         let key_pem = key_pem.ok_or(RecoveryError::NoKey)?;

@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use mxfleet_admin::http::metrics::{self, Sources};
 use mxfleet_admin::http::public::{self, Endpoint, Health};
 use mxfleet_base::config::{Config, Limits};
-use mxfleet_base::system::supervisor::{Inherited, Supervisor};
+use mxfleet_base::system::supervisor::{self, Inherited};
 use mxfleet_base::system::{pid_file, private};
 use mxfleet_cluster::{Cluster, tick};
 use mxfleet_fleet::outbound::OutboundReporter;
@@ -72,7 +72,6 @@ async fn serve(
     inherited: Inherited,
     inbound: &Handle,
 ) -> anyhow::Result<()> {
-    let supervisor = Supervisor::from_environment().context("cannot reach the supervisor")?;
     let mut file = ConfigFile::new(file)?;
     mxfleet_fleet::check_folder(&config)?;
     let data_dir = &config.node.data_dir;
@@ -90,7 +89,7 @@ async fn serve(
         // First, so that a program which is too old for that state does not open the spool.
         biased;
         error = joined.cluster.failed() => anyhow::bail!(Permanent(error)),
-        () = catch_up(&joined.cluster, &config.limits, &supervisor) => {}
+        () = catch_up(&joined.cluster, &config.limits, ) => {}
         () = signals.stop() => return Ok(()),
     }
     let (node, recovered) = Node::build(&config, &file, joined)?;
@@ -114,14 +113,13 @@ async fn serve(
         "node {} ({}) accepts mail", config.node.name, config.node.hostname
     );
     warn_of_gaps(&config, &node.cluster);
-    supervisor.ready("accepting mail");
-    let running =
-        wait_for_signal(&node, &mut signals, &mut tasks, &supervisor, &mut file, &renewal);
+    supervisor::notify_ready();
+    let running = wait_for_signal(&node, &mut signals, &mut tasks, &mut file, &renewal);
     let mut outcome = tokio::select! {
         outcome = running => outcome,
-        Err(error) = keep_alive(&supervisor, inbound) => Err(error.into()),
+        Err(error) = keep_alive( inbound) => Err(error.into()),
     };
-    supervisor.stopping();
+    supervisor::notify_stopping();
     tracing::info!("shutting down: no new mail is accepted, running transactions finish");
     stop.cancel();
     // Everything is stopped in order, and the first error is returned.
@@ -140,10 +138,10 @@ async fn serve(
 
 /// Wait for the newest replicated state, so that mail for domains that were added while this node
 /// was down is accepted. Without a quorum the node continues with the last state it has.
-async fn catch_up(cluster: &Cluster, limits: &Limits, supervisor: &Supervisor) {
+async fn catch_up(cluster: &Cluster, limits: &Limits) {
     let report = |progress: &str| {
         tracing::info!("joining the fleet: {progress}");
-        supervisor.starting(&format!("joining the fleet: {progress}"));
+        supervisor::notify_starting(&format!("joining the fleet: {progress}"));
     };
     cluster.wait_until_joined_with(report).await;
     if !cluster.catch_up(limits.catch_up_timeout).await {
@@ -322,12 +320,12 @@ impl Node {
 }
 
 /// Reset the supervisor's watchdog, if it has one, for as long as both runtimes run tasks.
-async fn keep_alive(supervisor: &Supervisor, inbound: &Handle) -> Result<(), JoinError> {
-    let Some(mut ticks) = supervisor.pulse().map(interval) else { return Ok(()) };
+async fn keep_alive(inbound: &Handle) -> Result<(), JoinError> {
+    let Some(mut ticks) = supervisor::watchdog_interval().map(interval) else { return Ok(()) };
     loop {
         ticks.tick().await;
         inbound.spawn(async {}).await?;
-        supervisor.alive();
+        supervisor::notify_alive();
     }
 }
 
@@ -336,7 +334,6 @@ async fn wait_for_signal(
     node: &Node,
     signals: &mut Signals,
     tasks: &mut Tasks,
-    supervisor: &Supervisor,
     file: &mut ConfigFile,
     renewal: &Renewal,
 ) -> anyhow::Result<()> {
@@ -346,9 +343,9 @@ async fn wait_for_signal(
             _ = signals.terminate.recv() => return Ok(()),
             _ = signals.interrupt.recv() => return Ok(()),
             _ = signals.hang_up.recv() => {
-                supervisor.reloading();
+                supervisor::notify_reloading();
                 file.reload(renewal, &node.dns, &node.dns_command, &node.log);
-                supervisor.ready("accepting mail");
+                supervisor::notify_ready();
             }
             error = node.cluster.failed() => anyhow::bail!(Permanent(error)),
             error = &mut disk_failure => anyhow::bail!("Raft and the spool have failed: {error}"),

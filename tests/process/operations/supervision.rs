@@ -38,7 +38,7 @@ fn systemd_is_notified_of_every_state_and_gets_watchdog_messages() {
     node.process().signal("HUP");
     let reloading = supervisor.await_words("RELOADING=1");
     let since_boot = reloading.split_once("MONOTONIC_USEC=").unwrap().1;
-    assert!(since_boot.parse::<u64>().unwrap() > 0, "{reloading}");
+    assert!(since_boot.trim_end().parse::<u64>().unwrap() > 0, "{reloading}");
     supervisor.await_words("READY=1");
     node.process().signal("TERM");
     supervisor.await_words("STOPPING=1");

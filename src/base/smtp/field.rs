@@ -13,7 +13,7 @@ const VALUE_BYTES_MAX: usize = 2000;
 /// A line of text: RFC 5322 allows 998; a dot may come in front.
 const WIRE_LINE_BYTES_MAX: usize = 900;
 /// Bytes of text in one encoded word, which has 75 characters at most (RFC 2047 section 2).
-const WORD_BYTES_MAX: usize = 45;
+const WORD_BYTES_MAX: usize = 42;
 
 /// The fields that every generated message has.
 pub struct Header<'a> {

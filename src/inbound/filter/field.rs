@@ -1,12 +1,9 @@
 //! A header field (RFC 5322 section 2.2).
 
 use bytes::Bytes;
-use data_encoding::BASE64;
+use mxfleet_base::smtp::field::encoded_words;
 
 use super::error::FilterError;
-
-/// Bytes of text in one encoded word (RFC 2047 section 2 allows 75 characters).
-const WORD_BYTES_MAX: usize = 42;
 
 /// A field as it is stored: dot-stuffed, with its continuation lines and its CRLF.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,16 +78,7 @@ pub(super) fn encoded(text: &str) -> String {
     if text.is_ascii() {
         return text;
     }
-    let (mut words, mut word) = (Vec::new(), String::new());
-    for c in text.chars() {
-        if word.len() + c.len_utf8() > WORD_BYTES_MAX {
-            words.push(std::mem::take(&mut word));
-        }
-        word.push(c);
-    }
-    words.push(word);
-    let words = words.iter().map(|word| format!("=?utf-8?B?{}?=", BASE64.encode(word.as_bytes())));
-    words.collect::<Vec<_>>().join("\r\n ")
+    encoded_words(&text).replace(' ', "\r\n ")
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@
 
 use std::fmt::Write as _;
 
+use mail_builder::headers::content_type::ContentType;
+use mail_builder::mime::{BodyPart, MimePart};
 use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Recipient, Ret, date, field, xtext};
 
 use super::original;
@@ -84,27 +86,43 @@ pub(crate) fn compose(report: &Report<'_>) -> Vec<u8> {
         // RET applies to failures only (RFC 3461 section 4.3).
         _ => (original::header(report.text), false),
     };
-    let boundary = boundary(report.id, &returned);
-    let mut out = String::with_capacity(4096);
-    write_header(&mut out, report, &boundary, utf8 || !returned.is_ascii());
-    write_explanation(&mut out, report, &boundary, utf8);
-    write_status(&mut out, report, &boundary, utf8);
-    let kind = match (is_whole, utf8) {
+    let content_type = ContentType::new("multipart/report")
+        .attribute("report-type", "delivery-status")
+        .attribute("boundary", boundary(report.id, &returned));
+    let (charset, status_type) = match utf8 {
+        true => ("utf-8", "message/global-delivery-status"),
+        false => ("us-ascii", "message/delivery-status"),
+    };
+    let returned_type = match (is_whole, utf8) {
         (true, false) => "message/rfc822",
         (true, true) => "message/global",
         (false, false) => "text/rfc822-headers",
         (false, true) => "message/global-headers",
     };
-    let _ = write!(out, "--{boundary}\r\nContent-Type: {kind}\r\n");
-    if !returned.is_ascii() {
-        out.push_str("Content-Transfer-Encoding: 8bit\r\n");
-    }
-    out.push_str("\r\n");
-    // No line above begins with a dot, and the returned text is dot-stuffed already.
-    let mut text = out.into_bytes();
-    text.extend_from_slice(&returned);
-    text.extend_from_slice(format!("\r\n--{boundary}--\r\n").as_bytes());
+    let is_8bit = !returned.is_ascii();
+    // No line of ours begins with a dot, and the returned text is dot-stuffed already.
+    let parts = vec![
+        part(
+            ContentType::new("text/plain").attribute("charset", charset),
+            explanation(report, utf8),
+            utf8,
+        ),
+        part(ContentType::new(status_type), delivery_status(report, utf8), utf8),
+        part(ContentType::new(returned_type), &returned[..], is_8bit),
+    ];
+    let mut text = header(report, utf8).into_bytes();
+    // RFC 2045 section 6.4: the encoding of a multipart must cover all of its parts.
+    part(content_type, parts, utf8 || is_8bit).write_part(&mut text);
     text
+}
+
+/// Returns a MIME part whose body is written unchanged.
+fn part<'a>(
+    content_type: ContentType<'a>,
+    body: impl Into<BodyPart<'a>>,
+    is_8bit: bool,
+) -> MimePart<'a> {
+    MimePart::new(content_type, body).transfer_encoding(if is_8bit { "8bit" } else { "7bit" })
 }
 
 /// A boundary that does not occur in the returned text.
@@ -117,8 +135,7 @@ fn boundary(id: &str, returned: &[u8]) -> String {
     boundary
 }
 
-fn write_header(out: &mut String, report: &Report<'_>, boundary: &str, eight_bit: bool) {
-    let utf8 = report.needs_smtputf8();
+fn header(report: &Report<'_>, utf8: bool) -> String {
     let host = field::clean(report.host, utf8);
     let to = match &report.envelope.mail_from {
         Some(sender) => sender.to_string(),
@@ -131,26 +148,16 @@ fn write_header(out: &mut String, report: &Report<'_>, boundary: &str, eight_bit
     };
     let from = &format!("Mail Delivery System <MAILER-DAEMON@{host}>");
     let id = &format!("{}@{host}", report.id);
+    let mut out = String::new();
     field::Header { from, to: &[&to], subject, at_us: report.now_us, id, is_reply: true, utf8 }
-        .write(out);
-    if eight_bit {
-        // RFC 2045 section 6.4: a multipart is as wide as its widest part.
-        field::write(out, "Content-Transfer-Encoding", "8bit", utf8);
-    }
-    let _ = write!(
-        out,
-        "Content-Type: multipart/report; report-type=delivery-status;\r\n boundary=\"{boundary}\"\
-         \r\n\r\nThis is a delivery report in MIME format.\r\n\r\n"
-    );
+        .write(&mut out);
+    out
 }
 
-/// The part for people.
-fn write_explanation(out: &mut String, report: &Report<'_>, boundary: &str, utf8: bool) {
-    let charset = if utf8 { "utf-8" } else { "us-ascii" };
-    let _ = write!(out, "--{boundary}\r\nContent-Type: text/plain; charset={charset}\r\n");
-    out.push_str(if utf8 { "Content-Transfer-Encoding: 8bit\r\n\r\n" } else { "\r\n" });
+/// Returns the part of the DSN that people read.
+fn explanation(report: &Report<'_>, utf8: bool) -> String {
     let host = field::clean(report.host, utf8);
-    let _ = write!(out, "This is the mail relay {host}.\r\n\r\n");
+    let mut out = format!("This is the mail relay {host}.\r\n\r\n");
     let arrived = date(report.envelope.origin.received_at_us);
     let _ = write!(out, "Your message of {arrived} ");
     match (report.kind, report.retry_until_us) {
@@ -182,30 +189,26 @@ fn write_explanation(out: &mut String, report: &Report<'_>, boundary: &str, utf8
             Some(remote) if reported.is_reply => format!("{remote} said: {}", reported.diagnostic),
             _ => reported.diagnostic.clone(),
         };
-        field::write(out, &name, &diagnostic, utf8);
+        field::write(&mut out, &name, &diagnostic, utf8);
     }
-    let _ = write!(out, "\r\nReference for the postmaster: {}.\r\n\r\n", {
-        field::clean(report.about, false)
-    });
+    out + &format!("\r\nReference for the postmaster: {}.\r\n", field::clean(report.about, false))
 }
 
-/// The part for machines.
-fn write_status(out: &mut String, report: &Report<'_>, boundary: &str, utf8: bool) {
-    let kind = if utf8 { "message/global-delivery-status" } else { "message/delivery-status" };
-    let _ = write!(out, "--{boundary}\r\nContent-Type: {kind}\r\n");
-    out.push_str(if utf8 { "Content-Transfer-Encoding: 8bit\r\n\r\n" } else { "\r\n" });
-    field::write(out, "Reporting-MTA", &format!("dns; {}", report.host), utf8);
+/// Returns the part of the DSN that programs read (RFC 3464 section 2.1).
+fn delivery_status(report: &Report<'_>, utf8: bool) -> String {
+    let mut out = String::new();
+    field::write(&mut out, "Reporting-MTA", &format!("dns; {}", report.host), utf8);
     if let Some(envid) = &report.envelope.envid {
         let decoded = xtext::decode(envid);
-        field::write(out, "Original-Envelope-Id", decoded.as_ref().unwrap_or(envid), utf8);
+        field::write(&mut out, "Original-Envelope-Id", decoded.as_ref().unwrap_or(envid), utf8);
     }
     let arrived = date(report.envelope.origin.received_at_us);
-    field::write(out, "Arrival-Date", &arrived, utf8);
+    field::write(&mut out, "Arrival-Date", &arrived, utf8);
     for (reported, recipient) in report.recipients() {
         out.push_str("\r\n");
-        write_recipient(out, report, reported, recipient, utf8);
+        write_recipient(&mut out, report, reported, recipient, utf8);
     }
-    out.push_str("\r\n");
+    out
 }
 
 fn write_recipient(

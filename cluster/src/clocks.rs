@@ -11,31 +11,36 @@ use std::ops::{Add, AddAssign, Sub};
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::duration::millis;
+use crate::json_time::Rfc3339;
 
-/// A point in time, which is stored and sent as milliseconds since 1970, UTC.
+/// A point in time: milliseconds since 1970, UTC. In JSON, it is a text as in RFC 3339.
 ///
 /// Its arithmetic saturates, because times come from other hosts, and no value may stop the state
 /// machine. The difference to a later time is zero, as that of two `Instant`s is.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    JsonSchema,
-)]
-#[serde(transparent)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
 #[schemars(inline, description = "")]
-pub struct UnixTime(u64);
+pub struct UnixTime(#[schemars(with = "Rfc3339")] u64);
+
+impl Serialize for UnixTime {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serializer.is_human_readable() {
+            true => Rfc3339(self.us()).serialize(serializer),
+            false => self.0.serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for UnixTime {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match deserializer.is_human_readable() {
+            true => Rfc3339::deserialize(deserializer).map(|at| Self::from_us(at.0)),
+            false => u64::deserialize(deserializer).map(Self),
+        }
+    }
+}
 
 impl UnixTime {
     /// The beginning of 1970, which is before every event.

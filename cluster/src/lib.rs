@@ -5,7 +5,7 @@
 //!
 //! The modules form layers. Each uses only the ones before it:
 //!
-//! - `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`,
+//! - `json_time`, `blob`, `clocks`, `since`, `codec`, `duration`, `file`, `random`, `events`, `panics`,
 //!   `timers`, `ticks`: formats and small tools.
 //! - `state`: the tables, and the commands that change them. Pure.
 //! - `raft`: what openraft needs on this host: log, state machine, snapshots.
@@ -30,6 +30,7 @@ mod golden;
 mod handle;
 mod housekeeping;
 mod identity;
+pub mod json_time;
 mod membership;
 mod node;
 pub mod panics;

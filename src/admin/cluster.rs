@@ -35,7 +35,7 @@ pub enum ClusterCall {
         /// How long the token is valid, at most 1h
         #[arg(long = "life", value_name = "DURATION", default_value = "1h")]
         #[arg(value_parser = token_life)]
-        life_ms: u64,
+        life_seconds: u64,
     },
     /// Remove a retired host from the fleet permanently
     #[command(
@@ -106,8 +106,8 @@ pub struct TokenRow {
 /// A backup was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupRow {
-    /// The maximum age of the state in it; 0 if it was current.
-    pub stale_ms: u64,
+    /// The maximum age of the state in the backup; 0 if it was current.
+    pub stale_seconds: u64,
 }
 
 answers! {
@@ -115,9 +115,9 @@ answers! {
     Status => Status =
         admin.cluster.status().await.map_err(|error| ApiError::unavailable(error.to_string()))?;
     Members => Vec<Member> = members(admin).await?;
-    Token { name, life_ms } => TokenRow = {
-        let token = admin.cluster.token(&name, Duration::from_millis(life_ms), &options.actor).await?.to_string();
-        TokenRow { name, token, life_seconds: life_ms / 1000 }
+    Token { name, life_seconds } => TokenRow = {
+        let token = admin.cluster.token(&name, Duration::from_secs(life_seconds), &options.actor).await?.to_string();
+        TokenRow { name, token, life_seconds }
     };
     Remove { name, compromised: true, .. } => Changed =
         hosts::remove_compromised(admin, name, options).await?;
@@ -144,12 +144,12 @@ answers! {
         }))
     };
     Backup { path, allow_stale } => BackupRow =
-        BackupRow { stale_ms: millis(admin.cluster.backup(&path, allow_stale).await?) };
+        BackupRow { stale_seconds: millis(admin.cluster.backup(&path, allow_stale).await?).div_ceil(1000) };
 }
 
 fn token_life(text: &str) -> Result<u64, String> {
     match parse_duration(text) {
-        Some(life) if life <= TOKEN_LIFE_MAX => Ok(millis(life)),
+        Some(life) if life <= TOKEN_LIFE_MAX => Ok(millis(life).div_ceil(1000)),
         Some(_) => Err("a token is valid for at most 1h".to_owned()),
         None => Err("use a duration such as `30m` or `1h`".to_owned()),
     }

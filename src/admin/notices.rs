@@ -37,11 +37,11 @@ pub enum NoticeCall {
         component: Option<String>,
         /// Start of planned work; now by default
         #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "starts_ms")]
+        #[serde(rename = "starts")]
         starts_at: Option<UnixTime>,
         /// Expected end, at which the notice is resolved automatically
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "ends_ms")]
+        #[serde(rename = "ends")]
         ends_at: Option<UnixTime>,
         /// It is mere information, which leaves the status of the service as it is
         #[arg(long)]
@@ -57,11 +57,11 @@ pub enum NoticeCall {
         text: String,
         /// New start
         #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "starts_ms")]
+        #[serde(rename = "starts")]
         starts_at: Option<UnixTime>,
         /// New expected end
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "ends_ms")]
+        #[serde(rename = "ends")]
         ends_at: Option<UnixTime>,
     },
     /// Mark a notice as resolved
@@ -152,7 +152,7 @@ fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
         ("title", open(&title, "", None, (None, None))),
         ("text", open("-", &text, None, (None, None))),
         ("component", open("-", "", component, (None, None))),
-        ("ends_ms", open("-", "", None, times)),
+        ("ends", open("-", "", None, times)),
     ];
     refused(state, commands)
 }

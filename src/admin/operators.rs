@@ -45,7 +45,7 @@ pub enum OperatorCall {
         ///
         /// The default is 90 days from now. With `never`, it does not expire.
         #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
-        #[serde(rename = "expires_ms")]
+        #[serde(rename = "expires")]
         expires_at: Option<UnixTime>,
     },
     /// List all operators, with their roles and the last use of their tokens
@@ -65,7 +65,7 @@ pub enum OperatorCall {
         ///
         /// The default is 90 days from now. With `never`, it does not expire.
         #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
-        #[serde(rename = "expires_ms")]
+        #[serde(rename = "expires")]
         expires_at: Option<UnixTime>,
     },
     /// End all sessions and links of an operator, also to customer pages. The token stays valid

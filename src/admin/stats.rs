@@ -56,8 +56,7 @@ pub struct Counts {
 /// One minute, hour or day.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatsRow {
-    /// Its start: milliseconds since 1970, UTC.
-    #[serde(rename = "start_ms")]
+    /// The start of the period.
     pub start: UnixTime,
     /// What happened in it.
     #[serde(flatten)]
@@ -77,9 +76,8 @@ pub struct FleetStats {
     pub queued: u64,
     /// Hosts whose last counts are missing, with the reason.
     pub problems: Vec<String>,
-    /// Earlier mail is not counted, or only in part: milliseconds since 1970, UTC. It is the time
+    /// Mail before this time is not counted, or only in part. This is the time
     /// at which a host lost its statistics, and `null` if there is none in the period.
-    #[serde(rename = "counted_since_ms")]
     pub counted_since: Option<UnixTime>,
     /// Other counts that are missing for good, with the reason.
     pub gaps: Vec<String>,

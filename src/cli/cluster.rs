@@ -164,11 +164,11 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
         ClusterCall::Backup { path, .. } => {
             let path = path.display().to_string();
             let row: BackupRow = client.call(&Call::Cluster(call))?;
-            let message = match row.stale_ms {
+            let message = match row.stale_seconds {
                 0 => format!("backup written to {path}"),
-                ms => format!(
+                seconds => format!(
                     "backup written to {path}; it may lack the changes of the last {}",
-                    render_duration(Duration::from_millis(ms))
+                    render_duration(Duration::from_secs(seconds))
                 ),
             };
             return output.message(&row, &message);

@@ -327,7 +327,7 @@ class FaultInjector(Worker):
         try:
             drained = []
             for node in self.pick(random_, 1 if len(self.fleet.nodes) < 4 else 2, self.fleet.nodes):
-                is_done, answer = self.host(random_, "drain", node, deadline_ms=None)
+                is_done, answer = self.host(random_, "drain", node, deadline=None)
                 self.record.log(f"drain {node.name}: {is_done or answer['error']}")
                 drained += [node] if is_done else []
             if not drained:
@@ -350,7 +350,7 @@ class FaultInjector(Worker):
 
     def retire(self, random_, node):
         """Whether a drain has emptied the host. If not, it stays in service."""
-        is_done, answer = self.host(random_, "drain", node, deadline_ms=None)
+        is_done, answer = self.host(random_, "drain", node, deadline=None)
         self.record.log(f"retire {node.name}: {is_done or answer['error']}")
         if not is_done:
             return False

@@ -42,7 +42,7 @@ class Fleet:
 
     def join(self, node, through=None):
         """Add a host, with whatever is in its queue. Others may be killed meanwhile."""
-        issue = {"call": "cluster_token", "name": node.name, "life_ms": 300_000}
+        issue = {"call": "cluster_token", "name": node.name, "life_seconds": 300}
         token = result = None
 
         def has_joined():

@@ -57,7 +57,6 @@ pub enum BlacklistCall {
         reason: String,
         /// Until when: 30d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ; by default forever
         #[arg(long = "until", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "until_ms")]
         until: Option<UnixTime>,
     },
     /// Undo `blacklist allow`

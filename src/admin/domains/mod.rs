@@ -78,12 +78,12 @@ pub enum DomainCall {
         name: String,
         /// Start; now by default
         #[arg(long = "starts", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "starts_ms")]
+        #[serde(rename = "starts")]
         starts_at: Option<UnixTime>,
         /// End
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
         #[arg(required_unless_present = "over")]
-        #[serde(rename = "ends_ms")]
+        #[serde(rename = "ends")]
         ends_at: Option<UnixTime>,
         /// End or cancel the maintenance, and deliver now
         #[arg(long, conflicts_with_all = ["starts_at", "ends_at"])]

@@ -83,7 +83,6 @@ pub enum HostCall {
         /// When the drain should be complete: 48h (from now) or YYYY-MM-DDTHH:MM:SSZ. If it is
         /// not, an alert is raised, and the drain continues
         #[arg(long = "deadline", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "deadline_ms")]
         deadline: Option<UnixTime>,
         /// Show the progress until the drain is complete; the default on a terminal. Ctrl-C stops
         /// only the display

@@ -37,7 +37,7 @@ pub enum MigrationCall {
         introduce: Vec<(String, String)>,
         /// When the old names are removed: 35d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
         #[arg(long = "ends", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "ends_ms")]
+        #[serde(rename = "ends")]
         ends_at: UnixTime,
         /// Reason, as it appears in the emails to customers
         #[arg(long, default_value = "")]

@@ -43,7 +43,7 @@ pub enum NameCall {
         host: String,
         /// Publish it at this time instead of now
         #[arg(long = "at", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "from_ms")]
+        #[serde(rename = "from")]
         starts_at: Option<UnixTime>,
         /// Confirm that every authoritative name server already has the record
         #[arg(long)]
@@ -79,7 +79,7 @@ pub enum NameCall {
         host: Option<String>,
         /// Move it at this time instead of now. The TTL is lowered before the move
         #[arg(long = "at", value_name = "TIME", value_parser = parse)]
-        #[serde(rename = "from_ms")]
+        #[serde(rename = "from")]
         starts_at: Option<UnixTime>,
         /// Move the name permanently: the host becomes its home host
         #[arg(long)]
@@ -101,7 +101,6 @@ pub enum NameCall {
         /// When to remove it: 30d (from now), YYYY-MM-DD or YYYY-MM-DDTHH:MM:SSZ
         #[arg(long = "at", value_name = "TIME", value_parser = parse)]
         #[arg(required_unless_present = "cancel")]
-        #[serde(rename = "at_ms")]
         at: Option<UnixTime>,
         /// Cancel the removal
         #[arg(long, conflicts_with = "at")]

@@ -203,7 +203,6 @@ pub struct Conditions {
     /// With --failed: only mail that failed at or after this time: `today`, `yesterday`, `2h` (2
     /// hours ago), a date, or a date and time
     #[arg(long, value_name = "TIME", requires = "failed", value_parser = time::parse_past)]
-    #[serde(rename = "since_ms")]
     pub since: Option<UnixTime>,
     /// With `failed`: only mail that was accepted for this owner
     #[arg(skip)]

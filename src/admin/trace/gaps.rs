@@ -1,6 +1,7 @@
 //! Which records an answer lacks because their host is absent. Pure.
 
 use mxfleet_base::system::clock::exact_moment;
+use mxfleet_cluster::json_time::{self, Rfc3339};
 use mxfleet_cluster::{Tenure, UnixTime};
 use mxfleet_reports::trace::Coverage;
 use schemars::JsonSchema;
@@ -15,9 +16,13 @@ const RETIREMENT_US: u64 = 60_000_000;
 pub struct Gap {
     /// The name of the host.
     pub host: String,
-    /// The start: microseconds since 1970, UTC.
+    /// The start of the period without records.
+    #[serde(rename = "since", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub since_us: u64,
-    /// The end, in the same unit; `null` if the host is still in service.
+    /// The end of the period; `null` if the host is still in service.
+    #[serde(rename = "until", with = "json_time::optional_us")]
+    #[schemars(with = "Option<Rfc3339>")]
     pub until_us: Option<u64>,
     /// Whether the host was removed. Otherwise it did not answer.
     pub is_removed: bool,

@@ -22,7 +22,6 @@ use mxfleet_admin::client::{AdminClient, ClientError};
 use mxfleet_admin::cluster::{ClusterCall, TokenRow};
 use mxfleet_admin::protocol::{ApiError, CallOptions, ErrorKind};
 use mxfleet_admin::settings::{SettingRow, SettingsCall};
-use mxfleet_cluster::duration::millis;
 use mxfleet_cluster::{Cluster, MemberRole, Status, Ticks};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -149,8 +148,10 @@ async fn enter_fleet(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::
             .with_context(|| format!("cannot create a fleet with {name}"));
     };
     let admin = AdminClient::new(Some(through.admin.clone()), CallOptions::default())?;
-    let call =
-        Call::Cluster(ClusterCall::Token { name: name.clone(), life_ms: millis(TOKEN_LIFE) });
+    let call = Call::Cluster(ClusterCall::Token {
+        name: name.clone(),
+        life_seconds: TOKEN_LIFE.as_secs(),
+    });
     let row: TokenRow = retry(|| admin.call_async(&call)).await?;
     let peer = through.cluster.parse()?;
     Cluster::join(&place, name, peer, &row.token.parse()?)

@@ -119,8 +119,7 @@ pub struct KeptRow {
     pub to: String,
     /// Whether the recipient was listed or verified, or had received mail before.
     pub is_known: bool,
-    /// When the delivery failed: milliseconds since 1970, UTC.
-    #[serde(rename = "failed_ms")]
+    /// When the delivery failed.
     pub failed_at: UnixTime,
     /// The last reply.
     pub reply: String,

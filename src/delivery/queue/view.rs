@@ -84,8 +84,7 @@ pub struct DestinationView {
     pub server: Option<ServerView>,
     /// How long it has been failing.
     pub failing_seconds: Option<u64>,
-    /// Since when the server has rejected this relay: milliseconds since 1970, UTC.
-    #[serde(rename = "rejected_since_ms")]
+    /// Since when the server has rejected this relay.
     pub rejected_since: Option<UnixTime>,
     /// When it is probed next.
     pub next_probe_seconds: Option<u64>,

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use mxfleet_base::smtp::{DsnKind, FailureKind};
 use mxfleet_base::system::clock::exact_moment;
 use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Status};
+use mxfleet_cluster::json_time::{self, Rfc3339};
 use mxfleet_cluster::{OwnerId, UnixTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -138,9 +139,13 @@ pub struct SearchResult {
 /// Junk that was counted without its senders and recipients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CountedOnly {
-    /// The time of the first rejection: microseconds since 1970, UTC.
+    /// The time of the first rejection.
+    #[serde(rename = "since", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub since_us: u64,
-    /// The time of the last one.
+    /// The time of the last rejection.
+    #[serde(rename = "until", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub until_us: u64,
 }
 
@@ -180,7 +185,9 @@ impl SearchResult {
 /// A message for one recipient, or rejections of a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceRow {
-    /// When the message was accepted, or the recipient last rejected: microseconds since 1970, UTC.
+    /// When the message was accepted, or the recipient last rejected.
+    #[serde(rename = "at", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub at_us: u64,
     /// The queue ID; `None` if it was rejected.
     pub id: Option<String>,
@@ -194,7 +201,9 @@ pub struct TraceRow {
     pub orig_to: Option<String>,
     /// The outcome.
     pub status: Outcome,
-    /// When this host reached it: microseconds since 1970, UTC.
+    /// When this host recorded the status.
+    #[serde(rename = "updated", with = "json_time::optional_us")]
+    #[schemars(with = "Option<Rfc3339>")]
     pub updated_us: Option<u64>,
     /// The server that received the message.
     pub server: Option<String>,
@@ -237,7 +246,9 @@ impl TraceRow {
 /// The sender was notified about a recipient, or not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Notification {
-    /// When: microseconds since 1970, UTC.
+    /// When the notification was created or withheld.
+    #[serde(rename = "at", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub at_us: u64,
     /// The subject.
     pub kind: DsnKind,
@@ -254,7 +265,9 @@ pub struct Notification {
 pub struct MessageHistory {
     /// The queue ID.
     pub id: String,
-    /// When it was accepted: microseconds since 1970, UTC.
+    /// When the message was accepted.
+    #[serde(rename = "at", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub at_us: u64,
     /// MAIL FROM; empty for the null reverse-path.
     pub from: String,
@@ -279,7 +292,7 @@ pub struct MessageHistory {
 }
 
 impl MessageHistory {
-    /// The time of the first attempt on this host: microseconds since 1970, UTC.
+    /// The time of the first attempt on this host.
     pub fn first_us(&self) -> Option<u64> {
         let attempts = self.recipients.iter().flat_map(|recipient| &recipient.attempts);
         attempts.filter(|attempt| attempt.count > 0).map(|attempt| attempt.first_us).min()
@@ -308,9 +321,13 @@ pub struct RecipientHistory {
 /// An attempt, or several in a row with the same result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PastAttempt {
-    /// The time of the first one: microseconds since 1970, UTC.
+    /// The time of the first of these attempts.
+    #[serde(rename = "first", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub first_us: u64,
-    /// The time of the last one.
+    /// The time of the last of these attempts.
+    #[serde(rename = "last", with = "json_time::us")]
+    #[schemars(with = "Rfc3339")]
     pub last_us: u64,
     /// Their number; 0 if another host had this result before it transferred the message.
     pub count: u64,

@@ -26,8 +26,8 @@ pub struct Machine {
 pub struct OwnCertificate {
     /// The names that it is valid for.
     pub names: Vec<String>,
-    /// When it expires: milliseconds since 1970, UTC.
-    #[serde(rename = "ends_at_ms")]
+    /// When the certificate expires.
+    #[serde(rename = "ends")]
     pub ends_at: Option<UnixTime>,
 }
 

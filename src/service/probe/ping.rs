@@ -7,7 +7,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use mxfleet_base::system::clock::micros;
 use mxfleet_base::system::source_address::connect;
 use mxfleet_delivery::client::Grade;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -41,18 +40,18 @@ pub(super) async fn ping(from: Option<IpAddr>, address: SocketAddr) -> Vec<Findi
 pub(super) async fn port(from: Option<IpAddr>, address: SocketAddr) -> Finding {
     let begun = Instant::now();
     let connected = tokio::time::timeout(CONNECT, connect(from, address)).await;
-    let took_us = micros(begun.elapsed());
+    let took = begun.elapsed();
     match connected {
         Ok(Ok(_)) => {
-            let text = format!("connected in {}", milliseconds(took_us));
-            Finding::new(Details::Port { time_us: Some(took_us) }, Some(Grade::Good), &text)
+            let text = format!("connected in {}", milliseconds(took));
+            Finding::new(Details::Port { time: Some(took) }, Some(Grade::Good), &text)
         }
         Ok(Err(error)) => {
-            Finding::new(Details::Port { time_us: None }, Some(Grade::Bad), &error.to_string())
+            Finding::new(Details::Port { time: None }, Some(Grade::Bad), &error.to_string())
         }
         Err(_) => {
             let text = format!("timed out after {} seconds", CONNECT.as_secs());
-            Finding::new(Details::Port { time_us: None }, Some(Grade::Bad), &text)
+            Finding::new(Details::Port { time: None }, Some(Grade::Bad), &text)
         }
     }
 }
@@ -62,8 +61,7 @@ async fn echo(from: Option<IpAddr>, ip: IpAddr) -> Finding {
     let times = match open(from, ip) {
         Ok(socket) => exchange(&socket, ip).await,
         Err(error) => {
-            let nothing =
-                Details::Echo { sent: 0, received: 0, min_us: None, avg_us: None, max_us: None };
+            let nothing = Details::Echo { sent: 0, received: 0, min: None, avg: None, max: None };
             let text = match error.kind() {
                 io::ErrorKind::PermissionDenied => {
                     "not tested: our server is not permitted to send pings".to_owned()
@@ -76,13 +74,13 @@ async fn echo(from: Option<IpAddr>, ip: IpAddr) -> Finding {
     judge(&times)
 }
 
-fn judge(times_us: &[u64]) -> Finding {
-    let received = u32::try_from(times_us.len()).unwrap_or(u32::MAX);
-    let sum: u64 = times_us.iter().sum();
-    let (min_us, max_us) = (times_us.iter().min().copied(), times_us.iter().max().copied());
-    let avg_us = sum.checked_div(u64::from(received));
-    let details = Details::Echo { sent: u32::from(ECHOES), received, min_us, avg_us, max_us };
-    let (Some(min), Some(avg), Some(max)) = (min_us, avg_us, max_us) else {
+fn judge(times: &[Duration]) -> Finding {
+    let received = u32::try_from(times.len()).unwrap_or(u32::MAX);
+    let sum: Duration = times.iter().sum();
+    let (min, max) = (times.iter().min().copied(), times.iter().max().copied());
+    let avg = sum.checked_div(received);
+    let details = Details::Echo { sent: u32::from(ECHOES), received, min, avg, max };
+    let (Some(min), Some(avg), Some(max)) = (min, avg, max) else {
         let text = format!("no reply to {ECHOES} echoes; some networks block them");
         return Finding::new(details, Some(Grade::Fair), &text);
     };
@@ -107,10 +105,10 @@ fn open(from: Option<IpAddr>, ip: IpAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket.into())
 }
 
-/// Send all echo requests. Returns the round-trip times of the replies, in microseconds.
-async fn exchange(socket: &UdpSocket, ip: IpAddr) -> Vec<u64> {
+/// Send all echo requests. Returns the round-trip times of the replies.
+async fn exchange(socket: &UdpSocket, ip: IpAddr) -> Vec<Duration> {
     let mut sent: Vec<Instant> = Vec::new();
-    let mut times: Vec<Option<u64>> = vec![None; usize::from(ECHOES)];
+    let mut times: Vec<Option<Duration>> = vec![None; usize::from(ECHOES)];
     for sequence in 0..ECHOES {
         // A request that cannot be sent counts as lost.
         let _ = socket.send(&request(ip, sequence)).await;
@@ -125,7 +123,7 @@ async fn exchange(socket: &UdpSocket, ip: IpAddr) -> Vec<u64> {
                     if let Some(place) = place
                         && let (Some(at), Some(time)) = (sent.get(place), times.get_mut(place))
                     {
-                        time.get_or_insert_with(|| micros(at.elapsed()));
+                        time.get_or_insert_with(|| at.elapsed());
                     }
                 }
                 // A router may report an error for each request.
@@ -156,18 +154,18 @@ mod tests {
 
     #[test]
     fn loss_and_times_are_reported() {
-        let all = judge(&[100, 200, 300, 400, 1500]);
+        let all = judge(&[100, 200, 300, 400, 1500].map(Duration::from_micros));
         assert_eq!(all.grade, Some(Grade::Good));
         assert_eq!(all.text, "5 of 5 replies in 0.10 ms to 1.50 ms, average 0.50 ms");
         let details = Details::Echo {
             sent: 5,
             received: 5,
-            min_us: Some(100),
-            avg_us: Some(500),
-            max_us: Some(1500),
+            min: Some(Duration::from_micros(100)),
+            avg: Some(Duration::from_micros(500)),
+            max: Some(Duration::from_micros(1500)),
         };
         assert_eq!(all.details, details);
-        assert_eq!(judge(&[2_000]).grade, Some(Grade::Fair));
+        assert_eq!(judge(&[2_000].map(Duration::from_micros)).grade, Some(Grade::Fair));
         let none = judge(&[]);
         assert_eq!((none.grade, none.text.contains("no reply to 5")), (Some(Grade::Fair), true));
     }

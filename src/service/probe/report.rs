@@ -1,10 +1,12 @@
 //! The questions of nodes about customers' servers, and the answers.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use clap::ValueEnum;
 use mxfleet_base::smtp::{is_unprintable, without_errno};
 use mxfleet_cluster::MxStatus;
+use mxfleet_cluster::json_time::optional_seconds;
 use mxfleet_delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -97,16 +99,24 @@ pub enum Details {
         /// Number of replies.
         received: u32,
         /// The shortest round-trip time.
-        min_us: Option<u64>,
+        #[serde(rename = "min_seconds", with = "optional_seconds")]
+        #[schemars(with = "Option<f64>")]
+        min: Option<Duration>,
         /// The mean round-trip time.
-        avg_us: Option<u64>,
+        #[serde(rename = "avg_seconds", with = "optional_seconds")]
+        #[schemars(with = "Option<f64>")]
+        avg: Option<Duration>,
         /// The longest round-trip time.
-        max_us: Option<u64>,
+        #[serde(rename = "max_seconds", with = "optional_seconds")]
+        #[schemars(with = "Option<f64>")]
+        max: Option<Duration>,
     },
     /// A connection to the SMTP port.
     Port {
         /// The time to connect.
-        time_us: Option<u64>,
+        #[serde(rename = "time_seconds", with = "optional_seconds")]
+        #[schemars(with = "Option<f64>")]
+        time: Option<Duration>,
     },
     /// A router on the path, or the server at its end.
     Hop {
@@ -115,7 +125,9 @@ pub enum Details {
         /// Its address, if it answered and may be shown.
         router: Option<IpAddr>,
         /// The round-trip time.
-        time_us: Option<u64>,
+        #[serde(rename = "time_seconds", with = "optional_seconds")]
+        #[schemars(with = "Option<f64>")]
+        time: Option<Duration>,
     },
     /// The MX records of the domain.
     Records {
@@ -175,7 +187,8 @@ impl From<TranscriptLine> for Finding {
 }
 
 /// Format a time for people.
-pub(super) fn milliseconds(us: u64) -> String {
+pub(super) fn milliseconds(duration: Duration) -> String {
+    let us = duration.as_micros();
     format!("{}.{:02} ms", us / 1000, us % 1000 / 10)
 }
 
@@ -188,7 +201,7 @@ mod tests {
         let seen = |server: &str, address: &str, grade| ServerReport {
             server: server.to_owned(),
             address: Some(address.parse().unwrap()),
-            findings: vec![Finding::new(Details::Port { time_us: None }, Some(grade), "x")],
+            findings: vec![Finding::new(Details::Port { time: None }, Some(grade), "x")],
         };
         let mut servers = [
             seen("mail", "[2001:db8::1]:25", Grade::Bad),

@@ -149,9 +149,9 @@ mod tests {
         assert!(matches!(call("trace", None, b"{}"), Ok(Call::Trace(_))));
         let list = Call::Name(NameCall::Cert(CertificateCall::List));
         assert_eq!(call("name", verb("cert"), br#"{"list":null}"#), Ok(list));
-        let text = br#"{"address":"a@acme.test","reason":"x","until_ms":"30d"}"#;
+        let text = br#"{"address":"a@acme.test","reason":"x","until":30}"#;
         let refused = call("blacklist", verb("allow"), text).unwrap_err().error;
-        assert_eq!(refused, "until_ms: expected integer or null, not string");
+        assert_eq!(refused, "until: expected string or null, not integer");
         let typo = r#"{"id":"acme","nmae":"Acme"}"#;
         for (subject, body) in
             [("customer", "[]"), ("nothing", "{}"), ("customer", "{}"), ("customer", typo)]

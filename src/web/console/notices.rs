@@ -18,7 +18,7 @@ use crate::components::{
     Level, Listing, Table, card, heading, mark, paragraphs, properties, status, time,
 };
 
-const NEW: &[&str] = &["kind", "title", "text", "component", "starts_ms", "ends_ms"];
+const NEW: &[&str] = &["kind", "title", "text", "component", "starts", "ends"];
 const TRAIL: &[(&str, &str)] = &[("/notices", "Notices")];
 
 pub(super) fn router() -> Router<Console> {
@@ -84,15 +84,15 @@ fn open_call(form: &mut Form) -> Call {
         title: form.value("title").to_owned(),
         text: form.value("text").to_owned(),
         component: form.given("component"),
-        starts_at: form.time("starts_ms"),
-        ends_at: form.time("ends_ms"),
+        starts_at: form.time("starts"),
+        ends_at: form.time("ends"),
         information: form.value("kind") == "information",
     })
 }
 
 fn times(form: &Form) -> Markup {
-    let starts = form.field("starts_ms", "Start (UTC)").hint("A later time makes it planned work.");
-    let ends = form.field("ends_ms", "End (UTC)").hint("Optional. It is resolved at that time.");
+    let starts = form.field("starts", "Start (UTC)").hint("A later time makes it planned work.");
+    let ends = form.field("ends", "End (UTC)").hint("Optional. It is resolved at that time.");
     html! { div .fields { (starts.input_of("datetime-local")) (ends.input_of("datetime-local")) } }
 }
 
@@ -145,7 +145,7 @@ fn named(session: &Session, id: &str) -> Result<Notice, Failure> {
 
 fn saved_form(notice: &Notice) -> Form {
     let ends = notice.ends_at.map(minute).unwrap_or_default();
-    Form::new([("text", String::new()), ("starts_ms", minute(notice.starts_at)), ("ends_ms", ends)])
+    Form::new([("text", String::new()), ("starts", minute(notice.starts_at)), ("ends", ends)])
 }
 
 fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &Done) -> Response {
@@ -205,12 +205,12 @@ async fn update(session: Session, Path(id): Path<String>, request: Request) -> S
         (NoticeCall::Resolve { id, text: form.given("text") }, "The notice was resolved.")
     } else {
         form.demand(&["text"]);
-        for name in ["starts_ms", "ends_ms"] {
+        for name in ["starts", "ends"] {
             if form.changed(name) == Some("") {
                 form.mark(name, "This time can be changed, but not removed.");
             }
         }
-        let (starts_at, ends_at) = (form.time("starts_ms"), form.time("ends_ms"));
+        let (starts_at, ends_at) = (form.time("starts"), form.time("ends"));
         let text = form.value("text").to_owned();
         (NoticeCall::Update { id, text, starts_at, ends_at }, "The update was added.")
     };

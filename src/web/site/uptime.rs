@@ -32,17 +32,17 @@ struct Day {
     #[serde(skip)]
     start: UnixTime,
     /// The part of the day with data.
-    #[serde(rename = "known_ms", serialize_with = "in_ms")]
+    #[serde(rename = "known_seconds", serialize_with = "in_seconds")]
     known: Duration,
     /// The part of that in which it was not available.
-    #[serde(rename = "down_ms", serialize_with = "in_ms")]
+    #[serde(rename = "down_seconds", serialize_with = "in_seconds")]
     downtime: Duration,
     /// Whether the operators reported an issue. Its effect on mail is not measured.
     has_issue: bool,
 }
 
-fn in_ms<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_u64(millis(*duration))
+fn in_seconds<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_f64(duration.as_secs_f64())
 }
 
 impl Uptime {

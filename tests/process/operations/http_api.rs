@@ -67,7 +67,7 @@ fn a_token_of_the_http_api_cannot_exceed_its_role() {
         (&admin, "settings/set", json!({ "name": "mx.acme_directory" }), 403),
         (&admin, "settings/set", json!({ "name": "mx.dns_primary" }), 403),
         (&admin, "operator/add", json!({ "name": "x", "role": "admin" }), 403),
-        (&admin, "cluster/token", json!({ "name": "mx9", "life_ms": 1000 }), 403),
+        (&admin, "cluster/token", json!({ "name": "mx9", "life_seconds": 1 }), 403),
         (&admin, "customer/set", json!({ "id": "acme", "contact": "x@acme.test" }), 422),
         (&admin, "customer/shw", json!({ "id": "acme" }), 404),
         (&acme, "domain/show", acme_only.clone(), 200),

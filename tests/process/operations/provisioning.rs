@@ -142,8 +142,8 @@ fn maintenance_needs_either_an_end_or_over() {
             api.domain("acme.test")["maintenance"].is_null(),
         )
     };
-    let ends_at = jiff::Timestamp::now().as_millisecond() + 3_600_000;
-    assert_eq!(with(json!({ "ends_ms": ends_at })), (200, false));
+    let ends_at = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(1)).to_string();
+    assert_eq!(with(json!({ "ends": ends_at })), (200, false));
     assert_eq!(with(json!({})), (422, false));
-    assert_eq!(with(json!({ "over": true, "ends_ms": ends_at })), (200, true));
+    assert_eq!(with(json!({ "over": true, "ends": ends_at })), (200, true));
 }

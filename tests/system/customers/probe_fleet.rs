@@ -251,8 +251,12 @@ fn traceroute_shows_every_router_and_ping_works_where_permitted() {
     for address in [SERVER_V4, &format!("[{SERVER_V6}")] {
         let mx1 = echo(&rows, "mx1", address);
         assert_eq!((&mx1["sent"], &mx1["received"]), (&5.into(), &5.into()), "{mx1}");
-        let time = |name: &str| mx1[name].as_u64().unwrap();
-        assert!(time("min_us") <= time("avg_us") && time("avg_us") <= time("max_us"), "{mx1}");
+        let time = |name: &str| mx1[name].as_f64().unwrap();
+        assert!(
+            time("min_seconds") <= time("avg_seconds")
+                && time("avg_seconds") <= time("max_seconds"),
+            "{mx1}"
+        );
         let mx2 = echo(&rows, "mx2", address);
         assert_eq!((&mx2["sent"], &mx2["grade"]), (&0.into(), &Value::Null), "{mx2}");
         let words = mx2["text"].as_str().unwrap();

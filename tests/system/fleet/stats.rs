@@ -115,7 +115,7 @@ fn each_customer_has_the_figures_of_its_own_mail() {
     server
         .each(|message| received += message.to().iter().filter(|to| !to.contains("ops@")).count());
     assert_eq!((received, &all["gaps"]), (12, &json!([])));
-    assert_eq!(all["counted_since_ms"], Value::Null);
+    assert_eq!(all["counted_since"], Value::Null);
     for (words, counts, rejected) in [
         (&["--period", "month"][..], [13, 12, 1], [60, 6, 9]),
         (&["--period", "hour"], [13, 12, 1], [60, 6, 9]),

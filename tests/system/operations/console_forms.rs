@@ -257,9 +257,9 @@ fn an_admin_with_a_browser_announces_maintenance_and_posts_updates_and_resolves_
         at.strftime("%Y-%m-%dT%H:%M").to_string()
     };
     desk.go("/domains/acme.test/maintenance");
-    desk.submit(&[("ends_ms", &in_days(9))]);
-    desk.refuses(&[("ends_ms", "at most 7 days")]);
-    desk.submit(&[("ends_ms", &in_days(1))]);
+    desk.submit(&[("ends", &in_days(9))]);
+    desk.refuses(&[("ends", "at most 7 days")]);
+    desk.submit(&[("ends", &in_days(1))]);
     assert_eq!(desk.texts(".heading .status"), ["maintenance"]);
     desk.follow("/domains/acme.test/maintenance");
     desk.browser.click("button[name=over]");
@@ -271,14 +271,14 @@ fn an_admin_with_a_browser_announces_maintenance_and_posts_updates_and_resolves_
     desk.follow("/add-notice");
     desk.submit(&[("title", &"x".repeat(201)), ("text", &text), ("component", "nothing")]);
     desk.refuses(&[("component", "there is no host")]);
-    desk.submit(&[("component", "acme.test"), ("starts_ms", &starts), ("ends_ms", &in_days(1))]);
-    desk.refuses(&[("title", "200 bytes"), ("ends_ms", "before the start")]);
+    desk.submit(&[("component", "acme.test"), ("starts", &starts), ("ends", &in_days(1))]);
+    desk.refuses(&[("title", "200 bytes"), ("ends", "before the start")]);
     desk.inspect("add-notice");
-    desk.submit(&[("title", HOSTILE), ("ends_ms", &in_days(3))]);
+    desk.submit(&[("title", HOSTILE), ("ends", &in_days(3))]);
     assert_eq!(desk.texts(".heading .status"), ["planned"]);
     desk.submit(&[]);
     desk.refuses(&[("text", "Fill in")]);
-    desk.submit(&[("text", "It takes longer."), ("ends_ms", &in_days(4))]);
+    desk.submit(&[("text", "It takes longer."), ("ends", &in_days(4))]);
     desk.inspect("notice");
     desk.browser.click("button[name=resolve]");
     let row = &node.json(&["notice", "list"])[0];

@@ -6,7 +6,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use mxfleet_base::system::clock::micros;
 use mxfleet_delivery::client::Grade;
 use tokio::task::JoinSet;
 
@@ -42,7 +41,7 @@ pub(super) async fn trace(
     let mut findings = match hops {
         Ok(hops) => report(&hops, shown),
         Err(error) => {
-            let details = Details::Hop { hop: 1, router: None, time_us: None };
+            let details = Details::Hop { hop: 1, router: None, time: None };
             let text = format!("cannot send a datagram: {error}");
             vec![Finding::new(details, Some(Grade::Fair), &text)]
         }
@@ -90,7 +89,7 @@ fn report(hops: &[Hop], shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
     let reply = hops.iter().rposition(|hop| hop.reply.is_some()).map_or(0, |last| last + 1);
     let mut findings: Vec<Finding> = hops[..reply].iter().map(|hop| row(hop, &shown)).collect();
     if let Some(silent) = hops.get(reply) {
-        let details = Details::Hop { hop: silent.number, router: None, time_us: None };
+        let details = Details::Hop { hop: silent.number, router: None, time: None };
         let text = "no more replies; many networks do not reply to traceroute";
         findings.push(Finding::new(details, None, text));
     }
@@ -98,18 +97,17 @@ fn report(hops: &[Hop], shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
 }
 
 fn row(hop: &Hop, shown: &impl Fn(IpAddr) -> bool) -> Finding {
-    let nothing = Details::Hop { hop: hop.number, router: None, time_us: None };
+    let nothing = Details::Hop { hop: hop.number, router: None, time: None };
     let Some((from, answer, after)) = hop.reply else {
         return Finding::new(nothing, None, "no answer");
     };
-    let time_us = micros(after);
     let router = shown(from).then_some(from);
-    let details = Details::Hop { hop: hop.number, router, time_us: Some(time_us) };
+    let details = Details::Hop { hop: hop.number, router, time: Some(after) };
     let who = match router {
         Some(from) => from.to_string(),
         None => "a private address".to_owned(),
     };
-    let took = milliseconds(time_us);
+    let took = milliseconds(after);
     match answer {
         HopResult::Passed => Finding::new(details, None, &format!("{who}, {took}")),
         HopResult::Reached => {

@@ -27,18 +27,18 @@ pub(super) fn window(state: &State, name: &str, now: UnixTime) -> Option<Mainten
 
 fn saved_form(window: Option<MaintenanceWindow>) -> Form {
     Form::new([
-        ("starts_ms", window.map(|window| minute(window.starts_at)).unwrap_or_default()),
-        ("ends_ms", window.map(|window| minute(window.ends_at)).unwrap_or_default()),
+        ("starts", window.map(|window| minute(window.starts_at)).unwrap_or_default()),
+        ("ends", window.map(|window| minute(window.ends_at)).unwrap_or_default()),
     ])
 }
 
 fn page(session: &Session, name: &str, form: &Form, is_announced: bool) -> Response {
-    let starts = form.field("starts_ms", "Start (UTC)").hint("Leave it empty to begin now.");
+    let starts = form.field("starts", "Start (UTC)").hint("Leave it empty to begin now.");
     let fields = html! {
         p { "During maintenance of its server, mail stays queued and no alerts are sent." }
         div .fields {
             (starts.input_of("datetime-local"))
-            (form.field("ends_ms", "End (UTC)").input_of("datetime-local"))
+            (form.field("ends", "End (UTC)").input_of("datetime-local"))
         }
         (form.saved())
     };
@@ -75,16 +75,16 @@ pub(super) async fn save(session: Session, Path(name): Path<String>, request: Re
     let (change, what) = if typed.contains_key("over") {
         (call(name, None, None), "The maintenance has ended.")
     } else {
-        form.demand(&["ends_ms"]);
-        let kept = old.filter(|_| form.changed("starts_ms").is_none());
-        let starts_at = form.time("starts_ms").or(kept.map(|old| old.starts_at));
-        let ends_at = form.time("ends_ms").or(old.map(|old| old.ends_at));
+        form.demand(&["ends"]);
+        let kept = old.filter(|_| form.changed("starts").is_none());
+        let starts_at = form.time("starts").or(kept.map(|old| old.starts_at));
+        let ends_at = form.time("ends").or(old.map(|old| old.ends_at));
         (call(name, starts_at, ends_at), "The maintenance was saved.")
     };
     if form.is_valid() {
         match session.try_call::<Changed>(change).await {
             Ok(changed) => return Ok(done::redirect(&domain_path(name), what, &changed)),
-            Err(error) => form.refuse(&error.about("ends_ms")),
+            Err(error) => form.refuse(&error.about("ends")),
         }
     }
     Ok(page(&session, name, &form, old.is_some()))

@@ -155,17 +155,13 @@ pub(super) fn check_types(call: &str, fields: &Map<String, Value>) -> Result<(),
 }
 
 /// Describe times as the API expects them. The command line accepts texts such as `30d`.
-fn describe_milliseconds(fields: &mut Map<String, Value>) {
-    for (name, field) in fields.iter_mut().filter(|(name, _)| name.ends_with("_ms")) {
+fn describe_times(fields: &mut Map<String, Value>) {
+    for field in fields.values_mut().filter(|field| field["format"] == "date-time") {
         let mut text = field["description"].as_str().unwrap_or_default().to_owned();
         if let (Some(start), Some(end)) = (text.find(": "), text.find("SSZ")) {
             text.replace_range(start..end + "SSZ".len(), "");
         }
-        let unit = match name.as_str() {
-            "life_ms" => "Milliseconds",
-            _ => "Milliseconds since 1970, UTC",
-        };
-        field["description"] = format!("{text} ({unit})").into();
+        field["description"] = text.into();
     }
 }
 
@@ -261,7 +257,7 @@ impl Paths {
     fn add(&mut self, path: &str, summary: &str, mut schema: Value) {
         describe_alternatives(&mut schema);
         if let Some(fields) = schema["properties"].as_object_mut() {
-            describe_milliseconds(fields);
+            describe_times(fields);
         }
         if let Some(schema) = schema.as_object_mut() {
             schema.retain(|_, value| !value.is_null());

@@ -53,13 +53,13 @@ fn fields_are_described_as_the_api_expects_them() {
         body["application/json"]["schema"].clone()
     };
     for (path, field, expected) in [
-        ("blacklist/allow", "until_ms", "Until when; by default forever"),
-        ("operator/add", "expires_ms", "When the token expires"),
-        ("cluster/token", "life_ms", "How long the token is valid, at most 1h (Milliseconds)"),
+        ("blacklist/allow", "until", "Until when; by default forever"),
+        ("operator/add", "expires", "When the token expires"),
     ] {
+        assert_eq!(body(path)["properties"][field]["format"], "date-time");
         let found = &body(path)["properties"][field]["description"];
         let found = found.as_str().unwrap();
-        assert!(found.starts_with(expected) && found.contains("(Milliseconds"), "{found}");
+        assert!(found.starts_with(expected), "{found}");
         assert!(!found.contains("YYYY"), "{found}");
     }
     let cert = body("name/cert");
@@ -110,4 +110,13 @@ fn generators_of_clients_find_names_and_plain_enums() {
     assert_eq!(schemas["CustomerStatus"]["enum"], json!(["active", "suspended"]));
     let numbered = schemas.keys().find(|name| name.ends_with(|c: char| c.is_ascii_digit()));
     assert_eq!(numbered, None);
+}
+
+#[test]
+fn no_field_has_another_unit_of_time_than_seconds() {
+    let text = description().to_string().to_lowercase();
+    for unit in ["_ms\"", "_us\"", "_s\"", "\"nanos\"", "since 1970"] {
+        let context = text.find(unit).map(|at| &text[text.floor_char_boundary(at - 80)..at]);
+        assert_eq!(context, None, "{unit}");
+    }
 }

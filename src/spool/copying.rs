@@ -22,6 +22,15 @@ struct Ready {
     parts: Vec<Part>,
 }
 
+/// Why compaction does not rewrite a record.
+#[derive(PartialEq)]
+enum Skipped {
+    /// The record is no longer needed, so its segment can be removed without it.
+    Obsolete,
+    /// The entry has changed since the record was read, so its segment must stay for now.
+    Changed,
+}
+
 impl Writer {
     /// Copy a record for compaction, unless its entry has changed.
     pub(super) fn copy(&mut self, copy: Copy) {
@@ -35,9 +44,9 @@ impl Writer {
         }
         let ready = match self.ready(&what) {
             Ok(ready) => ready,
-            Err(is_obsolete) => {
+            Err(skipped) => {
                 self.give_up(id);
-                let _ = answer.send(is_obsolete);
+                let _ = answer.send(skipped == Skipped::Obsolete);
                 return;
             }
         };
@@ -48,9 +57,8 @@ impl Writer {
         self.sync_needed = true;
     }
 
-    /// The record to write. `Err(true)` if it is no longer needed, `Err(false)` if the entry has
-    /// changed since it was read.
-    fn ready(&mut self, what: &CopyOf) -> Result<Ready, bool> {
+    /// Encodes the record that replaces the one in the old segment.
+    fn ready(&mut self, what: &CopyOf) -> Result<Ready, Skipped> {
         match what {
             CopyOf::IndexEntry {
                 id,
@@ -68,7 +76,7 @@ impl Writer {
                 drop(index);
                 let moving = parts.iter().filter(|part| part.segment == *from).count();
                 if !same || self.drafts.get(id).map_or(0, Vec::len) != moving {
-                    return Err(false);
+                    return Err(Skipped::Changed);
                 }
                 let moved = self.drafts.remove(id).unwrap_or_default();
                 let (mut parts, mut new) = (parts.clone(), moved.iter());
@@ -86,13 +94,13 @@ impl Writer {
                 let needed = index.needs_update(*id, UpdateItem::from(update), *from);
                 let home = index.get(*id).filter(|_| needed).map(|entry| entry.home.segment);
                 drop(index);
-                let meta = record::encode_update_meta(home.ok_or(true)?, update);
+                let meta = record::encode_update_meta(home.ok_or(Skipped::Obsolete)?, update);
                 let header = record::header(Kind::Update, *id, &meta, &[]);
                 Ok(Ready { header, meta, moved: Vec::new(), parts: Vec::new() })
             }
             // The entry may have been transferred back since. After its new record this one would
             // end it, so the segment with the old record must be removed first.
-            CopyOf::Ending { id, .. } if self.has(*id) => Err(false),
+            CopyOf::Ending { id, .. } if self.has(*id) => Err(Skipped::Changed),
             CopyOf::Ending { kind, id, meta, .. } => {
                 let header = RecordHeader { ends: true, ..record::header(*kind, *id, meta, &[]) };
                 Ok(Ready { header, meta: meta.clone(), moved: Vec::new(), parts: Vec::new() })

@@ -35,10 +35,10 @@ sys.dont_write_bytecode = True  # nothing is left in the source tree
 import soak
 from checks import Checks
 from clients import Sender, UnknownRecipientSender
+from common.namespaces import enter_namespaces
+from common.programs import NoAnswer, wait_for
 from faults import FaultInjector
 from fleet import READY_S, Fleet
-from namespaces import enter_namespaces
-from node import NoAnswer, wait_for
 from operators import Counter, DomainAdder, Monitor, Operator, QueueOperator
 from record import Record
 from servers import DOMAINS, STRICT, CustomerServers

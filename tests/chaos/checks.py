@@ -4,8 +4,8 @@ import os
 import re
 import time
 
+from common.programs import wait_for
 from fleet import READY_S
-from node import wait_for
 from operators import Counter, Operator
 from servers import DOMAINS
 

@@ -4,7 +4,8 @@ import socket
 import threading
 import time
 
-from node import SMTP_PORT, wait_for
+from common.programs import wait_for
+from node import SMTP_PORT
 from servers import DOMAINS, STRICT
 
 

@@ -8,8 +8,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from clients import Worker
-from fleet import READY_S, Fleet
-from node import SKIPPED, Node, NoAnswer, wait_for
+from common.programs import NoAnswer, output_of, wait_for
+from fleet import READY_S
+from node import SKIPPED, Node
 from operators import Operator
 from servers import DOMAINS, STRICT, CustomerServers
 
@@ -450,7 +451,7 @@ class FaultInjector(Worker):
         removed = before - {id_ for operator in operators for id_ in list(operator.customers)}
         restored = Node(9, folder, self.record, calm=True, has_own_clock=False)
         try:
-            Fleet.require_success(restored.run_offline("cluster", "restore", path))
+            output_of(restored.run_offline("cluster", "restore", path))
             restored.start()
             if not wait_for(lambda: restored.call({"call": "cluster_activate"})[0] == 200, READY_S):
                 raise RuntimeError(f"the restored fleet does not start: {restored.last_output()}")

@@ -7,7 +7,9 @@ import subprocess
 import threading
 import time
 
-from node import CLUSTER_PORT, Node, NoAnswer, wait_for
+from common.fleet import BaseFleet
+from common.programs import NoAnswer, output_of, wait_for
+from node import CLUSTER_PORT, Node
 
 # A node is ready, and a fleet agrees, within this time.
 READY_S = 60
@@ -15,26 +17,21 @@ READY_S = 60
 DECIDED_S = 600
 
 
-class Fleet:
+class Fleet(BaseFleet):
     """Hosts join and leave one at a time, under the lock `membership`."""
 
     def __init__(self, folder, count, record, calm, more_config=""):
         self.record, self.is_over, self.is_lost = record, threading.Event(), threading.Event()
         self.membership = threading.Lock()
-        self.nodes = [Node(n, folder, record, calm, n == 2 and not calm, more_config)
-                      for n in range(1, count + 1)]
+        super().__init__([Node(n, folder, record, calm, n == 2 and not calm, more_config)
+                          for n in range(1, count + 1)])
         first = self.nodes[0]
-        self.require_success(first.run_offline("cluster", "init"))
+        output_of(first.run_offline("cluster", "init"))
         first.start()
         self.wait_ready(first)
         for node in self.nodes[1:]:
             self.join(node, first)
         threading.Thread(target=self.supervise, daemon=True).start()
-
-    @staticmethod
-    def require_success(result):
-        if result.returncode:
-            raise RuntimeError(f"{result.args}: {result.stderr}")
 
     def wait_ready(self, node):
         if not wait_for(node.is_ready, READY_S):
@@ -161,26 +158,6 @@ class Fleet:
         views = {node.name: [(row["name"], row["role"], row["state"]) for row in status["members"]]
                  for node, status in self.statuses()}
         raise RuntimeError(f"not decided in {DECIDED_S} s: {call}; the hosts see {views}")
-
-    def statuses(self):
-        for node in self.nodes:
-            with contextlib.suppress(NoAnswer):
-                status, answer = node.call({"call": "cluster_status"}, timeout=4)
-                if status == 200:
-                    yield node, answer
-
-    def has_voters(self):
-        """Whether the fleet keeps its quorum without one of its voters."""
-        voters = [sum(member["role"] == "voter" for member in status["members"])
-                  for _, status in self.statuses()]
-        return min(voters, default=0) >= 3
-
-    def leader(self):
-        for _, status in self.statuses():
-            for node in self.nodes:
-                if node.name == status["leader"]:
-                    return node
-        return None
 
     def cut(self, rules):
         """Drop packets between nodes. Each rule: (from, to, percent)."""

@@ -3,20 +3,18 @@ import contextlib
 import errno
 import fcntl
 import http.client
-import json
 import os
 import shutil
 import signal
-import socket
 import struct
 import subprocess
 import threading
 import time
 import urllib.request
 
-BINARY = os.path.abspath(os.environ.get("MXFLEET") or os.path.join(
-    os.environ.get("CARGO_TARGET_DIR", "target"), "release", "mxfleet"))
-FAKETIME = "/usr/$LIB/faketime/libfaketimeMT.so.1"
+from common.fleet import BaseNode
+from common.programs import FAKETIME, wait_for
+
 SMTP_PORT, HTTP_PORT, METRICS_PORT, CLUSTER_PORT = 2525, 8025, 9025, 4190
 DISK_MIB = 400
 EXT4_IOC_SHUTDOWN, WITHOUT_JOURNAL = 0x8004587D, 2
@@ -25,36 +23,20 @@ FILLER_BLOCKS = (1 << 20, 4096, 1)
 SKIPPED = object()
 
 
-class UnixConnection(http.client.HTTPConnection):
-    """HTTP over the admin socket."""
-
-    def __init__(self, path, timeout):
-        super().__init__("mxfleet", timeout=timeout)
-        self.path = path
-
-    def connect(self):
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(self.path)
-
-
-class NoAnswer(Exception):
-    """The outcome of a call is unknown."""
-
-
-class Node:
+class Node(BaseNode):
     """A host of the fleet. `busy` is held while a fault is injected into it."""
 
+    COMMAND_S, CALL_S = 60, 8
+
     def __init__(self, number, folder, record, calm, has_own_clock, more_config=""):
-        self.number, self.name, self.record = number, f"mx{number}", record
-        self.home = os.path.join(folder, self.name)
+        self.number, self.record = number, record
+        self.home = os.path.join(folder, f"mx{number}")
         self.disk = os.path.join(self.home, "disk")
-        self.config = os.path.join(self.home, "mxfleet.toml")
-        self.socket = os.path.join(self.home, "admin.sock")
+        super().__init__(f"mx{number}", f"{self.home}/admin.sock", f"{self.home}/mxfleet.toml")
         self.clock = os.path.join(self.home, "clock") if has_own_clock else None
-        self.program, self.more_config = BINARY, more_config
+        self.more_config = more_config
         self.is_spared = False  # no fault ends its process
-        self.process, self.starts, self.started = None, 0, 0.0
+        self.starts, self.started = 0, 0.0
         self.start_at = None  # when the supervisor starts it; None: it stays down
         self.expected_exit = None  # why the end of its process is no fault
         self.is_full, self.freed, self.is_damaged = False, 0.0, False
@@ -96,16 +78,14 @@ class Node:
     def start(self):
         self.starts, self.started = self.starts + 1, time.time()
         self.expected_exit = None
-        environment = dict(os.environ, RUST_BACKTRACE="1")
+        environment = {}
         if self.clock:
             environment |= {"LD_PRELOAD": FAKETIME, "FAKETIME_TIMESTAMP_FILE": self.clock,
                             "FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_CACHE_DURATION": "1"}
         with open(os.path.join(self.home, "node.log"), "ab") as log:
             log.write(f"--- start {self.starts}\n".encode())
             log.flush()
-            self.process = subprocess.Popen(
-                [self.program, "run", "--config", self.config], stdout=log, stderr=log,
-                stdin=subprocess.DEVNULL, env=environment)
+            self.spawn(log, **environment)
 
     def is_running(self):
         return self.process is not None and self.process.poll() is None
@@ -277,56 +257,9 @@ class Node:
             file.write(offset + "\n")
         os.replace(self.clock + ".new", self.clock)
 
-    # Calls to it.
-
-    def call(self, call, request=None, version=None, timeout=8):
-        """(status, answer) of an admin call; raises NoAnswer if there is none."""
-        connection = UnixConnection(self.socket, timeout)
-        headers = {"content-type": "application/json"}
-        if request:
-            headers["x-request-id"] = request
-        if version is not None:
-            headers["x-expected-version"] = str(version)
-        try:
-            connection.request("POST", "/api/v1/admin/call", json.dumps(call), headers)
-            response = connection.getresponse()
-            return response.status, json.loads(response.read())
-        except (OSError, http.client.HTTPException, ValueError) as error:
-            raise NoAnswer(str(error)) from None
-        finally:
-            connection.close()
-
     def is_ready(self):
         with contextlib.suppress(OSError, http.client.HTTPException):
             url = f"http://127.0.0.1:{HTTP_PORT + self.number}/readyz"
             with urllib.request.urlopen(url, timeout=2) as answer:
                 return answer.status == 200
         return False
-
-    def queue(self):
-        """The messages in its queue."""
-        call = {"call": "queue_list", "domain": None, "after": None, "limit": 10000}
-        status, rows = self.call(call)
-        if status != 200:
-            raise NoAnswer(str(rows))
-        return rows
-
-    def run_offline(self, *arguments, stdin=""):
-        """Run a command for a node that is stopped."""
-        return self.run(*arguments, "--config", self.config, stdin=stdin)
-
-    def run(self, *arguments, stdin=""):
-        """Run its program as a command line."""
-        return subprocess.run([self.program, *arguments], input=stdin, capture_output=True,
-                              text=True, timeout=60, env=os.environ | {"MXFLEET_ADMIN": self.socket})
-
-
-def wait_for(check, seconds, every=0.1):
-    """The first true value of `check`; None after `seconds`."""
-    end = time.time() + seconds
-    while time.time() < end:
-        with contextlib.suppress(NoAnswer, StopIteration):
-            if found := check():
-                return found
-        time.sleep(every)
-    return None

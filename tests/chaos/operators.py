@@ -5,7 +5,7 @@ import os
 import time
 
 from clients import Client, Worker
-from node import NoAnswer
+from common.programs import NoAnswer
 from servers import DOMAINS
 
 

@@ -4,8 +4,6 @@ They run in a process of their own, started by `CustomerServers`, and log every 
 checks need as a line of JSON.
 """
 import asyncio
-import collections
-import contextlib
 import hashlib
 import json
 import os
@@ -17,6 +15,8 @@ import sys
 import threading
 import time
 
+from common.smtp import MailServer
+
 FIRST_PORT = 2600
 # Each of these domains has a server of its own.
 DOMAINS = ["d1.test", "d2.test", "d3.test", "d4.test"]
@@ -27,173 +27,61 @@ PERMANENT = {"mail": "550 5.7.1 not from there", "rcpt": "550 5.7.1 policy",
              "data": "554 5.7.0 not now, nor ever", "dot": "554 5.6.0 cannot keep that"}
 
 
-class Servers:
-    """All servers, one per port. The mode of each can change at any time."""
+class Server(MailServer):
+    """A server whose mode can change at any time."""
 
-    def __init__(self, log, seed, pem):
-        self.log, self.random, self.tls = log, random.Random(seed), None
-        if os.path.exists(pem):
-            self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            self.tls.load_cert_chain(pem)
-        self.modes, self.listeners = {}, {}
-        self.writers = collections.defaultdict(set)
-        self.greylisted = set()
+    def __init__(self, port, tls, events, random_):
+        self.events, self.random, self.mode, self.greylisted = events, random_, "normal", set()
+        super().__init__("customer.test", "127.0.0.1", port, tls)
 
-    def write(self, **event):
-        self.log.write(json.dumps({"t": time.time(), **event}) + "\n")
-
-    async def run(self, ports):
-        for port in ports:
-            await self.change(port, "normal")
-        print("ready", flush=True)
-        loop = asyncio.get_running_loop()
-        while line := await loop.run_in_executor(None, sys.stdin.readline):
-            port, mode = line.split()
-            await self.change(int(port), mode)
-
-    async def change(self, port, mode):
-        before, self.modes[port] = self.modes.get(port, "down"), mode
-        if mode == "down" and before != "down":
-            self.listeners.pop(port).close()
+    def change(self, mode):
+        before, self.mode = self.mode, mode
+        (self.stop if mode == "down" else self.start)()
         if mode == "down" or before == "silent":
-            for writer in list(self.writers[port]):
-                writer.transport.abort()
-        if mode != "down" and before == "down":
-            self.listeners[port] = await asyncio.start_server(
-                lambda r, w: self.serve(port, r, w), "127.0.0.1", port, limit=64 << 20, backlog=512)
+            self.disconnect()
 
-    async def serve(self, port, reader, writer):
-        self.writers[port].add(writer)
-        with contextlib.suppress(OSError, EOFError, asyncio.LimitOverrunError):
-            await Session(self, port, reader, writer).run()
-        self.writers[port].discard(writer)
-        writer.transport.abort()
+    def log(self, session, event, **details):
+        line = {"t": time.time(), "e": event, "m": session.sender.partition("@")[0],
+                "by": session.helo.partition(".")[0], **details}
+        self.events.write(json.dumps(line) + "\n")
 
-
-class Session:
-    """One SMTP connection. EOFError closes it."""
-
-    def __init__(self, servers, port, reader, writer):
-        self.servers, self.port, self.reader, self.writer = servers, port, reader, writer
-        self.random, self.log = servers.random, servers.write
-        self.message, self.recipients, self.client = None, [], "?"
-
-    @property
-    def mode(self):
-        return self.servers.modes[self.port]
-
-    async def reply(self, text, delay=True):
-        if self.mode == "slow" and delay:
-            await asyncio.sleep(self.random.random())
-        self.writer.write(text.encode() + b"\r\n")
-        if text.startswith("421"):
-            await self.writer.drain()
+    async def intercept(self, session, stage, address=None):
+        if self.mode == "silent" and stage != "dot":
+            await session.reader.read()
             raise EOFError
+        if self.mode == "slow" and stage != "dot":
+            await asyncio.sleep(self.random.random())
+        if (self.mode, stage) == ("full", "mail"):
+            return "452 4.3.1 no space left"
+        if address and address.startswith("nobody-"):
+            self.log(session, "unknown", to=[address])
+            return "550 5.1.1 User unknown"
+        if address and self.mode == "greylist" and (session.sender, address) not in self.greylisted:
+            self.greylisted.add((session.sender, address))
+            return "450 4.7.1 greylisted"
+        if self.mode == "erratic" and stage != "other" and self.random.random() <= 0.08:
+            return self.random_error(session, stage, [address] if address else session.recipients)
+        return None
 
-    async def fails(self, stage, recipients=None):
-        """Whether an error was sent instead of the usual reply."""
-        if self.mode != "erratic" or self.random.random() > 0.08:
-            return False
+    def random_error(self, session, stage, recipients):
         error = self.random.choice(["421 4.3.2 going down", "451 4.3.0 later", "close",
                                     PERMANENT.get(stage, "554 5.3.2 no service here")])
         if error == "close":
             raise EOFError
         if error[0] == "5" and stage in PERMANENT:
-            self.log(e="rejected", m=self.message, to=recipients, by=self.client, reply=error)
-        await self.reply(error)
-        return True
+            self.log(session, "rejected", to=recipients or None, reply=error)
+        return error
 
-    async def run(self):
-        if self.mode == "silent":
-            await self.reader.read()
-            return
-        if await self.fails("banner"):
-            return
-        await self.reply("220 customer.test")
-        while True:
-            line = (await self.reader.readuntil(b"\r\n")).decode("latin-1").strip()
-            if self.mode == "silent":
-                continue
-            verb, _, rest = line.partition(" ")
-            if verb == "QUIT":
-                return await self.reply("221 2.0.0 bye")
-            if not await self.command(verb, rest):
-                return
-
-    async def command(self, verb, rest):
-        """Answer one command; false to close without an answer."""
-        address = rest.partition("<")[2].partition(">")[0]
-        if verb == "EHLO":
-            self.client = rest.partition(".")[0]
-            if not await self.fails("ehlo"):
-                offers_tls = self.servers.tls and not self.writer.get_extra_info("ssl_object")
-                await self.reply("250-customer.test\r\n250-PIPELINING\r\n250-8BITMIME\r\n"
-                                 + "250-STARTTLS\r\n" * bool(offers_tls) + "250 ENHANCEDSTATUSCODES")
-        elif verb == "STARTTLS" and self.servers.tls:
-            await self.reply("220 2.0.0 go ahead")
-            await self.writer.start_tls(self.servers.tls)
-        elif verb == "MAIL":
-            self.message, self.recipients = address.partition("@")[0], []
-            if self.mode == "full":
-                self.message = None
-                await self.reply("452 4.3.1 no space left")
-            elif await self.fails("mail"):
-                self.message = None
-            else:
-                await self.reply("250 2.1.0 ok")
-        elif verb == "RCPT":
-            await self.recipient(address)
-        elif verb == "DATA":
-            is_open = await self.data()
-            self.message, self.recipients = None, []
-            return is_open
-        elif verb in ("RSET", "NOOP"):
-            self.message, self.recipients = None, []
-            await self.reply("250 2.0.0 ok")
-        else:
-            await self.reply("502 5.5.1 not implemented")
-        return True
-
-    async def recipient(self, address):
-        if self.message is None:
-            await self.reply("503 5.5.1 MAIL first")
-        elif address.startswith("nobody-"):
-            self.log(e="unknown", m=self.message, to=[address], by=self.client)
-            await self.reply("550 5.1.1 User unknown")
-        elif self.mode == "greylist" and (self.message, address) not in self.servers.greylisted:
-            self.servers.greylisted.add((self.message, address))
-            await self.reply("450 4.7.1 greylisted")
-        elif not await self.fails("rcpt", [address]):
-            self.recipients.append(address)
-            await self.reply("250 2.1.5 ok")
-
-    async def data(self):
-        if not self.recipients:
-            await self.reply("554 5.5.1 no valid recipients")
-            return True
-        if await self.fails("data", self.recipients):
-            return True
-        await self.reply("354 go ahead")
-        text = await self.text()
-        if await self.fails("dot", self.recipients):
-            return True
+    def keep(self, session, text):
         is_answered = self.mode != "forgetful" or self.random.random() >= 0.5
         # The server may have gone down since the text arrived.
-        is_answered = is_answered and not self.writer.transport.is_closing()
-        self.log(e="accepted", m=self.message, to=self.recipients, by=self.client,
-                 intact=is_intact(text), tls=bool(self.writer.get_extra_info("ssl_object")),
-                 filtered=b"\r\nX-Spam" in text and b"\r\nDKIM-Filter:" in text, answered=is_answered,
+        is_answered = is_answered and not session.writer.transport.is_closing()
+        self.log(session, "accepted", to=session.recipients, intact=is_intact(text),
+                 tls=session.is_secure, answered=is_answered,
+                 filtered=b"\r\nX-Spam" in text and b"\r\nDKIM-Filter:" in text,
                  id=re.search(rb"\bid (\w{13})\b", text)[1].decode())
-        if is_answered:
-            await self.reply("250 2.0.0 accepted", delay=False)
-        return is_answered
-
-    async def text(self):
-        first = await self.reader.readuntil(b"\r\n")
-        if first == b".\r\n":
-            return b""
-        text = b"\r\n" + first + await self.reader.readuntil(b"\r\n.\r\n")
-        return text[:-3].replace(b"\r\n.", b"\r\n")[2:]
+        if not is_answered:
+            raise EOFError
 
 
 def is_intact(text):
@@ -212,7 +100,7 @@ class CustomerServers:
     def __init__(self, folder, seed):
         self.path = os.path.join(folder, "servers.log")
         self.ports = {name: FIRST_PORT + n for n, name in enumerate([*DOMAINS, STRICT])}
-        command = [sys.executable, os.path.abspath(__file__), self.path, str(seed)]
+        command = [sys.executable, "-B", os.path.abspath(__file__), self.path, str(seed)]
         self.process = subprocess.Popen([*command, *map(str, self.ports.values())], text=True,
                                         stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         if self.process.stdout.readline() != "ready\n":
@@ -238,7 +126,18 @@ class CustomerServers:
             return self.events
 
 
+def main(path, seed, *ports):
+    """Serve until the input ends. Each of its lines has a port and its new mode."""
+    tls, pem, random_ = None, os.path.dirname(path) + "/tls.pem", random.Random(int(seed))
+    if os.path.exists(pem):
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(pem)
+    with open(path, "a", buffering=1) as events:
+        servers = {port: Server(int(port), tls, events, random_) for port in ports}
+        print("ready", flush=True)
+        for port, mode in map(str.split, sys.stdin):
+            servers[port].change(mode)
+
+
 if __name__ == "__main__":
-    with open(sys.argv[1], "a", buffering=1) as events:
-        servers = Servers(events, int(sys.argv[2]), os.path.dirname(sys.argv[1]) + "/tls.pem")
-        asyncio.run(servers.run([int(port) for port in sys.argv[3:]]))
+    main(*sys.argv[1:])

@@ -13,7 +13,8 @@ import subprocess
 import urllib.request
 
 from clients import Client, Worker
-from node import HTTP_PORT, METRICS_PORT, NoAnswer, wait_for
+from common.programs import NoAnswer, wait_for
+from node import HTTP_PORT, METRICS_PORT
 from servers import DOMAINS
 
 DNS_PORT, RSPAMD_PORT, MILTER_PORT, SMARTHOST_PORT = 53, 11333, 8891, 2599

@@ -9,8 +9,9 @@ import shutil
 import subprocess
 
 from clients import Worker
+from common.programs import BINARY, wait_for
 from fleet import READY_S
-from node import BINARY, SKIPPED, Node, wait_for
+from node import SKIPPED, Node
 from servers import DOMAINS
 
 # What `tests/upgrade/next.patch` adds: a setting, a value, a command and a call.

@@ -20,14 +20,14 @@ import sys
 import tempfile
 
 sys.dont_write_bytecode = True  # nothing is left in the source tree
-sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
-from chaos.namespaces import enter_namespaces
 from checks import Checks
+from common.namespaces import enter_namespaces
+from common.programs import Failure, eventually
 from customers import ACME, BOLT, DOMAINS, FORGED_RECORD, ZONES, Customers
 from dns import Dns
 from hosts import Fleet
-from lab import Failure, Lab, eventually
+from lab import Lab
 from operator_steps import Operator
 from postfix_log import PostfixLog
 from senders import dane_sender, sts_sender
@@ -55,7 +55,7 @@ class Run:
     def go(self, order, prefers_leader):
         for sender in self.senders:
             sender.begin(DOMAINS)
-        remaining = list(self.fleet.hosts)
+        remaining = list(self.fleet.nodes)
         for way in order:
             leader = self.fleet.ask("cluster status")["leader"] if prefers_leader else None
             old = next((host for host in remaining if host.name == leader), remaining[0])
@@ -63,7 +63,7 @@ class Run:
             self.replace(old, way)
         for sender in self.senders:
             sender.finish()
-        eventually("empty queues", lambda: not any(host.queue() for host in self.fleet.hosts))
+        eventually("empty queues", lambda: not any(host.queue() for host in self.fleet.nodes))
 
     def replace(self, old, way):
         self.use(old)
@@ -71,10 +71,10 @@ class Run:
         names = self.fleet.names_on(old)
         domain = BOLT if names & set(self.customers.names[BOLT]) else ACME
         self.customers.servers[domain].stop()
-        earlier = old.queue()  # these may still be delivered
+        earlier = old.queued_ids()  # these may still be delivered
         eventually(f"mail in the queue of {old.name}",
-                   lambda: len(old.queue(domain) - earlier) >= QUEUED_MIN)
-        self.lab.log(f"--- {way} {old.name}, with {len(old.queue(domain))} messages for {domain}")
+                   lambda: len(old.queued_ids(domain) - earlier) >= QUEUED_MIN)
+        self.lab.log(f"--- {way} {old.name}, with {len(old.queued_ids(domain))} messages for {domain}")
         if way == "drain":
             self.operator.replace_by_drain(old)
         else:
@@ -84,7 +84,7 @@ class Run:
         self.fleet.await_voters()
         self.checks.names()
         self.checks.policies()
-        self.use(self.fleet.hosts[-1])
+        self.use(self.fleet.nodes[-1])
 
     def use(self, host):
         """Wait until a host has accepted mail of both senders, and has delivered some."""
@@ -103,10 +103,10 @@ class Run:
     def destroy(self, host, names):
         """Its names must leave it before the operator does anything."""
         fleet = self.fleet
-        fleet.hosts.remove(host)
+        fleet.nodes.remove(host)
         fleet.destroyed.append(host)
         host.destroy()
-        running = [[other.address] for other in fleet.hosts]
+        running = [[other.address] for other in fleet.nodes]
         eventually(f"{names} to leave {host.name}",
                    lambda: all(fleet.dns.published(name) in running for name in names))
         self.lab.log(f"{', '.join(names)} left {host.name}")

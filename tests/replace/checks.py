@@ -2,8 +2,8 @@
 import collections
 import json
 
+from common.programs import eventually
 from customers import BOLT, DOMAINS, FORGED, WRONG_TLSA
-from lab import eventually
 from postfix_log import PostfixLog
 
 # Violations of one kind that are printed.
@@ -36,7 +36,7 @@ class Checks:
 
     def names(self):
         """The names of each customer lead to different hosts that run."""
-        running = {host.address for host in self.fleet.hosts}
+        running = {host.address for host in self.fleet.nodes}
         for domain, names in self.customers.names.items():
             found = [address for name in names for address in self.fleet.dns.published(name)]
             self.require(len(set(found) & running) == len(found) == len(names),
@@ -81,7 +81,7 @@ class Checks:
         self.require(len(by_id) <= 1 + unconfirmed, "sent twice without a reason", copies)
         self.counts["duplicates that a sender has marked"] += len(by_id) - 1
         for queue_id in [queue_id for queue_id, count in by_id.items() if count > 1]:
-            history = json.dumps(self.fleet.hosts[0].call(call="trace", id=queue_id))
+            history = json.dumps(self.fleet.nodes[0].get(call="trace", id=queue_id))
             self.require(DUPLICATE_MARK in history, "an unmarked duplicate", f"{copies} {history}")
             self.counts["duplicates that the fleet has marked"] += by_id[queue_id] - 1
 
@@ -95,8 +95,8 @@ class Checks:
         relayed = {(arrival.queue_id, arrival.recipient) for arrival in self.customers.arrivals()
                    if arrival.queue_id and arrival.sender == sender.address}
         self.counts[f"{sender.name}: recipients relayed by the fleet"] = len(relayed)
-        for host in self.fleet.hosts:
-            answer = host.ask(f"trace --from {sender.address} --limit 5000")
+        for host in self.fleet.nodes:
+            answer = host.ask("trace", "--from", sender.address, "--limit", 5000)
             self.lab.write(f"trace-{sender.name}-{host.name}.json", json.dumps(answer, indent=1))
             self.require({gap["host"] for gap in answer.get("gaps", [])}
                          == {lost.name for lost in self.fleet.destroyed},
@@ -108,7 +108,7 @@ class Checks:
                 self.require(found[key] == {"delivered"}, "trace does not find the outcome",
                              f"{key} on {host.name}: {found[key] or answer['problems']}")
         for queue_id, recipient in sorted(relayed)[::5]:
-            answer = self.fleet.hosts[0].call(call="trace", id=queue_id)
+            answer = self.fleet.nodes[0].get(call="trace", id=queue_id)
             history = json.dumps(answer and answer["histories"])
             self.require(all(f'"{word}"' in history
                              for word in (sender.address, recipient, "delivered")),

@@ -1,6 +1,7 @@
 """Two customers, their servers and their zones, and the domains of the controls."""
-from lab import ACME_MAIL, BOLT_MAIL, SENDER_MAIL, Failure, eventually, run
-from mailboxes import MailServer
+from common.programs import Failure, eventually, run
+from lab import ACME_MAIL, BOLT_MAIL, SENDER_MAIL
+from mailboxes import Mailboxes
 from senders import DOMAIN as SENDER
 
 # The fleet is the only MX of the first, and the backup MX of the second.
@@ -27,9 +28,9 @@ class Customers:
 
     def __init__(self, lab, dns, fleet):
         self.dns, self.fleet = dns, fleet
-        self.servers = {ACME: MailServer(lab, f"mail.{ACME}", ACME_MAIL),
-                        BOLT: MailServer(lab, f"mail.{BOLT}", BOLT_MAIL)}
-        self.bounces = MailServer(lab, f"mail.{SENDER}", SENDER_MAIL)
+        self.servers = {ACME: Mailboxes(lab, f"mail.{ACME}", ACME_MAIL),
+                        BOLT: Mailboxes(lab, f"mail.{BOLT}", BOLT_MAIL)}
+        self.bounces = Mailboxes(lab, f"mail.{SENDER}", SENDER_MAIL)
         # With SPF, the fleet would return mail that fails.
         dns.publish(SENDER, ["@ MX 10 mail", f"mail A {SENDER_MAIL}",
                              '@ TXT "v=spf1 ip4:192.0.3.0/24 -all"'])

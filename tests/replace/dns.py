@@ -2,7 +2,8 @@
 import base64
 import os
 
-from lab import LOCAL_RESOLVER, NAME_SERVER, PROXY, RESOLVER, eventually, run
+from common.programs import eventually, run
+from lab import LOCAL_RESOLVER, NAME_SERVER, PROXY, RESOLVER
 
 # The fleet's zone, and the only one that its key can change.
 ZONE = "relay.test"

@@ -1,22 +1,22 @@
 """The hosts of the fleet, each on a machine of its own, and the commands that operators run."""
-import json
 import shlex
 import shutil
 
-from chaos.node import BINARY, UnixConnection
-from lab import TIMEOUT_S, PROXY, RESOLVER, ROOTS, Failure, eventually, run
+from common.fleet import BaseFleet, BaseNode
+from common.programs import TIMEOUT_S, Failure, eventually, output_of
+from lab import PROXY, RESOLVER, ROOTS
 
 HTTP_PORT, CLUSTER_PORT = 8080, 4190
 
 
-class Host:
+class Host(BaseNode):
     """A host with the configuration of `ops/docs/install.md`. Its logs outlive its disk."""
 
     def __init__(self, lab, dns, name, number):
-        self.lab, self.name, self.address = lab, name, f"192.0.3.{number}"
-        self.machine, self.process = f"{name}-at-{number}", None
-        self.inside = lab.plug_in(self.machine, self.address)
-        self.disk, self.socket = lab.folder / self.machine, f"/dev/shm/{self.machine}.sock"
+        self.lab, self.address, self.machine = lab, f"192.0.3.{number}", f"{name}-at-{number}"
+        super().__init__(name, f"/dev/shm/{self.machine}.sock",
+                         wrapper=lab.plug_in(self.machine, self.address))
+        self.disk = lab.folder / self.machine
         self.deliveries = lab.folder / f"{self.machine}-deliveries.log"
         self.config = lab.write(f"{self.machine}/mxfleet.toml", f"""\
 [node]
@@ -48,41 +48,17 @@ probe_pause_max = "2s"
     def start(self, peer):
         """Join the fleet of `peer`, or create one."""
         if peer:
-            self.offline("cluster", "join", "--peer", f"{peer.address}:{CLUSTER_PORT}",
-                         stdin=peer.command(f"cluster token {self.name}"))
+            output_of(self.run_offline("cluster", "join", "--peer", f"{peer.address}:{CLUSTER_PORT}",
+                                       stdin=output_of(peer.run("cluster", "token", self.name))))
         else:
-            self.offline("cluster", "init")
-        self.process = self.lab.start(self.machine, *self.inside, BINARY, "run", "--config",
-                                      self.config, RUST_BACKTRACE="1")
-        eventually(f"{self.name} to be ready", lambda: self.offline("health", "--ready") or True)
+            output_of(self.run_offline("cluster", "init"))
+        with open(self.lab.folder / f"{self.machine}.log", "ab") as log:
+            self.spawn(log)
+        eventually(f"{self.name} to be ready",
+                   lambda: output_of(self.run_offline("health", "--ready")) or True)
 
-    def offline(self, *words, stdin=""):
-        return run(*self.inside, BINARY, *words, "--config", self.config, stdin=stdin)
-
-    def command(self, line):
-        return run(BINARY, "--admin", self.socket, *shlex.split(line))
-
-    def ask(self, line):
-        return json.loads(self.command(f"--output json {line}"))
-
-    def call(self, **call):
-        """An admin call without the cost of starting the program; None if nothing is found."""
-        connection = UnixConnection(self.socket, TIMEOUT_S)
-        try:
-            connection.request("POST", "/api/v1/admin/call", json.dumps(call),
-                               {"content-type": "application/json"})
-            response = connection.getresponse()
-            text = response.read().decode()
-        finally:
-            connection.close()
-        if response.status not in (200, 404):
-            raise Failure(f"{call}: {text}")
-        return json.loads(text) if response.status == 200 else None
-
-    def queue(self, domain=None):
-        """The IDs of the messages in its queue."""
-        rows = self.call(call="queue_list", domain=domain, after=None, limit=10000)
-        return {row["id"] for row in rows}
+    def queued_ids(self, domain=None):
+        return {row["id"] for row in self.queue(domain)}
 
     def logged(self, text):
         """How often a text is in its delivery log."""
@@ -102,32 +78,32 @@ probe_pause_max = "2s"
         shutil.rmtree(self.disk)
 
 
-class Fleet:
+class Fleet(BaseFleet):
     """The hosts that run, those that were destroyed, and all that ever ran."""
 
     def __init__(self, lab, dns):
-        self.lab, self.dns = lab, dns
-        self.hosts, self.destroyed, self.all = [], [], []
+        super().__init__([])
+        self.lab, self.dns, self.destroyed, self.all = lab, dns, [], []
 
     def start_host(self, name=None):
         number = len(self.all) + 1
         host = Host(self.lab, self.dns, name or f"mx{number}", number)
         self.all.append(host)
-        host.start(self.hosts[-1] if self.hosts else None)
-        self.hosts.append(host)
+        host.start(self.nodes[-1] if self.nodes else None)
+        self.nodes.append(host)
         return host
 
     def operate(self, line):
         """Run a command that must succeed at the first attempt, and log it with its output."""
-        output = self.hosts[-1].command(line).rstrip()
+        output = output_of(self.nodes[-1].run(*shlex.split(line))).rstrip()
         self.lab.log(f"$ mxfleet {line}" + "".join(f"\n{'':9}{row}" for row in output.splitlines()))
 
     def ask(self, line):
-        return self.hosts[-1].ask(line)
+        return self.nodes[-1].ask(*shlex.split(line))
 
     def names(self):
         """The rows of `name list`, by name."""
-        rows = self.hosts[-1].call(call="name", verb="list", all=False)
+        rows = self.nodes[-1].get(call="name", verb="list", all=False)
         return {row["name"]: row for row in rows}
 
     def names_on(self, host):
@@ -136,7 +112,7 @@ class Fleet:
     def await_names(self):
         """Wait until every name is active on a running host, and none moves."""
         def is_settled():
-            running = [host.name for host in self.hosts]
+            running = [host.name for host in self.nodes]
             for row in self.names().values():
                 if row["state"] != "active" or row["moves_to"] or row["points_at"] not in running:
                     raise Failure(str(row))
@@ -144,7 +120,4 @@ class Fleet:
         eventually("the MX names", is_settled)
 
     def await_voters(self):
-        def are_three():
-            members = self.hosts[-1].call(call="cluster_status")["members"]
-            return sum(row["role"] == "voter" and row["state"] == "up" for row in members) >= 3
-        eventually("three voters", are_three)
+        eventually("three voters", lambda: self.has_voters(are_up=True))

@@ -1,6 +1,7 @@
 """What the operator does: the commands of the guides in `ops/docs/guides`, in their order."""
+from common.programs import eventually
 from dns import SITE, ZONE
-from lab import NAME_SERVER, eventually
+from lab import NAME_SERVER
 from web import DIRECTORY
 
 SETTINGS = {
@@ -29,10 +30,10 @@ class Operator:
         fleet.await_voters()
         for name, value in SETTINGS.items():
             fleet.operate(f"settings set {name} {value}")
-        for host, notification in zip(fleet.hosts, "abc"):
+        for host, notification in zip(fleet.nodes, "abc"):
             fleet.operate(f"host set {host.name} --address {host.address}")
             fleet.operate(f"name add mx-{notification}.{ZONE} --host {host.name}")
-        self.proxy.serve(fleet.hosts)
+        self.proxy.serve(fleet.nodes)
         fleet.await_names()
 
     def add_host(self, name=None):
@@ -40,7 +41,7 @@ class Operator:
         host = self.fleet.start_host(name)
         self.fleet.operate(f"host set {host.name} --address {host.address}")
         self.fleet.operate("name rebalance")
-        self.proxy.serve(self.fleet.hosts)
+        self.proxy.serve(self.fleet.nodes)
 
     def replace_by_drain(self, old):
         """`hosts.md`: drain and replace a host."""
@@ -49,8 +50,8 @@ class Operator:
         fleet.operate(f"host drain {old.name} --deadline 48h")
         eventually(f"the end of the drain of {old.name}",
                    lambda: fleet.ask(f"host show {old.name}")["state"] == "retired", every=1)
-        fleet.hosts.remove(old)
-        self.proxy.serve(fleet.hosts)
+        fleet.nodes.remove(old)
+        self.proxy.serve(fleet.nodes)
         old.shut_down()
         fleet.operate(f"cluster remove {old.name}")
 

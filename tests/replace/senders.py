@@ -6,7 +6,7 @@ import smtplib
 import socket
 import threading
 
-from lab import TIMEOUT_S, Failure, eventually, run
+from common.programs import TIMEOUT_S, Failure, eventually, run
 
 DOMAIN = "sender.test"
 STS_PORT = 8461

@@ -4,9 +4,10 @@ import pathlib
 import ssl
 import urllib.request
 
+from common.programs import TIMEOUT_S, Failure, eventually
 from dns import SITE, ZONE
 from hosts import HTTP_PORT
-from lab import TIMEOUT_S, PEBBLE, RESOLVER, ROOTS, Failure, eventually
+from lab import PEBBLE, RESOLVER, ROOTS
 
 DIRECTORY = f"https://{PEBBLE}:14000/dir"
 # How long a sender waits for a policy (RFC 8461 section 3.3).

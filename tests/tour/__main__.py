@@ -20,11 +20,11 @@ import sys
 import tempfile
 
 sys.dont_write_bytecode = True  # nothing is left in the source tree
-sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import readme
-from chaos.namespaces import enter_namespaces
-from lab import Failure, Lab
+from common.namespaces import enter_namespaces
+from common.programs import Failure
+from lab import Lab
 from stages import Tour
 from world import HISTORY
 

@@ -1,6 +1,6 @@
 """What people come for. Each flow begins on the first page, and uses only what they can see."""
+from common.programs import Failure, eventually
 from inspection import HOSTILE
-from lab import Failure, eventually
 from world import ACME, BOLT, HOSTILE_SENDER, ODD, REFUSAL, SENDER
 
 # The most stops of the Tab key on the way to a button.

@@ -2,7 +2,7 @@
 import collections
 import datetime
 
-from lab import Failure, eventually
+from common.programs import Failure, eventually
 
 READ = """() => Object.fromEntries([...document.querySelectorAll("figure.chart")].map(chart => {
     const all = (selector, within = chart) => [...within.querySelectorAll(selector)];

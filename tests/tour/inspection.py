@@ -5,8 +5,8 @@ import re
 import urllib.parse
 import urllib.request
 
-from browser import DESKTOP, PHONE, SCREENS, TABLET
-from lab import Failure, eventually
+from common.browser import DESKTOP, PHONE, SCREENS, TABLET
+from common.programs import Failure, eventually
 
 CACHE = os.environ.get("MXFLEET_TEST_CACHE") or pathlib.Path(
     os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache", "mxfleet-test")

@@ -6,15 +6,12 @@ import pathlib
 import re
 import signal
 import socket
-import subprocess
 import threading
 import time
 import urllib.request
 
-from chaos.node import BINARY, FAKETIME
-from replace.lab import TIMEOUT_S, Failure, eventually, run
-
-__all__ = ["TIMEOUT_S", "Failure", "Lab", "eventually", "run"]
+from common.fleet import BaseNode
+from common.programs import BINARY, FAKETIME, Failure, Workspace, eventually
 
 RESOLVER = "127.0.0.53"
 HOUR = datetime.timedelta(hours=1)
@@ -22,17 +19,12 @@ SETTINGS = {"incident.after": "2s", "queue.retry_min": "1s", "queue.retry_max": 
             "mx.survey_interval": "1d", "mx.failover_after": "1h"}
 
 
-class Lab:
+class Lab(Workspace):
     """The clock begins `hours` before the present, which is always 14:00 UTC. It is only set to
     full hours, so no graph gets a new bar while a test is counting."""
 
     def __init__(self, folder, hours):
-        self.folder, self.started = pathlib.Path(folder), time.time()
-        self.folder.mkdir(parents=True)
-        for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
-            del os.environ[name]
-        run("mount", "--bind", self.write("resolv.conf", f"nameserver {RESOLVER}\n"),
-            "/etc/resolv.conf")
+        super().__init__(folder, f"nameserver {RESOLVER}\n")
         threading.Thread(target=deny_all_names, daemon=True).start()
         today = datetime.datetime.now(datetime.timezone.utc)
         self.present = today.replace(hour=14, minute=0, second=0, microsecond=0)
@@ -55,25 +47,11 @@ class Lab:
         self.console, self.site = (f"http://{self.nodes[0][kind]}" for kind in ("console", "http"))
         self.apply("[settings]\n" + "".join(f'"{key}" = "{SETTINGS[key]}"\n' for key in SETTINGS))
 
-    def log(self, text):
-        print(f"{time.time() - self.started:6.1f} {text}", flush=True)
-
-    def write(self, name, text):
-        """Replace a file at once."""
-        (self.folder / "new").write_text(text)
-        return (self.folder / "new").replace(self.folder / name)
-
-    def start(self, name, *command, **environment):
-        """Start a daemon. It ends with the namespaces."""
-        with open(self.folder / f"{name}.log", "ab") as log:
-            return subprocess.Popen([str(word) for word in command], stdin=subprocess.DEVNULL,
-                                    stdout=log, stderr=log, env=os.environ | environment)
-
     def ask(self, *words, node=0):
         """The answer to a command."""
         variables = [f"{name}={value}" for name, value in self.environment.items()]
-        return json.loads(run("env", *variables, BINARY, "--admin", self.nodes[node]["admin"],
-                              "--output", "json", *words))
+        row = self.nodes[node]
+        return BaseNode(row["name"], row["admin"], wrapper=["env", *variables]).ask(*words)
 
     def apply(self, text):
         self.ask("apply", self.write("apply.toml", text), "--yes")

@@ -1,12 +1,10 @@
 """Senders and customers' servers. They keep their own count of all mail."""
 import collections
-import contextlib
 import itertools
 import smtplib
-import socketserver
-import threading
 
-from lab import TIMEOUT_S, Failure, eventually
+from common.programs import TIMEOUT_S, Failure, eventually
+from common.smtp import MailServer
 
 # What happened to one recipient. `kind` is accepted, unknown or blacklisted at the fleet, and
 # delivered or failed at a server.
@@ -71,65 +69,30 @@ def expect(reply, *codes):
     return reply[0]
 
 
-class Server:
+class Server(MailServer):
     """A customer's server. It rejects recipients that begin with `unknown`."""
 
     def __init__(self, post, name, address):
-        self.post, self.name, self.address = post, name, address
+        self.post, self.received = post, []
         self.greeting = None  # a reply that refuses the session
-        self.received = []
         post.lab.add_records(f"{name}. A {address}\n")
-        self.start()
+        super().__init__(name, address)
 
-    def start(self):
-        self.listener = Listener((self.address, 25), Session)
-        self.listener.owner = self
-        threading.Thread(target=self.listener.serve_forever, args=[0.05], daemon=True).start()
+    async def intercept(self, session, stage, address=None):
+        if stage == "banner":
+            return self.greeting
+        if self.greeting or not self.listener:
+            raise EOFError  # ends the sessions that the fleet keeps open
+        if address and address.startswith("unknown"):
+            self.record(session, "failed", address)
+            return f"550 5.1.1 <{address}>: User unknown"
+        return None
 
-    def stop(self):
-        self.listener.owner = None  # ends the sessions that the fleet keeps open
-        self.listener.shutdown()
-        self.listener.server_close()
+    def keep(self, session, text):
+        self.received += session.recipients
+        for recipient in session.recipients:
+            self.record(session, "delivered", recipient)
 
-
-class Listener(socketserver.ThreadingTCPServer):
-    allow_reuse_address, daemon_threads, request_queue_size = True, True, 128
-
-
-class Session(socketserver.StreamRequestHandler):
-    disable_nagle_algorithm = True
-
-    def handle(self):
-        owner = self.server.owner
-        with contextlib.suppress(ConnectionError):
-            if owner:
-                self.reply(owner.greeting or f"220 {owner.name} ESMTP")
-                self.converse(owner)
-
-    def reply(self, text):
-        self.wfile.write(f"{text}\r\n".encode())
-
-    def converse(self, owner):
-        recipients = []
-        for line in self.rfile:
-            if owner.greeting or not self.server.owner:
-                return
-            verb, _, rest = line.decode().strip().partition(" ")
-            address = rest.partition("<")[2].rpartition(">")[0]
-            reply = "250 2.0.0 Ok"
-            if verb == "MAIL":
-                recipients, is_counted = [], address in owner.post.senders
-            elif verb == "RCPT" and address.startswith("unknown"):
-                reply = f"550 5.1.1 <{address}>: User unknown"
-                if is_counted:
-                    owner.post.record("failed", address)
-            elif verb == "RCPT":
-                recipients.append(address)
-            elif verb == "DATA":
-                self.reply("354 Go on")
-                if b".\r\n" not in self.rfile:
-                    return
-                owner.received += recipients
-                for recipient in recipients if is_counted else []:
-                    owner.post.record("delivered", recipient)
-            self.reply("221 2.0.0 Bye" if verb == "QUIT" else reply)
+    def record(self, session, kind, recipient):
+        if session.sender in self.post.senders:
+            self.post.record(kind, recipient)

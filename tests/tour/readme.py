@@ -3,8 +3,9 @@ import pathlib
 import random
 
 import graphs
-from browser import Browser
-from lab import Lab, run
+from common.browser import Browser
+from common.programs import run
+from lab import Lab
 from mail import Post, Server
 from world import await_incident, customer, domain, mx_records
 

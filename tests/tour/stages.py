@@ -1,9 +1,9 @@
 """The order of the tour."""
 import flows
 import graphs
-from browser import DESKTOP, PHONE, Browser
+from common.browser import DESKTOP, PHONE, Browser
+from common.programs import eventually
 from inspection import HOSTILE, Inspector
-from lab import eventually
 from world import ACME, BOLT, DEAD, SHOP, World
 
 

@@ -1,8 +1,8 @@
 """The customers of the tour, and what happens to their mail over some days."""
 import json
 
+from common.programs import eventually
 from inspection import HOSTILE
-from lab import eventually
 from mail import Post, Server
 
 DOMAINS = 2000

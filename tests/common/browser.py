@@ -4,7 +4,7 @@ import collections
 import http.client
 import json
 
-from lab import TIMEOUT_S, Failure, eventually
+from .programs import TIMEOUT_S, Failure, eventually
 
 DRIVER_PORT = 9515
 HEIGHT = 900

@@ -4,7 +4,7 @@ import signal
 import subprocess
 import sys
 
-INSIDE = "MXFLEET_CHAOS_INSIDE"
+INSIDE = "MXFLEET_TEST_INSIDE"
 
 
 def enter_namespaces():

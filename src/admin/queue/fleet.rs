@@ -282,21 +282,24 @@ impl<'a> Hosts<'a> {
     /// The error for a message that no host has found.
     async fn not_found(&self, call: &QueueCall, id: &str) -> ApiError {
         let conditions = call.clone().selection().map(|selection| selection.conditions.clone());
+        let owner = conditions.as_ref().and_then(|conditions| conditions.owner);
         let history = TraceCall { id: Some(id.to_owned()), ..TraceCall::default() };
         // A change of queued mail has not searched the kept mail.
         if self.host.is_none()
             && conditions.as_ref().is_none_or(|conditions| conditions.failed)
-            && let Ok(trace) =
-                trace::search(self.traces, &history, conditions.and_then(|it| it.owner)).await
+            && let Ok(trace) = trace::search(self.traces, &history, owner).await
             && let Some(why) = kept::why_gone(&trace, &self.queues.local().queue.state())
         {
             return ApiError::not_found(format!("message {id} is no longer kept: {why}"));
         }
         let place = if call.is_about_kept() { "among the kept mail" } else { "in the queue" };
         let host = self.host.unwrap_or("any host");
-        ApiError::not_found(format!(
-            "message {id} is not {place} of {host}; `mxfleet trace {id}` shows what happened to it"
-        ))
+        let missing = format!("message {id} is not {place} of {host}");
+        ApiError::not_found(match owner {
+            // Customers cannot run commands.
+            Some(_) => missing,
+            None => format!("{missing}; `mxfleet trace {id}` shows what happened to it"),
+        })
     }
 }
 

@@ -53,9 +53,7 @@ pub(super) async fn requeue(visit: Visit, request: Request) -> Shown {
     let retry =
         async { visit.hosts(&actor).retry(form.selection(Some(visit.login.owner()))?).await };
     let done = retry.await.map_err(|error| {
-        // The advice after the semicolon is for operators.
-        let why = error.error.split("; ").next().unwrap_or_default();
-        visit.stop(error.kind.status(), &format!("Nothing was delivered: {why}."))
+        visit.stop(error.kind.status(), &format!("Nothing was delivered: {error}."))
     })?;
     Ok(Redirect::to(&form.after(&visit.login.mail_path(), &done)).into_response())
 }

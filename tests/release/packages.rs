@@ -108,3 +108,11 @@ fn the_compose_file_runs_a_fleet_of_containers() {
     let report = output(root("tests/container").to_str().unwrap(), &[PROGRAM]);
     assert!(report.contains("have delivered 3 of 3 messages"), "{report}");
 }
+
+#[test]
+fn the_site_has_every_document_a_search_and_no_broken_link() {
+    let (script, folder) = (root("tests/release/documents.py"), scratch());
+    let lab = folder.path().join("lab");
+    let report = output("python3", &[script.to_str().unwrap(), lab.to_str().unwrap()]);
+    assert!(report.contains("no broken link"), "{report}");
+}

@@ -1,4 +1,4 @@
-//! From a sending server to the spool.
+//! Receives mail from sending servers and stores it in the spool.
 //!
 //! 1. [`connection`] accepts a client and moves bytes between its socket and a session.
 //! 2. [`session`] is the server side of SMTP as a pure state machine.

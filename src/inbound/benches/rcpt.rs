@@ -1,4 +1,4 @@
-//! Time of a decision at RCPT: `cargo bench --bench rcpt [-- --keys N]`.
+//! Measures how long a decision at RCPT takes: `cargo bench --bench rcpt [-- --keys N]`.
 //!
 //! The blacklist has ten million recipients with rejections, of which one in a hundred is listed.
 //! Decisions are measured for listed recipients, for those with a rejection, and for unknown ones.
@@ -25,7 +25,7 @@ use mxfleet_cluster::{
 use mxfleet_inbound::filter::{Arrived, Filters, Pieces, Screening, Source};
 use mxfleet_inbound::policy::{Decision, Policy};
 
-/// The allocator of the product.
+/// The allocator that the `mxfleet` program uses, so that the measurements apply to it.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -123,7 +123,7 @@ fn ask(policy: &Policy, what: &str, keys: usize, which: impl Fn(usize) -> usize)
     );
 }
 
-/// A text that no filter reads.
+/// A stand-in for the message text, which is never opened because no filter is configured.
 struct Unread;
 
 impl Source for Unread {

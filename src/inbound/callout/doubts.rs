@@ -1,9 +1,10 @@
-//! Recipients that were listed in a domain for which no mail was ever accepted.
+//! Rechecks doubtful blacklist entries: those in a domain whose server has never accepted mail.
 //!
-//! Elsewhere, recipients that received mail before reveal a broken directory. Here nothing does,
-//! and [`super::recheck`] only begins after a message was lost. So the host that saw the rejections
-//! asks for one of these recipients at a time, with pauses that double, up to
-//! `blacklist_check_interval`. Once the server accepts one, it asks for all of them.
+//! In other domains, rejections of recipients that received mail before reveal a broken user
+//! directory. These domains have no such recipients, and [`super::recheck`] only begins after a
+//! message was lost. So the host that saw the rejections verifies one blacklisted recipient at a
+//! time, with pauses that double up to `blacklist_check_interval`. Once the server accepts one
+//! recipient, the host verifies all the others.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -13,29 +14,32 @@ use mxfleet_cluster::State;
 
 use super::{Callout, Finding};
 
-/// Domains with doubts at the same time. In others, only mail corrects a listing.
+/// The maximum number of domains whose blacklist entries are rechecked at the same time. In further
+/// domains, only new mail triggers a recheck.
 const DOMAINS_MAX: usize = 500;
 
-/// The doubts of each domain that has a task.
+/// The recipients that may be wrongly blacklisted, by domain. One task per domain rechecks them.
 #[derive(Debug, Default)]
 pub(super) struct Doubts(HashMap<String, OfDomain>);
 
 #[derive(Debug, Default)]
 struct OfDomain {
-    /// Keys of recipients that were rejected, and may be listed by now.
+    /// The keys of the recipients that were rejected, and may be blacklisted by now.
     rejected: VecDeque<String>,
-    /// The one that the server is being asked for.
+    /// The key of the recipient whose callout is in progress.
     asked: Option<String>,
 }
 
 impl Doubts {
-    /// Whether a callout is made only because of a doubt. If it confirms the rejection, that is not
-    /// reported, since it would put off the recheck that the next message starts.
+    /// Returns whether the callout for `key` only checks a doubtful blacklist entry. A rejection in
+    /// such a callout is not reported, because it would postpone the recheck that the next message
+    /// starts.
     pub(super) fn is_asked(&self, domain: &str, key: &str) -> bool {
         self.0.get(domain).is_some_and(|doubts| doubts.asked.as_deref() == Some(key))
     }
 
-    /// Add a recipient, in place of the oldest. Returns whether its domain needs a task.
+    /// Adds a rejected recipient, evicting the oldest if the domain has `keys_max`. Returns whether
+    /// the caller must start a task for the domain.
     fn add(&mut self, domain: &str, key: String, keys_max: usize) -> bool {
         let is_new = !self.0.contains_key(domain);
         if keys_max == 0 || is_new && self.0.len() >= DOMAINS_MAX {
@@ -51,7 +55,7 @@ impl Doubts {
         is_new
     }
 
-    /// The next listed recipient to ask for.
+    /// Takes the next recipient of `domain` to verify, skipping those that are not blacklisted.
     fn next(&mut self, domain: &str, state: &State) -> Option<String> {
         let (doubts, now) = (self.0.get_mut(domain)?, wall_time());
         doubts.rejected.retain(|key| state.blacklist().is_listed(key, now));
@@ -59,7 +63,7 @@ impl Doubts {
         doubts.asked.clone()
     }
 
-    /// The recipient that was asked for goes to the end.
+    /// Moves the recipient that was just verified to the end of its domain's queue.
     fn put_back(&mut self, domain: &str) {
         if let Some(doubts) = self.0.get_mut(domain) {
             doubts.rejected.extend(doubts.asked.take());
@@ -68,7 +72,8 @@ impl Doubts {
 }
 
 impl Callout {
-    /// The server has rejected a recipient that this may get listed. Returns at once.
+    /// Schedules background callouts for a recipient whose rejection may get it blacklisted. Does
+    /// nothing if the domain has trusted recipients or uses VERP.
     pub(super) fn doubt(&self, recipient: &Recipient) {
         let (parts, domain) = (&self.inner.parts, recipient.row());
         let view = parts.cluster.view();

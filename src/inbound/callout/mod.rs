@@ -1,11 +1,12 @@
-//! Callout verification, for domains that want it. The customer's server is asked whether
-//! a recipient exists while the client waits. If it answers late, that counts for the next client.
+//! Callout verification, for domains that enable it. The customer's server is asked whether a
+//! recipient exists while the client waits. A late answer is cached for the next client.
 //!
-//! A callout is MAIL FROM:<> and RCPT TO, by the route and TLS policy of the domain, on connections
-//! that are kept for the next one. The fleet caches the results for a while. They are no rejections
-//! and list nobody. A server that accepts any recipient is detected with a random one.
+//! A callout sends `MAIL FROM:<>` and `RCPT TO`, using the route and TLS policy of the domain.
+//! Connections are reused, and the fleet caches the results for a while. Negative results do not
+//! count as rejections, so they blacklist nobody. A callout for a random recipient detects a
+//! catch-all server.
 //!
-//! Listed recipients of all domains are verified again in the background: [`recheck`].
+//! [`recheck`] verifies the blacklisted recipients of all domains again in the background.
 //!
 //! Callouts never delay mail: if the server is unreachable, slow, busy or unclear, the recipient is
 //! accepted, as it would be without callouts, unless a recipient list lacks it or [`outage`] limits
@@ -39,22 +40,22 @@ use outage::Outages;
 use queue::{Queue, Queued};
 use recheck::RecheckQueue;
 
-/// Whether deliveries to a domain fail at the moment.
+/// A callback that returns whether deliveries to a destination are currently failing.
 pub type IsFailing = Arc<dyn Fn(&Destination) -> bool + Send + Sync>;
 
-/// What callouts depend on.
+/// The dependencies from which a [`Callout`] is built.
 pub struct Parts {
-    /// The replicated state, with cached results.
+    /// The replicated state, which caches the results of callouts.
     pub cluster: Cluster,
     /// Finds the servers of a domain.
     pub router: Router,
-    /// Connects to them.
+    /// The SMTP client that connects to customers' servers.
     pub client: Client,
-    /// Reports results to the fleet.
+    /// Reports the results of callouts to the fleet.
     pub observations: Observations,
-    /// Recognizes servers that are down.
+    /// Returns whether deliveries to a destination are failing, in which case no callout is made.
     pub is_failing: IsFailing,
-    /// The configured limits.
+    /// The limits on the timeouts, connections and queues of callouts.
     pub limits: Arc<Limits>,
 }
 
@@ -75,15 +76,15 @@ struct Inner {
 /// What a customer's server knows about a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
-    /// It accepts the recipient.
+    /// The server accepts the recipient.
     Exists,
-    /// It rejects the recipient as unknown.
+    /// The server rejects the recipient as unknown.
     Unknown,
-    /// It accepts a random recipient too.
+    /// The server accepts a random recipient too, so its answer proves nothing.
     AcceptsAll,
-    /// It could not be asked, or its reply is unclear.
+    /// The server could not be asked, or its reply is unclear.
     Open,
-    /// It was not asked, and will not be, because its queue of callouts is full.
+    /// The server was not asked, and will not be, because its queue of callouts is full.
     Skipped,
 }
 
@@ -94,9 +95,9 @@ enum Finding {
     Valid,
     /// The recipient does not exist.
     Unknown,
-    /// The reply means neither.
+    /// The server's reply does not show whether the recipient exists.
     Unclear,
-    /// No server has greeted.
+    /// No server of the domain sent an SMTP greeting.
     Unreachable,
     /// The server has greeted, and then refused the callout or hung up before RCPT.
     Refused,
@@ -111,7 +112,7 @@ impl Finding {
         if is_known { Self::Valid } else { Self::Unknown }
     }
 
-    /// Whether the server accepts the recipient, if that has become clear.
+    /// Returns whether the server accepts the recipient, or `None` if the callout was inconclusive.
     fn is_known(self) -> Option<bool> {
         match self {
             Self::Valid => Some(true),
@@ -120,7 +121,7 @@ impl Finding {
         }
     }
 
-    /// The label of the metrics.
+    /// Returns the label under which the metrics count this result.
     fn as_str(self) -> &'static str {
         match self {
             Self::Valid => "valid",
@@ -134,7 +135,7 @@ impl Finding {
 }
 
 impl Callout {
-    /// Creates the queues; connections are made when needed.
+    /// Creates the callout queues. Connections are opened on demand.
     pub fn new(parts: Parts) -> Self {
         let limits = &parts.limits;
         let queue = Queue::new(limits.callout_connections_max, limits.callouts_waiting_max);
@@ -159,18 +160,19 @@ impl Callout {
         Self { inner }
     }
 
-    /// [`Router::share_queue`], within `callout_timeout`.
+    /// Calls [`Router::share_queue`] for `recipient`, and gives up after `callout_timeout`.
     pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
         let Parts { router, limits, .. } = &self.inner.parts;
         // After a timeout the recipient keeps a queue of its own.
         let _ = tokio::time::timeout(limits.callout_timeout, router.share_queue(recipient)).await;
     }
 
-    /// Ask the server about a recipient, unless its answer is cached. Returns within
-    /// `callout_timeout`.
+    /// Asks the customer's server whether `recipient` exists, unless the answer is cached. Waits at
+    /// most `callout_timeout` for each callout.
     ///
-    /// `needs_proof`: it exists only if the server rejects a random recipient. That may take
-    /// another callout, and only then the answer can be [`Answer::AcceptsAll`].
+    /// If `needs_proof` is set, the recipient counts as existing only if the server rejects a
+    /// random recipient, which may take another callout. Only in that mode can the answer be
+    /// [`Answer::AcceptsAll`].
     pub async fn ask(&self, recipient: &Recipient, needs_proof: bool) -> Answer {
         let key = recipient.key();
         let (result, finding) = match self.cached(&key, recipient.row()) {
@@ -201,11 +203,13 @@ impl Callout {
         }
     }
 
-    /// What the server does with a random recipient. If that is not known, it is asked in the domain
-    /// of a `valid` one, because it may not know other subdomains of a wildcard.
+    /// Returns how the server answers for a random recipient. If no answer is cached, the callout
+    /// uses the domain of the `valid` recipient, because the server may not know other subdomains
+    /// of a wildcard.
     async fn ask_about_anybody(&self, valid: &Recipient) -> Finding {
         let (parts, row) = (&self.inner.parts, valid.row());
-        // In this order, because an observation is pending until the state has it.
+        // Read the pending observation before the state, because it is removed once the state has
+        // it.
         let (pending, view) = (parts.observations.get(row), parts.cluster.view());
         if let Some(RecipientObservation::CatchAll { is_catch_all, version, .. }) = pending
             && version == view.domains().version(row)
@@ -221,14 +225,16 @@ impl Callout {
         }
     }
 
-    /// If a mailbox accepts any extension, its other ones need no callouts.
+    /// Schedules a callout for the recipient's mailbox with an arbitrary address extension
+    /// (`user+tag`). If the server accepts that address, other extensions need no callouts.
     fn try_any_extension(&self, recipient: &Recipient) {
         let view = self.inner.parts.cluster.view();
         let delimiters = view.settings().get(settings::recipient::DELIMITER);
         recipient.with_any_extension(delimiters).iter().for_each(|any| self.recheck(any));
     }
 
-    /// The result of an earlier callout, of this node or another, unless the domain has changed.
+    /// Returns whether the recipient `key` exists, according to an earlier callout of any node.
+    /// Returns `None` if no result is cached, or the domain has changed since.
     pub(crate) fn cached(&self, key: &str, row: &str) -> Option<bool> {
         let parts = &self.inner.parts;
         let (pending, view) = (parts.observations.get(key), parts.cluster.view());
@@ -244,7 +250,8 @@ impl Callout {
         }
     }
 
-    /// [`Self::verify`] for a client. The callout goes on when the client stops waiting.
+    /// Calls [`Self::verify`], but waits at most `callout_timeout`, because a client is waiting.
+    /// The callout continues after the timeout.
     async fn verify_briefly(&self, recipient: &Recipient, key: String) -> Finding {
         let (wait, domain) = (self.inner.parts.limits.callout_timeout, recipient.destination());
         let is_stalled =
@@ -253,7 +260,8 @@ impl Callout {
         tokio::time::timeout(wait, self.verify(recipient, key)).await.unwrap_or(Finding::Timeout)
     }
 
-    /// `key`: that of the recipient, or the name of its row if the recipient is a random one.
+    /// Queues a callout and waits for its result. `key` is the key of the recipient or, for a
+    /// random recipient, the name of the domain's row.
     async fn verify(&self, recipient: &Recipient, key: String) -> Finding {
         let inner = &self.inner;
         if (inner.parts.is_failing)(&recipient.destination()) {

@@ -20,22 +20,22 @@ use super::Callout;
 
 const HOUR: Duration = Duration::from_hours(1);
 
-/// The domains that had unknown recipients in the last hours. Pure.
+/// The rate limits of the domains that had unknown recipients in the last hours. Does no I/O.
 #[derive(Debug)]
 pub(super) struct Outages {
     domains: HashMap<String, Watched>,
-    /// How long a failed check counts.
+    /// How long a server counts as down after a failed connection check.
     pause: Duration,
     swept: Instant,
 }
 
 #[derive(Debug, Default)]
 struct Watched {
-    /// Unknown recipients since the last check that succeeded.
+    /// The unknown recipients that were accepted since the last successful check of the server.
     accepted: Window,
-    /// When the last check ended, if it failed.
+    /// When the last check of the server ended, if that check failed.
     failed: Option<Instant>,
-    /// The check in progress: its start, and whether it has succeeded.
+    /// The start time of the server check in progress, and the channel that announces its success.
     running: Option<(Instant, watch::Sender<bool>)>,
 }
 
@@ -44,7 +44,8 @@ struct Watched {
 enum Admission {
     Accept,
     Defer,
-    /// It is accepted if the check succeeds. The caller must start a new one.
+    /// The recipient is accepted if a check of the server succeeds. If `is_new` is set, the caller
+    /// must start that check.
     Check {
         since: Instant,
         works: watch::Receiver<bool>,
@@ -57,7 +58,8 @@ impl Outages {
         Self { domains: HashMap::new(), pause, swept: now }
     }
 
-    /// `is_failing`: deliveries fail, so that a greeting would show nothing.
+    /// Decides about an unknown recipient of `domain`, which may have `most` per hour. `is_failing`
+    /// means that deliveries fail, so that a greeting from the server would prove nothing.
     fn admit(&mut self, domain: &str, most: usize, is_failing: bool, now: Instant) -> Admission {
         if now.saturating_duration_since(self.swept) >= HOUR {
             self.swept = now;
@@ -99,8 +101,8 @@ impl Outages {
 }
 
 impl Callout {
-    /// Whether a recipient that is not known may be accepted: its server works, or few others were
-    /// accepted. Returns within `callout_timeout`.
+    /// Returns whether an unknown recipient may be accepted, because its server works or few others
+    /// were accepted. Takes at most `callout_timeout`.
     pub(crate) async fn admits_unknown(&self, recipient: &Recipient) -> bool {
         let parts = &self.inner.parts;
         let most = parts.cluster.view().settings().get(settings::outage::UNKNOWN_PER_HOUR);
@@ -115,7 +117,8 @@ impl Callout {
                 if is_new {
                     tokio::spawn(self.clone().check_server(recipient.clone()));
                 }
-                // The check continues, so a server that greets slowly delays only a few recipients.
+                // The check continues after the deadline, so a server that greets slowly delays
+                // only a few recipients.
                 let deadline = since + parts.limits.callout_timeout;
                 let waited = timeout_at(deadline.into(), works.wait_for(|works| *works)).await;
                 waited.is_ok_and(|found| found.is_ok())
@@ -123,7 +126,7 @@ impl Callout {
         }
     }
 
-    /// Whether this host or the fleet has noticed that the server of a recipient is down.
+    /// Returns whether this host or the fleet has noticed that the server of a recipient is down.
     pub fn is_down(&self, recipient: &Recipient) -> bool {
         let (inner, now) = (&self.inner, Instant::now());
         let (cluster, destination) = (&inner.parts.cluster, recipient.destination().to_string());

@@ -1,4 +1,4 @@
-//! Callouts that are waiting, by domain, and the verifiers that make them. Pure.
+//! Tracks the waiting callouts of each domain, and the verifier tasks that make them. Does no I/O.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Finding;
 
-/// All domains with callouts, verifiers, or a pause.
+/// The callout queues of all domains that have pending callouts, verifier tasks, or a pause.
 #[derive(Debug)]
 pub(super) struct Queue {
     domains: HashMap<String, DomainQueue>,
-    /// Limits of each domain.
+    /// The maximum number of verifier tasks, and thus connections, for each domain.
     verifiers_max: usize,
     callouts_max: usize,
 }
@@ -23,7 +23,7 @@ pub(super) struct Queue {
 pub(super) enum Queued {
     /// The callout will be made.
     Waiting {
-        /// Receives the result.
+        /// Receives the result of the callout.
         finding: oneshot::Receiver<Finding>,
         /// The caller must start another verifier for the domain.
         needs_verifier: bool,
@@ -36,7 +36,7 @@ pub(super) enum Queued {
 
 #[derive(Debug, Default)]
 struct DomainQueue {
-    /// Keys of the callouts that no verifier has taken yet, in order.
+    /// The keys of the callouts that no verifier has taken yet, oldest first.
     waiting: VecDeque<String>,
     /// All callouts by key, including those in progress.
     callouts: HashMap<String, PendingCallout>,
@@ -78,7 +78,7 @@ impl Queue {
         Self { domains: HashMap::new(), verifiers_max: verifiers_max.max(1), callouts_max }
     }
 
-    /// Add a callout, or join the one that is pending for the same recipient.
+    /// Adds a callout, or joins the pending callout for the same recipient.
     pub(super) fn push(&mut self, recipient: &Recipient, key: String, now: Instant) -> Queued {
         let queue = self.domains.entry(recipient.destination().to_string()).or_default();
         if let Some(why) = queue.pause_at(now) {
@@ -86,12 +86,13 @@ impl Queue {
         }
         let (sender, finding) = oneshot::channel();
         if let Some(callout) = queue.callouts.get_mut(&key) {
-            // This bounds them by the number of sessions.
+            // Dropping closed receivers bounds the list by the number of sessions.
             callout.receivers.retain(|receiver| !receiver.is_closed());
             callout.receivers.push(sender);
             return Queued::Waiting { finding, needs_verifier: false };
         }
-        // The number of sessions bounds the others.
+        // Only abandoned callouts need a limit, because the number of sessions bounds the awaited
+        // ones.
         let abandoned = queue.callouts.values().filter(|callout| !callout.is_awaited());
         if abandoned.take(self.callouts_max).count() >= self.callouts_max {
             return Queued::Full;
@@ -109,8 +110,8 @@ impl Queue {
         Queued::Waiting { finding, needs_verifier }
     }
 
-    /// The next callout. Those that a session waits for come first. The others are made, too, since
-    /// their senders will try again.
+    /// Takes the next callout of `domain`, preferring those that a session waits for. Abandoned
+    /// callouts are still made, because their senders will try again.
     pub(super) fn next(&mut self, domain: &str) -> Option<(String, Recipient)> {
         let DomainQueue { waiting, callouts, .. } = self.domains.get_mut(domain)?;
         let is_awaited = |key: &String| callouts.get(key).is_some_and(PendingCallout::is_awaited);
@@ -119,7 +120,7 @@ impl Queue {
         Some((key, recipient))
     }
 
-    /// Send the result to all that wait for it.
+    /// Removes the callout `key` and sends its result to all sessions that wait for it.
     pub(super) fn finish(&mut self, domain: &str, key: &str, finding: Finding) {
         let queue = self.domains.get_mut(domain);
         if let Some(callout) = queue.and_then(|queue| queue.callouts.remove(key)) {
@@ -127,7 +128,8 @@ impl Queue {
         }
     }
 
-    /// End all callouts with the finding `why`, and accept no others before `until`.
+    /// Ends all callouts of `domain` with the finding `why`, and accepts no new ones before
+    /// `until`.
     pub(super) fn pause(&mut self, domain: &str, why: Finding, until: Instant) {
         let Some(queue) = self.domains.get_mut(domain) else { return };
         queue.pause = Some((why, until));
@@ -137,33 +139,34 @@ impl Queue {
         }
     }
 
-    /// A verifier becomes idle. Returns what wakes it.
+    /// Counts a verifier of `domain` as idle. Returns the signal that wakes it for a new callout.
     pub(super) fn begin_idle(&mut self, domain: &str) -> Option<Arc<Notify>> {
         let queue = self.domains.get_mut(domain)?;
         queue.idle += 1;
         Some(Arc::clone(&queue.added))
     }
 
-    /// A verifier is no longer idle.
+    /// Records that a verifier of `domain` is no longer idle.
     pub(super) fn end_idle(&mut self, domain: &str) {
         if let Some(queue) = self.domains.get_mut(domain) {
             queue.idle -= 1;
         }
     }
 
-    /// Whether callouts for all verifiers have been pending for this `time`, so that another client
-    /// would get no answer in time.
+    /// Returns whether enough callouts to occupy all verifiers have been pending for `time`, so
+    /// that another client would get no answer in time.
     pub(super) fn is_stalled(&self, domain: &str, time: Duration, now: Instant) -> bool {
         let callouts = self.domains.get(domain).into_iter().flat_map(|of| of.callouts.values());
         callouts.filter(|callout| now >= callout.since + time).count() >= self.verifiers_max
     }
 
-    /// Whether the server was unreachable recently.
+    /// Returns whether the callouts of `domain` are paused because its server was unreachable.
     pub(super) fn is_unreachable(&self, domain: &str, now: Instant) -> bool {
         self.domains.get(domain).and_then(|queue| queue.pause_at(now)) == Some(Finding::Unreachable)
     }
 
-    /// Unregister a verifier; `false` if a callout was added meanwhile, so that it must continue.
+    /// Unregisters a verifier. Returns `false` if the verifier must continue, because a callout was
+    /// added meanwhile.
     pub(super) fn remove_verifier(&mut self, domain: &str, now: Instant) -> bool {
         let Some(queue) = self.domains.get_mut(domain) else { return true };
         if !queue.waiting.is_empty() {

@@ -1,8 +1,8 @@
-//! Listed recipients are verified again in the background.
+//! Verifies blacklisted recipients again in the background.
 //!
-//! A listing may be wrong: the customer's directory was broken while it rejected the recipient, or
-//! the mailbox was created later. Mail for a listed recipient is rejected, but it starts a callout.
-//! If the server accepts the recipient now, the fleet removes the listing.
+//! A blacklist entry may be wrong: the customer's directory was broken while it rejected the
+//! recipient, or the mailbox was created later. Mail for a blacklisted recipient is rejected, but
+//! it starts a callout. If the server accepts the recipient now, the fleet removes the entry.
 //!
 //! Most mail for listed recipients is a dictionary attack, which must not reach the customer as
 //! callouts. So each host verifies one recipient of a server at a time, `blacklist_check_pause`
@@ -26,11 +26,11 @@ use super::{Callout, Finding};
 
 /// Maximum number of servers with recipients to verify.
 const SERVERS_MAX: usize = 500;
-/// Maximum number of recipients that are remembered for `blacklist_check_interval`, about 10 MiB.
-/// Above it no recipient is added, so that none is verified too often.
+/// The maximum number of recipients that are remembered for `blacklist_check_interval` (about 10
+/// MiB). At this limit no recipient is added, so that none is verified too often.
 const RECENT_MAX: usize = 250_000;
 
-/// The recipients to verify, by server. Pure.
+/// The recipients that wait for a recheck, grouped by server. Does no I/O.
 #[derive(Debug)]
 pub(super) struct RecheckQueue {
     waiting: HashMap<u64, VecDeque<Waiting>>,
@@ -42,7 +42,7 @@ pub(super) struct RecheckQueue {
     again_after: Duration,
 }
 
-/// A recipient to verify, by its key.
+/// A recipient that waits for a recheck, identified by its key.
 #[derive(Debug)]
 pub(super) struct Waiting {
     address: String,
@@ -61,7 +61,8 @@ impl RecheckQueue {
         }
     }
 
-    /// Identifies the server of a domain. Domains with the same fixed route share it.
+    /// Returns a hash that identifies the server of a domain. Domains with the same fixed route
+    /// have the same hash.
     fn server_of(&self, domain: &Domain) -> u64 {
         match &domain.route {
             Route::Mx => self.hasher.hash_one(&domain.name),
@@ -71,8 +72,9 @@ impl RecheckQueue {
         }
     }
 
-    /// Whether another recipient of this server may be added. Those that were verified before may
-    /// use half of the queue, so that an attack on old addresses does not delay new corrections.
+    /// Returns whether another recipient of `server` may be queued. Recipients that were verified
+    /// before may use only half of the queue, so that an attack on old addresses does not delay new
+    /// corrections.
     fn has_room(&self, server: u64, is_repeated: bool) -> bool {
         let room = if is_repeated { self.waiting_max.div_ceil(2) } else { self.waiting_max };
         match self.waiting.get(&server) {
@@ -81,7 +83,8 @@ impl RecheckQueue {
         }
     }
 
-    /// Add a recipient unless it was added recently. Returns whether its server needs a task.
+    /// Queues a recipient unless it was queued recently. Returns whether the caller must start a
+    /// task for `server`.
     fn add(&mut self, server: u64, address: String, now: Instant) -> bool {
         while let Some((since, hash)) = self.recent_order.front()
             && now.saturating_duration_since(*since) >= self.again_after
@@ -107,7 +110,7 @@ impl RecheckQueue {
         }
     }
 
-    /// The next recipient to verify; `None` ends the task of the server.
+    /// Takes the next recipient to verify. After `None`, the task for `server` must end.
     fn next(&mut self, server: u64, now: Instant) -> Option<Waiting> {
         let waiting = self.waiting.get_mut(&server)?;
         while let Some(next) = waiting.pop_front() {
@@ -119,20 +122,20 @@ impl RecheckQueue {
         None
     }
 
-    /// The server did not answer: the recipient is verified again after the others, because the
-    /// failure may concern only its domain.
+    /// Requeues a recipient for which the server did not answer. The recipient goes to the end of
+    /// the queue, because the failure may concern only its domain.
     fn put_back(&mut self, server: u64, recipient: Waiting) {
         self.waiting.entry(server).or_default().push_back(recipient);
     }
 }
 
 impl Callout {
-    /// Verify a recipient in the background, usually a listed one whose mail was just rejected.
-    /// Returns at once, and is cheap when the queue of its server is full.
+    /// Schedules a background callout for a recipient, usually a blacklisted one whose mail was
+    /// just rejected. Returns at once, and is cheap when the server's queue is full.
     pub(crate) fn recheck(&self, recipient: &Recipient) {
         let view = self.inner.parts.cluster.view();
         let Some(domain) = view.domains().get(recipient.row()) else { return };
-        // Such a server accepts any recipient and reports failures later.
+        // The server of a VERP domain accepts any recipient and reports failures later.
         if view.domains().uses_verp(&domain.name) {
             return;
         }
@@ -153,7 +156,7 @@ impl Callout {
         }
     }
 
-    /// Verify the recipients of one server one by one.
+    /// Verifies the queued recipients of one server, one at a time, until none is left.
     async fn recheck_all(self, server: u64) {
         let limits = &self.inner.parts.limits;
         loop {
@@ -173,20 +176,20 @@ impl Callout {
         }
     }
 
-    /// The rest of the time that must pass after the last rejection.
+    /// Returns how much of `blacklist_check_delay` remains since the last rejection of `address`.
     fn delay(&self, address: &str) -> Duration {
         let delay = self.inner.parts.limits.blacklist_check_delay;
         let rejected_at = self.inner.parts.cluster.view().blacklist().last_rejection(address);
         (rejected_at.unwrap_or_default() + delay - clock::wall_time()).min(delay)
     }
 
-    /// Verify one recipient, unless it has left its domain. The result is reported like that of any
-    /// callout.
+    /// Verifies the recipient `key`, and reports the result like that of any callout. Returns
+    /// `None` if the address no longer belongs to the same domain.
     pub(super) async fn verify_again(&self, key: &str) -> Option<Finding> {
-        // The canonical form, however the client has spelled it.
+        // The key yields the canonical address, regardless of how the client spelled it.
         let (address, view) = (&*address_of_key(key), self.inner.parts.cluster.view());
         let found = Address::parse(address, true).ok().map(|address| resolve(&view, address));
-        // It may belong to another row by now.
+        // The address may resolve to another row of the domain table by now.
         let mut recipient = found.filter(|to| to.key() == key)?;
         if recipient.has_own_mx {
             self.share_queue(&mut recipient).await;

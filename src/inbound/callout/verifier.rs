@@ -15,12 +15,13 @@ use tokio::time::timeout;
 
 use super::{Finding, Inner};
 
-/// Time for a server's greeting, and again for its reply about a recipient. Clients wait only for
-/// `callout_timeout`, but a late answer is remembered. Exchange delays each rejection by 5 seconds,
-/// and tarpits by up to a minute.
+/// The timeout for a server's greeting, and again for its reply about a recipient. Clients wait
+/// only for `callout_timeout`, but a late answer is cached. Exchange delays each rejection by 5
+/// seconds, and tarpits by up to a minute.
 const STEP_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// Make callouts until there have been none for a while, or the server is unreachable.
+/// Makes the callouts for `destination` until its queue has been empty for a while, or the server
+/// is unreachable.
 pub(super) async fn run(inner: Arc<Inner>, destination: Destination) {
     let domain = destination.to_string();
     let route = RouteInUse::new(inner.parts.cluster.view());
@@ -50,7 +51,7 @@ struct Verifier {
 }
 
 impl Verifier {
-    /// Make one callout, and send its result to the sessions that wait and to the fleet.
+    /// Makes one callout, and sends its result to the waiting sessions and to the fleet.
     async fn verify(&mut self, key: &str, recipient: &Recipient) {
         // The result is valid for the domain as it was configured before the callout.
         let view = self.inner.parts.cluster.view();
@@ -60,7 +61,7 @@ impl Verifier {
         let finding =
             if finding == Finding::Unclear && is_declared { Finding::Unknown } else { finding };
         let (is_known, at) = (finding.is_known(), clock::wall_time());
-        // An unclear reply explains to operators why a recipient is still listed.
+        // An unclear reply is recorded to show operators why a recipient is still blacklisted.
         let explains = || finding == Finding::Unclear && view.blacklist().is_listed(key, at);
         let observation = if key == recipient.row() {
             METRICS.callouts_total.with_label_values(&["random"]).inc();
@@ -94,8 +95,8 @@ impl Verifier {
         }
     }
 
-    /// Ask the server, and return its reply too. If a kept connection was closed meanwhile, connect
-    /// again.
+    /// Asks the server about `recipient`, and returns the finding with the reply text. Reconnects
+    /// if the cached connection was closed meanwhile.
     async fn ask(&mut self, recipient: &Address) -> (Finding, String) {
         loop {
             let was_kept = self.connection.is_some();
@@ -113,7 +114,7 @@ impl Verifier {
         }
     }
 
-    /// The kept connection, or a new one; `None` if no server greets.
+    /// Returns the cached connection or opens a new one. Returns `None` if no server greets.
     async fn usable_connection(&mut self) -> Option<&mut Connection> {
         let view = self.inner.parts.cluster.view();
         let is_current = self.route.is_current(&self.destination, Arc::clone(&view));
@@ -124,7 +125,7 @@ impl Verifier {
         self.connection.as_mut()
     }
 
-    /// Connect to the first server that answers, as for a delivery.
+    /// Connects to the first server of the route that answers, as a delivery would.
     async fn connect(&self) -> Option<Connection> {
         let parts = &self.inner.parts;
         for hop in parts.router.hops(&self.destination).await.ok()? {
@@ -137,7 +138,7 @@ impl Verifier {
         None
     }
 
-    /// Wait for a callout until the connection has been idle for too long, then close it.
+    /// Waits for a new callout, and closes the connection if none arrives within the idle timeout.
     async fn wait(&mut self) {
         let Some(added) = self.inner.queue.lock().begin_idle(&self.domain) else { return };
         let idle_timeout = self.inner.parts.limits.connection_idle_timeout;
@@ -150,7 +151,8 @@ impl Verifier {
         }
     }
 
-    /// End all callouts to this server, and make none for a while.
+    /// Ends all callouts to this server with the finding `why`, and suspends new ones for
+    /// `callout_pause`.
     async fn give_up(&mut self, why: Finding) {
         let pause = self.inner.parts.limits.callout_pause;
         self.inner.queue.lock().pause(&self.domain, why, Instant::now() + pause);
@@ -160,7 +162,8 @@ impl Verifier {
     }
 }
 
-/// The reply, or what the server does not support.
+/// Returns the server's reply, or a description of what the server does not support. The text is
+/// empty if the connection broke.
 fn reply_text(response: &Response) -> String {
     match response {
         Response::Failed(failure) if failure.cause.is_broken() => String::new(),
@@ -169,8 +172,8 @@ fn reply_text(response: &Response) -> String {
     }
 }
 
-/// What a response means for the recipient. Only a reply that means "unknown user" counts as such:
-/// a server may reject callouts, or this relay, for other reasons.
+/// Converts a server's response to the result of a callout. Only an "unknown user" reply marks the
+/// recipient as unknown: a server may reject callouts, or this relay, for other reasons.
 pub(super) fn interpret(response: &Response) -> Finding {
     let failure = match response {
         Response::Accepted { .. } => return Finding::Valid,
@@ -188,7 +191,7 @@ pub(super) fn interpret(response: &Response) -> Finding {
         _ if failure.stage == Stage::Rcpt => Finding::Unclear,
         // The server cannot accept this address at all, for example without SMTPUTF8.
         (None, Cause::Unsupported | Cause::Tls) => Finding::Unclear,
-        // Before RCPT, it is a problem of the server.
+        // A failure before RCPT is a problem of the server, not of the recipient.
         _ => Finding::Refused,
     }
 }

@@ -37,10 +37,10 @@ const INPUT_BYTES_MIN: usize = 8 * 1024;
 const INPUT_BYTES_MAX: usize = 64 * 1024;
 /// Replies to pipelined commands are sent early when they reach this size.
 const OUTBOX_BYTES_MAX: usize = 16 * 1024;
-/// Bytes that are discarded after we ended a session.
+/// The maximum number of bytes that are read and discarded after the server has ended a session.
 const LINGER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// The name in the log of a rejected `<Postmaster>` without a domain.
+/// The check name under which the log shows a rejected `<Postmaster>` without a domain.
 const NO_POSTMASTER: &str = "role_address";
 
 /// How a conversation ends.
@@ -56,7 +56,7 @@ pub(super) enum End {
     Replaced,
 }
 
-/// Serve the client that `pass` admits.
+/// Runs the SMTP dialog with an admitted client, and closes the connection.
 pub(super) async fn converse<S, I>(
     inbound: &Inbound<I>,
     stream: S,
@@ -99,7 +99,7 @@ pub(super) async fn converse<S, I>(
         },
         () = pass.dismissed() => End::Replaced,
     };
-    // Before the last reply, because a client may keep the connection open for long.
+    // Log before the last reply, because a client may keep the connection open for a long time.
     if end == End::Replaced {
         conversation.out.rejections.reply(canned::BUSY);
     }
@@ -111,7 +111,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) inbound: &'a Inbound<I>,
     pub(super) wire: Wire<S>,
     pub(super) input: BytesMut,
-    /// Size of the next read.
+    /// The number of bytes to make room for in the next socket read.
     input_bytes: usize,
     is_tls_offered: bool,
     lines: LineReader,
@@ -121,7 +121,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     turn: Turn<'a>,
     /// The unknown recipients of the transaction.
     guesses: Vec<PendingGuess>,
-    /// A message of which more chunks follow.
+    /// The BDAT message in progress, while more chunks are expected.
     pub(super) message: Option<Message<I::Draft>>,
     pub(super) link: Link,
     /// What filters know about the current transaction.
@@ -134,7 +134,8 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     I: Intake,
 {
-    /// `untested`: the client, unless it has waited for a greeting before.
+    /// Greets the client and handles its commands until the connection ends. `untested` is the
+    /// client's address, unless it has recently passed the greeting pause.
     async fn run(&mut self, untested: Option<IpAddr>) -> Result<Infallible, End> {
         let limits = self.inbound.limits();
         self.greet(untested).await?;
@@ -163,8 +164,8 @@ where
         }
     }
 
-    /// Send the banner after a pause. A client that sends something before it is no mail server
-    /// (RFC 5321 section 4.3.1).
+    /// Sends the banner, after a pause if the client is `untested`. A client that talks before the
+    /// banner is not a mail server (RFC 5321 section 4.3.1).
     async fn greet(&mut self, untested: Option<IpAddr>) -> Result<(), End> {
         let reading = self.wire.read_buf(&mut self.input);
         let read = match untested {
@@ -194,7 +195,8 @@ where
         self.refuse_proxy_header()
     }
 
-    /// A load balancer that is not in `smtp.proxies` would make all clients look like itself.
+    /// Closes the connection if the input is a PROXY header. A load balancer that is not in
+    /// `smtp.proxies` would make all clients appear under its own address.
     fn refuse_proxy_header(&mut self) -> Result<(), End> {
         if !proxy::is_header(&self.input) {
             return Ok(());
@@ -203,7 +205,7 @@ where
         self.close(canned::PROXY_UNTRUSTED)
     }
 
-    /// Handle one command line of `bytes` bytes, with its line end.
+    /// Handles the command line in the first `bytes` bytes of the input, including its line ending.
     async fn line(&mut self, bytes: usize) -> Result<(), End> {
         let now = self.start_command_timeout();
         let context = LineContext {
@@ -251,7 +253,7 @@ where
         if self.out.bytes().len() > OUTBOX_BYTES_MAX { self.send().await } else { Ok(()) }
     }
 
-    /// Whether a step ends the connection.
+    /// Returns `Err` if the session's action ends the connection.
     pub(super) fn check_end(&self, step: &SessionAction) -> Result<(), End> {
         match step {
             SessionAction::Quit => Err(End::Quit),
@@ -267,7 +269,7 @@ where
             Ok(mut to) => {
                 let mut decision = policy.rcpt(self.session.sender(), &to, wall_time());
                 if to.has_own_mx && matches!(decision, Decision::Accept | Decision::Callout) {
-                    // In a box, because few sessions need this large future.
+                    // The future is boxed because it is large and few sessions need it.
                     Box::pin(policy.share_queue(&mut to)).await;
                 }
                 if decision == Decision::Callout {
@@ -316,8 +318,8 @@ where
         self.check_end(&step)
     }
 
-    /// Ask the milters about a recipient that has no `rejection` yet, and log the result. They are
-    /// last, because they take each recipient that they accept for a recipient of the message.
+    /// Asks the milters about a recipient that has no `rejection` yet, and logs any rejection.
+    /// Milters come last, because they assume that each recipient they accept gets the message.
     async fn ask_milters(
         &mut self,
         to: Recipient,
@@ -333,7 +335,7 @@ where
         Err(reply)
     }
 
-    /// Read more of a command line.
+    /// Sends the pending replies, then reads more of a command line.
     async fn read_command(&mut self) -> Result<(), End> {
         self.send().await?;
         if self.deadline.is_stopping() && !self.session.is_chunking() {
@@ -344,13 +346,13 @@ where
             Ok(Ok(bytes)) if bytes > 0 => Ok(()),
             Ok(_) => Err(End::Gone),
             Err(Interrupt::Late) => self.close(canned::TIMED_OUT),
-            // The caller checks again and sends the reply.
+            // The next call sees that the node is stopping, and sends the reply.
             Err(Interrupt::Stop) => Ok(()),
         }
     }
 
-    /// Read more of a message's text. Its deadline `due` moves with each byte, so that a slow
-    /// client can send a large message and one that hardly sends anything cannot stay.
+    /// Reads more of a message's text. Each byte extends the deadline `due`, so that a slow client
+    /// can send a large message but a nearly silent client times out.
     pub(super) async fn read_text(&mut self, due: &mut Instant) -> Result<(), End> {
         let limits = self.inbound.limits();
         let now = Instant::now();
@@ -377,7 +379,7 @@ where
         }
     }
 
-    /// Make room for the next read, reusing the space of consumed input.
+    /// Makes room in the input buffer for the next read, reusing the space of consumed input.
     fn make_room(&mut self) {
         let missing = self.input_bytes.saturating_sub(self.input.len());
         if self.input.capacity() - self.input.len() < missing {
@@ -385,7 +387,7 @@ where
         }
     }
 
-    /// Release a large buffer after a message.
+    /// Shrinks the input buffer if it has grown during a message.
     pub(super) fn shrink_input(&mut self) {
         if self.input_bytes > INPUT_BYTES_MIN {
             self.input_bytes = INPUT_BYTES_MIN;
@@ -393,7 +395,7 @@ where
         }
     }
 
-    /// The client must send its next command within `command_timeout`.
+    /// Gives the client `command_timeout` to send its next command. Returns the current time.
     pub(super) fn start_command_timeout(&mut self) -> Instant {
         let now = Instant::now();
         let timeout = self.inbound.limits().command_timeout;
@@ -406,7 +408,7 @@ where
         Err(End::Close)
     }
 
-    /// Send all pending replies in one write.
+    /// Sends all pending replies in one write.
     pub(super) async fn send(&mut self) -> Result<(), End> {
         if self.out.bytes().is_empty() {
             return Ok(());
@@ -427,13 +429,14 @@ where
         self.out.clear();
     }
 
-    /// Send the last reply and close. If we closed while the client is sending, the system would
-    /// send a reset, and the client could lose our reply.
+    /// Sends the last reply and closes the connection. Remaining input is drained, because the
+    /// kernel would otherwise send a reset, and the client could lose the reply.
     async fn close_connection(&mut self, end: End) {
         let now = Instant::now();
         if end == End::Replaced {
             COUNTERS.replaced.inc();
-            // Part of a reply may have been sent. What cannot be sent at once is dropped.
+            // If replies are pending, part of one may have been sent, so nothing is added. The
+            // final reply is dropped unless it can be sent at once.
             if self.out.bytes().is_empty() {
                 self.out.canned(canned::BUSY);
                 self.deadline.set(now, now);
@@ -446,7 +449,7 @@ where
         }
         let timeout = self.inbound.limits().linger_timeout;
         self.deadline.set(now, now + timeout);
-        // The end of the TLS session fits into the same packet.
+        // Buffering the reply lets the TLS `close_notify` go out in the same packet.
         if self.wire.buffer(self.out.bytes()) {
             self.count_replies();
         }
@@ -470,7 +473,8 @@ where
     }
 }
 
-/// The deadline after more bytes have arrived.
+/// Returns `due` extended by the time that `bytes` take at the given rate, but at most `timeout`
+/// from now.
 fn extended(due: Instant, bytes: usize, bytes_per_second: u64, timeout: Duration) -> Instant {
     let earned_us = (bytes as u64).saturating_mul(1_000_000) / bytes_per_second;
     (due + Duration::from_micros(earned_us)).min(Instant::now() + timeout)

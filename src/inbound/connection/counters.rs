@@ -1,4 +1,4 @@
-//! The metrics of this stage, looked up once: a lookup by label costs a hash and a lock, which is
+//! The metrics of inbound SMTP, looked up once: a lookup by label costs a hash and a lock, which is
 //! too much for each reply.
 
 use std::sync::LazyLock;
@@ -8,7 +8,7 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use prometheus::IntCounter;
 use rustls::ProtocolVersion;
 
-/// The codes of all our replies.
+/// The SMTP reply codes that this server sends, whose counters are looked up in advance.
 const CODES: [u16; 19] =
     [250, 550, 354, 221, 220, 450, 421, 451, 452, 500, 501, 502, 503, 552, 553, 554, 555, 214, 252];
 
@@ -16,7 +16,7 @@ const CODES: [u16; 19] =
 pub(super) static COUNTERS: LazyLock<Counters> = LazyLock::new(Counters::new);
 
 pub(super) struct Counters {
-    /// Connections from other machines, whatever becomes of them.
+    /// The number of connections from other machines, including refused ones.
     pub(super) arrivals: AtomicU64,
     pub(super) accepted: IntCounter,
     pub(super) busy: IntCounter,
@@ -51,12 +51,12 @@ impl Counters {
         }
     }
 
-    /// Count a successful handshake with TLS 1.2 or 1.3.
+    /// Counts a successful handshake with TLS 1.2 or 1.3.
     pub(super) fn tls_ok(&self, version: Option<ProtocolVersion>) {
         self.tls_ok[usize::from(version == Some(ProtocolVersion::TLSv1_3))].inc();
     }
 
-    /// Count a reply with this code.
+    /// Counts an SMTP reply with this code.
     pub(super) fn reply(&self, code: u16) {
         match CODES.iter().position(|known| *known == code) {
             Some(index) => self.replies[index].inc(),

@@ -1,8 +1,8 @@
 //! One timer per session. Extending the deadline only changes a number, and the timer is reset when
 //! it fires too early. So a session with a thousand commands does not set a thousand timers.
 //!
-//! While the host is crowded, silent clients have less time. This is checked each time the timer
-//! fires, so it also applies to clients that were silent before.
+//! While the host is crowded (short of session slots), silent clients time out sooner. Crowding is
+//! checked each time the timer fires, so it also affects clients that were already silent.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -18,18 +18,18 @@ use tokio_util::sync::WaitForCancellationFuture;
 pub(super) enum Interrupt {
     /// The deadline passed.
     Late,
-    /// The node is stopping. Reported once.
+    /// The node is stopping. Each session gets this interrupt only once.
     Stop,
 }
 
-/// A session's deadline, which also observes that the node stops.
+/// The timeout of a session, combined with the node's shutdown signal.
 pub(super) struct Deadline<'p, 't> {
     sleep: Pin<&'p mut Sleep>,
     stop: Pin<&'p mut WaitForCancellationFuture<'t>>,
     pass: &'p Pass,
-    /// Longest silence while the host is crowded.
+    /// How long a client may be silent while the host is short of session slots.
     crowded_timeout: Duration,
-    /// The last activity of the client.
+    /// When the client was last active.
     since: Instant,
     due: Instant,
     stopping: bool,
@@ -46,7 +46,7 @@ impl<'p, 't> Deadline<'p, 't> {
         Self { sleep, stop, pass, crowded_timeout, since, due, stopping: false }
     }
 
-    /// The client was active at `now`; its next deadline is `due`.
+    /// Records that the client was active at `now`, and sets its next deadline to `due`.
     pub(super) fn set(&mut self, now: Instant, due: Instant) {
         self.pass.touch();
         (self.since, self.due) = (now, due);
@@ -55,12 +55,12 @@ impl<'p, 't> Deadline<'p, 't> {
         }
     }
 
-    /// Whether [`Interrupt::Stop`] was reported.
+    /// Returns whether [`Interrupt::Stop`] has been reported.
     pub(super) fn is_stopping(&self) -> bool {
         self.stopping
     }
 
-    /// Run `work` until the deadline, or until the node stops.
+    /// Runs `work` until it finishes, the deadline passes, or the node stops.
     pub(super) async fn or_stop<F: Future>(&mut self, work: F) -> Result<F::Output, Interrupt> {
         let mut work = pin!(work);
         poll_fn(|cx| match work.as_mut().poll(cx) {
@@ -72,7 +72,8 @@ impl<'p, 't> Deadline<'p, 't> {
         .await
     }
 
-    /// Run `work` until the deadline, even if the node stops. `None` if the deadline passed.
+    /// Runs `work` until the deadline, even if the node stops. Returns `None` if the deadline
+    /// passed.
     pub(super) async fn or_late<F: Future>(&mut self, work: F) -> Option<F::Output> {
         let mut work = pin!(work);
         poll_fn(|cx| match work.as_mut().poll(cx) {

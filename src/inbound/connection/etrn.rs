@@ -16,14 +16,16 @@ use mxfleet_base::system::quota::Quota;
 use mxfleet_cluster::State;
 use parking_lot::Mutex;
 
-/// The period of `etrn_per_network_max`.
+/// The period in which a client network may send `etrn_per_network_max` requests.
 const PERIOD: Duration = Duration::from_mins(1);
-/// Client networks that are tracked.
+/// The maximum number of client networks whose ETRN requests are counted.
 const NETWORKS_MAX: usize = 10_000;
-/// Domains within `etrn_interval`. It limits the queries that a botnet can cause in the fleet.
+/// The maximum number of domains that are retried within `etrn_interval`, which bounds the queries
+/// that a botnet can cause in the fleet.
 const DOMAINS_MAX: usize = 1000;
 
-/// Makes the mail of a domain due on all hosts, because the client with this address asked for it.
+/// A callback that makes the queued mail of a domain due on all hosts. The address is that of the
+/// client that sent ETRN.
 pub type Retry = Arc<dyn Fn(String, IpAddr) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The domains that were retried within `etrn_interval`, each with a client that has asked since.
@@ -43,7 +45,8 @@ impl Etrn {
         Self { clients, recent: Arc::default(), interval: limits.etrn_interval, retry }
     }
 
-    /// Begin to deliver the mail of a domain (lowercase A-label). `Err` is the reply otherwise.
+    /// Starts the delivery of the queued mail of `domain` (a lowercase A-label), or returns the
+    /// reply that refuses the request.
     pub(super) fn request(&self, view: &State, domain: &str, client: IpAddr) -> Result<(), Canned> {
         if !self.clients.lock().take(client, Instant::now()) {
             return Err(canned::ETRN_BUSY);
@@ -63,7 +66,7 @@ impl Etrn {
     }
 }
 
-/// Retry a domain once in each interval, as long as clients ask for it.
+/// Retries the mail of a domain once per `interval`, as long as clients keep sending ETRN for it.
 async fn serve(domain: String, recent: Recent, retry: Retry, interval: Duration) {
     let next = || {
         let mut recent = recent.lock();

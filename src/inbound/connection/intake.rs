@@ -1,5 +1,5 @@
-//! What the inbound side needs of the spool, and how the spool provides it. Tests have an
-//! implementation in memory.
+//! The traits through which SMTP sessions store messages, and their implementation for the spool.
+//! Tests have an in-memory implementation.
 
 use std::{fmt, io};
 
@@ -20,44 +20,62 @@ pub struct Full;
 #[error("the message could not be stored")]
 pub struct NotStored;
 
-/// Stores messages.
+/// A store for incoming messages: the spool, or memory in tests.
 pub trait Intake: Send + Sync + 'static {
     /// A message being written.
     type Draft: Draft;
 
-    /// Whether messages can be stored now. Called for each MAIL, so it must be cheap.
+    /// Returns whether messages can be stored now. This is called for each MAIL, so it must be
+    /// cheap.
     fn is_writable(&self) -> bool;
 
-    /// Begin a message. `declared_bytes` is the SIZE parameter, 0 if missing.
+    /// Begins a message. `declared_bytes` is the SIZE parameter, or 0 if the client gave none.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Full` if the disk has no room for the message, or is failing.
     fn begin(&self, declared_bytes: u64) -> Result<Self::Draft, Full>;
 }
 
 /// A message being written. Dropping it without a commit discards it.
 pub trait Draft: Send {
-    /// A stored message.
+    /// The handle of a stored message, which `commit` returns.
     type Queued: Send;
 
-    /// The queue ID, unique forever.
+    /// Returns the message's queue ID, which is never reused.
     fn id(&self) -> impl fmt::Display + Send + Sync + 'static;
 
-    /// Add text as sent by the client: dot-stuffed, without the final dot.
+    /// Appends text as the client sent it: dot-stuffed, without the final dot.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is full, fails or stalls. The caller must then drop the draft.
     fn push(&mut self, text: &[u8]) -> impl Future<Output = Result<(), NotStored>> + Send;
 
-    /// The text so far, which can be read several times.
+    /// Returns a reader of the text written so far. The text can be read several times.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk fails or stalls while the text is prepared for reading.
     fn text(&mut self) -> impl Future<Output = io::Result<Box<dyn Pieces>>> + Send;
 
-    /// Discard the text, and begin again with the same queue ID.
+    /// Discards the text, and begins again with the same queue ID.
     #[must_use]
     fn restart(self) -> Self;
 
-    /// Store the message. After `Ok` it survives a power loss.
+    /// Stores the message. After `Ok`, the message survives a power loss.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message cannot be written to stable storage, or the disk stalls. The client
+    /// must then get a temporary error.
     fn commit(
         self,
         envelope: Envelope,
     ) -> impl Future<Output = Result<Self::Queued, NotStored>> + Send;
 }
 
-/// The text of a draft, for filters.
+/// Adapts the spool's reader of a draft to the interface through which filters read text.
 struct SpoolPieces(TextReader);
 
 impl Pieces for SpoolPieces {
@@ -105,7 +123,7 @@ impl Draft for mxfleet_spool::Draft {
     }
 }
 
-/// The result of a call on the spool, unless its disk stalls first.
+/// Returns the result of a call to the spool, or a disk error if `stall` completes first.
 async fn unless<T>(
     stall: impl Future<Output = ()>,
     call: impl Future<Output = Result<T, SpoolError>>,

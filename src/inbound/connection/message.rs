@@ -23,11 +23,11 @@ pub(super) struct Message<D> {
     pub(super) incoming: Box<Incoming>,
     /// The client's name in the Received field.
     client_name: Option<String>,
-    /// Whether that field is stored.
+    /// Whether the Received field has been written to the draft.
     has_begun: bool,
-    /// When the text must be complete.
+    /// The deadline by which the client must finish sending the text.
     pub(super) due: Instant,
-    /// `None` once the message is going to be rejected.
+    /// The message's draft in the spool, or `None` once the message is going to be rejected.
     draft: Option<D>,
     /// Counts the text for the customers' shares of the spool.
     share: Option<IncomingMessage>,
@@ -37,7 +37,7 @@ pub(super) struct Message<D> {
     size: Option<Size>,
 }
 
-/// Measures a text without dot-stuffing.
+/// Counts the bytes of a message text, excluding dot-stuffing.
 #[derive(Default)]
 struct Size {
     dots: Unstuffer,
@@ -46,15 +46,15 @@ struct Size {
 
 /// Why a message was not accepted.
 pub(super) enum NotAccepted {
-    /// The reply has a constant text.
+    /// The message is rejected with a fixed reply.
     Rejected(Canned),
-    /// A filter has rejected it.
+    /// A filter has rejected the message.
     Filtered(Box<Filtered>),
 }
 
 /// A message that a filter has rejected.
 pub(super) struct Filtered {
-    /// The queue ID that it would have had.
+    /// The queue ID that the rejected message would have had.
     pub(super) id: String,
     pub(super) refusal: Refusal,
     pub(super) sender: ReversePath,
@@ -67,7 +67,7 @@ impl From<Canned> for NotAccepted {
     }
 }
 
-/// The text of a draft, for filters.
+/// Lets filters read the text of a draft in the spool.
 struct DraftText<'a, D>(&'a mut D);
 
 impl<D: Draft> Source for DraftText<'_, D> {
@@ -77,7 +77,7 @@ impl<D: Draft> Source for DraftText<'_, D> {
 }
 
 impl<D: Draft> Message<D> {
-    /// Begin the message in the spool.
+    /// Begins a new message in the spool, or returns the reply for a full spool.
     pub(super) fn open<I: Intake<Draft = D>>(
         inbound: &Inbound<I>,
         incoming: Box<Incoming>,
@@ -105,9 +105,9 @@ impl<D: Draft> Message<D> {
         })
     }
 
-    /// Store the Received field, unless that was done. Filters behind this relay see the client's
-    /// name only there. This waits for the first piece of the text, which nearly always has the whole
-    /// header, so that the name is looked up together with all that the header needs.
+    /// Writes the Received field, once. Filters behind this relay see the client's name only there.
+    /// The call is made with the first piece of text, which nearly always holds the whole header,
+    /// so that the name is looked up together with the DNS records that the header needs.
     async fn begin<I: Intake>(&mut self, inbound: &Inbound<I>) {
         let Some(id) = self.draft.as_ref().filter(|_| !self.has_begun).map(D::id) else { return };
         let incoming = &self.incoming;
@@ -115,7 +115,7 @@ impl<D: Draft> Message<D> {
         {
             let (client, sender) =
                 (Client { ip: incoming.ip(), helo: incoming.helo() }, incoming.sender().as_ref());
-            // In a box, because few sessions need this large future at the same time.
+            // The future is boxed because it is large and few sessions need it at the same time.
             self.client_name =
                 Box::pin(authenticator.prepare(&mut original.evidence, client, sender)).await;
         }
@@ -125,15 +125,16 @@ impl<D: Draft> Message<D> {
         self.has_begun = true;
     }
 
-    /// Store a piece of text, unless the message is going to be rejected. `nuls`: the positions
-    /// at which it had a NUL.
+    /// Stores a piece of text, unless the message is going to be rejected. `nuls` lists the
+    /// positions at which the piece had NUL bytes.
     pub(super) async fn keep<I: Intake>(
         &mut self,
         inbound: &Inbound<I>,
         piece: &[u8],
         nuls: &[usize],
     ) {
-        // Also after a fault, so that the reply does not depend on how the text arrives.
+        // The text is normalized even after a fault, so that the reply does not depend on how the
+        // text is split into pieces.
         let (header, body) = self.text.normalize(piece);
         if self.text.fault().is_some() {
             (self.draft, self.share, self.evidence) = (None, None, None);
@@ -168,7 +169,7 @@ impl<D: Draft> Message<D> {
         }
     }
 
-    /// The text has ended: store the message, or return why it is rejected.
+    /// Authenticates, filters and stores the complete message, or returns why it is rejected.
     pub(super) async fn commit(
         mut self,
         authenticator: Option<&Authenticator>,
@@ -209,12 +210,12 @@ impl<D: Draft> Message<D> {
             return authenticator.unchecked(incoming.recipients());
         };
         let client = Client { ip: incoming.ip(), helo: incoming.helo() };
-        // In a box, because few sessions need this large future at the same time.
+        // The future is boxed because it is large and few sessions need it at the same time.
         Some(Box::pin(authenticator.check(evidence, client, incoming.sender().as_ref())).await)
     }
 }
 
-/// The fields that the sender of a message to these recipients may not write.
+/// Returns the header fields that only the fleet may write in a message to these recipients.
 fn own_fields<I: Intake>(inbound: &Inbound<I>, recipients: &[Recipient]) -> OwnFields {
     let view = inbound.policy.view();
     let is_filtered = recipients.iter().any(|to| view.is_filtered(to.address.domain()));
@@ -226,7 +227,7 @@ fn filtered(id: String, envelope: Envelope, refusal: Refusal) -> NotAccepted {
     NotAccepted::Filtered(Box::new(Filtered { id, refusal, sender, recipients }))
 }
 
-/// Store the text that filters have changed instead of the old one.
+/// Replaces the text of `draft` with the text that filters have changed.
 async fn stored_again<D: Draft>(draft: D, mut text: Box<dyn Pieces>) -> Result<D, Canned> {
     let mut draft = draft.restart();
     while let Some(piece) = text.next().await.map_err(|_| canned::NOT_STORED)? {
@@ -235,7 +236,7 @@ async fn stored_again<D: Draft>(draft: D, mut text: Box<dyn Pieces>) -> Result<D
     Ok(draft)
 }
 
-/// A stored message.
+/// A message that is committed to the spool, with the data for its reply and metrics.
 pub(super) struct Stored<Q> {
     pub(super) queued: Q,
     pub(super) id: String,

@@ -64,15 +64,15 @@ use proxy::{Proxies, Start};
 use role_quota::RoleQuota;
 use turn::TurnQueues;
 
-/// Called with each stored message, when its reply has been sent or waits for the client. It must
-/// not block.
+/// A callback that receives each stored message once the reply has been sent, or is blocked by a
+/// slow client. The callback must not block.
 pub type Accepted<Q> = Arc<dyn Fn(Q) + Send + Sync>;
 
-/// What [`Inbound`] needs.
+/// The dependencies from which an [`Inbound`] is built.
 pub struct Parts<I: Intake> {
     /// The name in the banner, in EHLO and in Received fields.
     pub hostname: String,
-    /// Limits of the node.
+    /// The node's limits on sessions, sizes and timeouts.
     pub limits: Arc<Limits>,
     /// Decides which recipients are accepted.
     pub policy: Arc<Policy>,
@@ -80,23 +80,24 @@ pub struct Parts<I: Intake> {
     pub authenticator: Option<Authenticator>,
     /// Filters mail; `None` accepts all.
     pub filters: Option<Filters>,
-    /// Stores messages.
+    /// Where accepted messages are stored: the spool, except in tests.
     pub intake: I,
-    /// Schedules stored messages.
+    /// Schedules the delivery of each stored message.
     pub accepted: Accepted<<I::Draft as Draft>::Queued>,
-    /// Certificates for STARTTLS; it is not offered without one.
+    /// The certificates for STARTTLS, which is not offered without a certificate.
     pub tls: Option<Arc<TlsIdentity>>,
-    /// Client networks without limits of their own, for which some sessions are reserved.
+    /// The client networks that are exempt from per-network limits, and for which some sessions are
+    /// reserved.
     pub unlimited_networks: Vec<IpNet>,
-    /// Sheds load.
+    /// Decides which clients are served while the host is overloaded.
     pub admission: Admission,
     /// Load balancers, whose connections begin with a PROXY header.
     pub proxies: Vec<IpNet>,
-    /// What ETRN does.
+    /// Starts the delivery of a domain's queued mail when a client sends ETRN.
     pub retry: Retry,
     /// Whether this host accepts mail.
     pub serving: Serving,
-    /// Limits the share of the spool for each customer; `None` does not.
+    /// Limits each customer's share of the spool; `None` disables the limit.
     pub shares: Option<SpoolShares>,
     pub log: Option<DeliveryLog>,
 }
@@ -119,13 +120,14 @@ pub struct Inbound<I: Intake> {
     serving: Serving,
     shares: Option<SpoolShares>,
     role_quota: Mutex<RoleQuota>,
-    /// Limits searches for contacts to one at a time: there may be many customers.
+    /// Allows one search through the customers' contacts at a time, because there may be many
+    /// customers.
     contact_search: Semaphore,
     log: Option<DeliveryLog>,
 }
 
 impl<I: Intake> Inbound<I> {
-    /// The inbound side with these parts.
+    /// Creates the state that all SMTP sessions share. Pass it to `serve` to accept connections.
     pub fn new(parts: Parts<I>) -> Self {
         // Prometheus needs each series before the first connection.
         std::sync::LazyLock::force(&COUNTERS);
@@ -154,7 +156,8 @@ impl<I: Intake> Inbound<I> {
         }
     }
 
-    /// Log a recipient that this check has rejected. `None` is `<Postmaster>` without a domain.
+    /// Logs that `check` has rejected a recipient. `to` is `None` for `<Postmaster>` without a
+    /// domain.
     fn log_recipient(
         &self,
         session: &Session,
@@ -176,7 +179,8 @@ impl<I: Intake> Inbound<I> {
         });
     }
 
-    /// Whether filters reject the client or sender for this recipient.
+    /// Returns the reply and the name of the check if a filter rejects the client or sender for
+    /// this recipient.
     async fn filter_recipient(
         &self,
         session: &Session,
@@ -190,7 +194,7 @@ impl<I: Intake> Inbound<I> {
         Some((refusal.reply, refusal.check.into()))
     }
 
-    /// Whether a milter rejects or defers this recipient.
+    /// Returns the reply and the name of the check if a milter rejects or defers this recipient.
     async fn ask_milters(
         &self,
         session: &Session,
@@ -204,7 +208,7 @@ impl<I: Intake> Inbound<I> {
         Some((refusal.reply, refusal.check.into()))
     }
 
-    /// Log a message that a filter has rejected, for each recipient.
+    /// Logs a message that a filter has rejected, with one line for each recipient.
     fn log_filtered(&self, session: &Session, filtered: &Filtered) {
         let Some(log) = &self.log else { return };
         let Filtered { id, refusal, sender, recipients } = filtered;
@@ -227,7 +231,8 @@ impl<I: Intake> Inbound<I> {
         }
     }
 
-    /// Log the other rejections of a connection.
+    /// Logs the error replies that a connection has collected in `rejections`. Rejections by
+    /// recipient checks and filters are logged separately.
     fn log_rejections(&self, session: &Session, rejections: &RejectionLog) {
         let Some(log) = &self.log else { return };
         for reply in rejections.replies() {
@@ -244,7 +249,8 @@ impl<I: Intake> Inbound<I> {
         }
     }
 
-    /// A place for the session of a client, or the reply if there is none.
+    /// Reserves a session slot for the client at `ip`, or returns the reply that refuses the
+    /// client.
     fn enter(&self, ip: IpAddr) -> Result<(Pass, Ticket), Canned> {
         match self.serving.state() {
             ServingState::Serving => {}
@@ -263,15 +269,15 @@ impl<I: Intake> Inbound<I> {
         Err(canned::BUSY)
     }
 
-    /// Count a client that is not admitted. Returns the reply.
+    /// Counts a client that load shedding refuses, and returns the reply for that client.
     fn shed(&self) -> Canned {
         COUNTERS.shed.inc();
         self.admission.record_refusal();
         canned::OVERLOADED
     }
 
-    /// Reply to a client without a session, and close. One small write into an empty buffer never
-    /// blocks.
+    /// Sends `reply` to a client that gets no session, and closes the connection. One small write
+    /// into an empty socket buffer never blocks.
     fn turn_away(&self, ip: IpAddr, stream: TcpStream, reply: Canned) {
         COUNTERS.reply(reply.code());
         if let Ok(mut stream) = stream.into_std() {
@@ -298,7 +304,7 @@ impl<I: Intake> Inbound<I> {
     }
 }
 
-/// The number of connections that have reached this node from other machines.
+/// Returns the number of SMTP connections that have reached this node from other machines.
 pub fn arrivals() -> u64 {
     COUNTERS.arrivals.load(Ordering::Relaxed)
 }
@@ -315,8 +321,8 @@ fn gate_rules(limits: &Limits, exempt: Vec<IpNet>) -> Rules {
     }
 }
 
-/// Serve `listener` until `stop`. Then idle clients are disconnected, and incoming messages may
-/// finish within `shutdown_timeout`.
+/// Serves SMTP on `listener` until `stop` is canceled. Then idle clients are disconnected, and
+/// incoming messages may finish within `shutdown_timeout`.
 pub async fn serve<I: Intake>(
     listener: TcpListener,
     inbound: Arc<Inbound<I>>,
@@ -325,7 +331,7 @@ pub async fn serve<I: Intake>(
     let mut sessions = JoinSet::new();
     accept_until(&listener, &inbound, &stop, &mut sessions).await;
     drop(listener);
-    // The sessions observe this time themselves, unless they wait for the spool.
+    // Sessions enforce `shutdown_timeout` themselves, unless they are waiting for the spool.
     let drain = inbound.limits().shutdown_timeout + DRAIN_MARGIN;
     let drained =
         tokio::time::timeout(drain, async { while sessions.join_next().await.is_some() {} });
@@ -385,7 +391,8 @@ fn is_about_one_client(error: &std::io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted)
 }
 
-/// Start a session, or wait for the header of a load balancer first.
+/// Starts a session for a new connection, or refuses it. For a connection from a load balancer, the
+/// PROXY header is read first.
 fn admit<I: Intake>(
     inbound: &Arc<Inbound<I>>,
     stream: TcpStream,
@@ -413,7 +420,7 @@ fn admit<I: Intake>(
     }
 }
 
-/// Serve the client that a load balancer names.
+/// Reads the PROXY header of a load balancer, and serves the client that the header names.
 async fn serve_proxied<I: Intake>(
     inbound: Arc<Inbound<I>>,
     mut stream: TcpStream,
@@ -447,7 +454,8 @@ async fn serve_proxied<I: Intake>(
     inbound.turn_away(client.ip().to_canonical(), stream, reply);
 }
 
-/// A panic ends only this session. Its client tries the other hosts next, with the same input.
+/// Runs one SMTP session. A panic ends only the session and not the node, because the client will
+/// send the same input to the other hosts next.
 async fn converse<I: Intake>(
     inbound: &Inbound<I>,
     stream: TcpStream,
@@ -463,7 +471,7 @@ async fn converse<I: Intake>(
 }
 
 fn link(stream: &TcpStream, client: SocketAddr) -> Link {
-    // It fails only if the connection is lost already.
+    // `local_addr` fails only if the connection is already lost.
     let server = stream.local_addr().unwrap_or(SocketAddr::from(([0; 4], 0)));
     Link { client, server, tls: None }
 }

@@ -1,15 +1,16 @@
-//! Shows DKIM a message as its sender has signed it.
+//! Reconstructs a message as its sender signed it, for DKIM verification.
 //!
-//! The stored text lacks the fields that could be taken for ours, and has spaces for NULs. A
-//! signature may cover both, and must not fail because of our changes. The end of the header is
-//! found as in the stored text, or a line that is no field could add unsigned text to the body.
+//! The stored text lacks the header fields that could be mistaken for ours, and has spaces instead
+//! of NULs. A signature may cover both, and must not fail because of our changes. The end of the
+//! header is found as in the stored text, or a malformed header line could add unsigned text to the
+//! body.
 
 use mxfleet_base::authentication::Evidence;
 use mxfleet_base::config::Limits;
 
 use crate::session::Normalizer;
 
-/// Collects the evidence of one message.
+/// Collects the input for DKIM verification from the unmodified text of one message.
 pub(super) struct Original {
     pub(super) evidence: Evidence,
     header: Normalizer,
@@ -20,8 +21,8 @@ impl Original {
         Self { evidence, header: Normalizer::new(None, limits) }
     }
 
-    /// Add a piece of the text, with the positions of its NULs. Those in the header stay spaces, so
-    /// that the author is the one that the recipient sees.
+    /// Adds a piece of the text, and restores its NUL bytes at the positions `nuls`. NULs in the
+    /// header stay spaces, so that the verified author is the one that the recipient sees.
     pub(super) fn see(&mut self, piece: &[u8], nuls: &[usize]) {
         let mut header = Vec::new();
         let body = self.header.pass(piece, &mut header);
@@ -34,7 +35,7 @@ impl Original {
         self.evidence.see(&body);
     }
 
-    /// The text has ended.
+    /// Ends the text, and returns the collected input for DKIM verification.
     pub(super) fn finish(mut self) -> Evidence {
         let mut header = Vec::new();
         self.header.finish(&mut header);

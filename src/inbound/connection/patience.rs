@@ -5,14 +5,16 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Clients that share a slot replace each other, and are tested again.
+/// The size of the hash table of clients. Clients that share a slot evict each other, and get the
+/// greeting pause again.
 const SLOTS: u64 = 1 << 15;
-/// A client is tested again after this time.
+/// How long a client that waited for the greeting is exempt from the greeting pause.
 const REMEMBERED_FOR: Duration = Duration::from_hours(1);
-/// The part of a slot with the time, in seconds. The rest identifies the client.
+/// The number of low bits of a slot that hold the expiry time, in seconds. The other bits identify
+/// the client.
 const TIME_BITS: u32 = 32;
 
-/// The clients that waited.
+/// A lossy set of the clients that recently waited for the SMTP greeting before they talked.
 pub(super) struct PatientClients {
     slots: Box<[AtomicU64]>,
     hasher: RandomState,
@@ -25,7 +27,7 @@ impl PatientClients {
         Self { slots, hasher: RandomState::new(), epoch: now }
     }
 
-    /// Whether a client has waited recently.
+    /// Returns whether `client` has recently waited for the greeting.
     pub(super) fn contains(&self, client: IpAddr, now: Instant) -> bool {
         let (slot, mark) = self.find(client);
         let known = slot.load(Ordering::Relaxed);

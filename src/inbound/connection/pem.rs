@@ -1,4 +1,5 @@
-//! Reads certificates and keys in PEM, with what people and other programs add to it.
+//! Reads certificates and keys in PEM, tolerating the comments and other text that people and
+//! programs add.
 
 use std::path::{Path, PathBuf};
 
@@ -8,10 +9,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
-/// Characters of base64 in a line (RFC 7468).
+/// The number of base64 characters in a PEM line (RFC 7468).
 const LINE: usize = 64;
 
-/// Why a PEM file cannot be used, and what helps.
+/// Why a PEM file cannot be used, with advice on how to fix it.
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: {why}")]
 pub struct PemError {
@@ -25,27 +26,32 @@ pub struct Pem {
     text: String,
 }
 
-/// A part of a PEM file.
+/// One block of a PEM file, from its `BEGIN` line to its `END` line.
 struct Section<'a> {
     label: &'a str,
-    /// Base64, perhaps after fields such as `Proc-Type`, without spaces.
+    /// The base64 content without whitespace, possibly preceded by fields such as `Proc-Type`.
     text: String,
 }
 
 impl Pem {
-    /// Read a file.
+    /// Reads the PEM file at `path`, without parsing its blocks yet.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read, or is binary (DER, PKCS#7 or PKCS#12). For a binary file,
+    /// the error names the command that converts it.
     pub fn read(path: &Path) -> Result<Self, PemError> {
         let bytes = std::fs::read(path)
             .map_err(|error| PemError { path: path.to_owned(), why: error.to_string() })?;
         Self::new(path, &bytes)
     }
 
-    /// The content of a file. `path` is its name in error messages.
+    /// Decodes the content of a PEM file. `path` names the file in error messages.
     pub(super) fn new(path: &Path, bytes: &[u8]) -> Result<Self, PemError> {
-        // Comments may have any encoding.
+        // Comments in a PEM file may have any encoding.
         let text = text_file::decode(bytes).map(|(text, _)| text);
         let text = text.unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
-        // Joined files may have no line break between them.
+        // Concatenated PEM files may lack a line break between them.
         let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
         let pem = Self { path: path.to_owned(), text };
         match binary(bytes) {
@@ -54,23 +60,24 @@ impl Pem {
         }
     }
 
-    /// Its name in error messages.
+    /// Returns the path that names the file in error messages.
     pub(super) fn path(&self) -> PathBuf {
         self.path.clone()
     }
 
-    /// The whole text, with all that was added.
+    /// Returns the whole text of the file, including anything outside the PEM blocks.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// All certificates, at least one.
+    /// Returns all certificates in the file, or an error if it has none.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
         let sections = self.sections()?;
         let found = sections.iter().filter(|section| section.label.ends_with("CERTIFICATE"));
         let found = found.map(|section| {
             let mut der = self.decode(section)?;
-            // `openssl x509 -trustout` appends more.
+            // `openssl x509 -trustout` appends trust settings to the certificate, which are cut off
+            // here.
             let more = parse_x509_certificate(&der).map_or(0, |(more, _)| more.len());
             der.truncate(der.len() - more);
             Ok(CertificateDer::from(der))
@@ -86,7 +93,7 @@ impl Pem {
         }))
     }
 
-    /// The first private key.
+    /// Returns the first unencrypted private key in the file.
     pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, PemError> {
         let sections = self.sections()?;
         let is_encrypted = |section: &Section<'_>| {
@@ -111,7 +118,8 @@ impl Pem {
         for line in self.text.lines().map(str::trim) {
             match (line.strip_prefix("-----BEGIN "), &mut open) {
                 (Some(label), None) => {
-                    // The rest of the line may be the key, and the label gets into error messages.
+                    // The label appears in error messages, so cut off the rest of the line, which
+                    // may hold the key.
                     let label = label.split("-----").next().unwrap_or_default();
                     open = Some(Section { label, text: String::new() });
                 }
@@ -142,7 +150,7 @@ impl Pem {
     }
 }
 
-/// How to convert a file that has DER instead of text.
+/// Returns advice on converting the file to PEM if `bytes` look like binary DER.
 fn binary(bytes: &[u8]) -> Option<&'static str> {
     let [0x30, length, rest @ ..] = bytes else { return None };
     let more = if *length > 0x80 { usize::from(length & 0x7f) } else { 0 };
@@ -163,7 +171,7 @@ fn binary(bytes: &[u8]) -> Option<&'static str> {
     })
 }
 
-/// Certificates as PEM.
+/// Encodes a certificate chain as PEM.
 pub(super) fn write(chain: &[CertificateDer<'_>]) -> String {
     let mut text = String::new();
     for der in chain {
@@ -180,7 +188,7 @@ pub(super) fn write(chain: &[CertificateDer<'_>]) -> String {
     text
 }
 
-/// The public key of a certificate, as in TLSA records.
+/// Returns the `SubjectPublicKeyInfo` of a certificate, as TLSA records use it.
 pub(super) fn public_key(der: &[u8]) -> Option<Vec<u8>> {
     part(der, |certificate| certificate.public_key().raw)
 }
@@ -190,8 +198,8 @@ fn part(der: &[u8], of: impl for<'a> Fn(&'a X509Certificate<'_>) -> &'a [u8]) ->
     Some(of(&certificate).to_vec())
 }
 
-/// The certificates in the order that clients expect: that of the key, then each issuer. Files may
-/// begin with the issuers.
+/// Sorts certificates as TLS clients expect them: first the certificate of `key`, then each issuer.
+/// Files may list the issuers first.
 pub(super) fn in_order(
     mut rest: Vec<CertificateDer<'static>>,
     key: &[u8],

@@ -1,7 +1,8 @@
 //! Reads the client's address from a load balancer: the PROXY protocol, versions 1 and 2.
 //!
 //! **Invariant:** only a connection from `smtp.proxies` can name another client, and it must begin
-//! with a header. Either mistake of a configuration gets a temporary reply, so no mail is lost.
+//! with a PROXY header. A missing or untrusted header gets a temporary reply, so a misconfiguration
+//! loses no mail.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,28 +15,31 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::filter::Link;
 
-/// The longest header. Balancers add a few hundred bytes about TLS or their networks at most.
+/// The maximum size of a PROXY header. Load balancers add at most a few hundred bytes about TLS or
+/// their networks.
 const HEADER_BYTES_MAX: u64 = 4096;
-/// Enough for any header of version 1, and for most of version 2.
+/// The initial size of the read buffer, which holds any PROXY header of version 1, and most of
+/// version 2.
 const USUAL_BYTES: usize = 128;
-/// The beginnings of the headers of both versions.
+/// The bytes with which PROXY headers of versions 1 and 2 begin.
 const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
 
 /// The trusted load balancers.
 pub(super) struct Proxies {
     networks: Vec<IpNet>,
-    /// A permit for each connection whose header has not arrived, and which has no session yet.
+    /// Limits the connections that are still waiting for their PROXY header, and so have no session
+    /// yet.
     pending: Arc<Semaphore>,
 }
 
 /// What a connection from a load balancer begins with.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Start {
-    /// A header. `has_more`: the client has not waited for our greeting.
+    /// A valid PROXY header arrived. `has_more` means that the client talked before our greeting.
     Header { link: Link, has_more: bool },
-    /// Something else, or nothing in time.
+    /// The input is not a valid PROXY header for a TCP connection.
     Invalid,
-    /// It was closed without a byte, as by a check of the port.
+    /// The connection was closed without sending a byte, as a port check does.
     Closed,
 }
 
@@ -48,19 +52,20 @@ impl Proxies {
         self.networks.iter().any(|network| network.contains(&ip))
     }
 
-    /// A place to wait for a header; `None` if all are in use.
+    /// Reserves a slot for a connection that waits for its PROXY header. Returns `None` if all
+    /// slots are in use.
     pub(super) fn place(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.pending).try_acquire_owned().ok()
     }
 }
 
-/// Whether the first input of a connection is a PROXY header.
+/// Returns whether the first input of a connection is a PROXY header.
 pub(super) fn is_header(input: &[u8]) -> bool {
     SIGNATURES.iter().any(|signature| input.starts_with(signature))
 }
 
-/// Read the header. `own` has the ends of the connection itself. They count if the header names no
-/// client (LOCAL or UNKNOWN), as in a health check.
+/// Reads the PROXY header. `own` holds the addresses of the TCP connection itself, which apply if
+/// the header names no client (LOCAL or UNKNOWN), as in a health check.
 pub(super) async fn read(stream: impl AsyncRead + Unpin, own: Link) -> Start {
     let (mut stream, mut input) = (stream.take(HEADER_BYTES_MAX), Vec::with_capacity(USUAL_BYTES));
     while let Ok(1..) = stream.read_buf(&mut input).await {

@@ -23,7 +23,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     I: Intake,
 {
-    /// DATA: send 354 and read the text up to the final dot.
+    /// Handles DATA: sends 354 and reads the text up to the final dot.
     pub(super) async fn data(&mut self, incoming: Box<Incoming>) -> Result<(), End> {
         let mut message = match self.open(incoming, Framing::Data) {
             Ok(message) => message,
@@ -44,7 +44,7 @@ where
         }
     }
 
-    /// BDAT: read one chunk, even if it is rejected.
+    /// Handles BDAT: reads one chunk, even if the chunk is rejected.
     pub(super) async fn chunk(
         &mut self,
         chunk: Chunk,
@@ -56,18 +56,20 @@ where
         };
         let mut message = match opened {
             Ok(Some(message)) => message,
-            // The session allows a chunk only with its message.
+            // This case should not occur: the session allows a further chunk only while a message
+            // is open.
             Ok(None) => return self.close(canned::AFTER_BDAT),
             Err(step) => {
                 self.check_end(&step)?;
-                // The reply to a chunk is sent after the chunk.
+                // The rejection must not be sent until the whole chunk has been read.
                 let aside = self.out.set_aside();
                 self.discard(chunk.bytes).await?;
                 self.out.resume(aside);
                 return Ok(());
             }
         };
-        // The pause between two chunks has a limit of its own.
+        // The deadline restarts with each chunk, because `command_timeout` limits the pause between
+        // chunks.
         message.due = self.text_is_due();
         let mut left = chunk.bytes;
         while left > 0 {
@@ -103,7 +105,7 @@ where
         }
     }
 
-    /// Read and discard a rejected chunk.
+    /// Reads and discards a rejected BDAT chunk.
     pub(super) async fn discard(&mut self, bytes: u64) -> Result<(), End> {
         self.check_size(bytes)?;
         let mut due = self.text_is_due();
@@ -131,7 +133,7 @@ where
             .map_err(|reply| self.session.reject_message(reply, &mut self.out))
     }
 
-    /// Store the message and reply.
+    /// Commits the complete message to the spool, and replies to the client.
     async fn finish(&mut self, message: Message<I::Draft>) -> Result<(), End> {
         let inbound = self.inbound;
         let (authenticator, filters) = (&inbound.authenticator, &inbound.filters);
@@ -143,8 +145,9 @@ where
         match stored {
             Ok(stored) => {
                 self.session.accepted(&stored.id, &mut self.out);
-                // The client waits for the reply, and nobody for the delivery. There must be no
-                // suspension between them: if this future ended there, the message would be stuck.
+                // The reply goes first, because the client is waiting. There must be no `await`
+                // before the delivery is scheduled: if this future were dropped there, the message
+                // would be stuck.
                 let mut sending = pin!(self.send_unless_pipelined());
                 let sent = poll!(sending.as_mut());
                 panics::uncontained(|| (inbound.accepted)(stored.queued));
@@ -168,12 +171,13 @@ where
         }
     }
 
-    /// Send the reply now, or with those to the commands that have already arrived.
+    /// Sends the pending replies, unless more commands have arrived, whose replies can share the
+    /// write.
     async fn send_unless_pipelined(&mut self) -> Result<(), End> {
         if self.input.is_empty() { self.send().await } else { Ok(()) }
     }
 
-    /// Disconnect a client whose text is far beyond the limit.
+    /// Disconnects a client whose text exceeds the size limit by more than `discard_bytes_max`.
     fn check_size(&mut self, bytes: u64) -> Result<(), End> {
         let excess = bytes.saturating_sub(self.inbound.policy.message_bytes_max());
         if excess > self.inbound.limits().discard_bytes_max {

@@ -12,17 +12,18 @@ use super::intake::Intake;
 use crate::policy::contacts::customers_of;
 use crate::session::Session;
 
-/// The names of these checks in logs and metrics, next to those of the policy.
+/// The name of the spool share check in logs and metrics.
 const SHARE: &str = "spool_share";
 const ROLE_QUOTA: &str = "role_quota";
 const SIZE: &str = "message_size";
 
-/// A reply and the name of the check.
+/// The reply that refuses a recipient, and the name of the check that caused it.
 type Rejection = (Reply, &'static str);
 
 impl<I: Intake> Inbound<I> {
-    /// Reject the recipient if the declared size is too large. The text gets one reply for all
-    /// recipients, so those with another limit than the first need a transaction of their own.
+    /// Rejects the recipient if the declared size exceeds its domain's limit. Defers a recipient
+    /// whose limit differs from the first recipient's, because the text gets one reply for all
+    /// recipients.
     pub(super) fn check_size(&self, session: &Session, to: &Recipient) -> Option<Rejection> {
         let (limit, address) = (self.policy.bytes_max(to), to.given());
         let declared = session.mail_command()?.parameters.size.unwrap_or(0);
@@ -36,7 +37,7 @@ impl<I: Intake> Inbound<I> {
         })
     }
 
-    /// Defer the recipient if its customer has used up its share of the spool.
+    /// Defers the recipient if its customer has used up its share of the spool.
     pub(super) fn check_share(&self, recipient: &Address) -> Option<Rejection> {
         let has_room = self.shares.as_ref()?.has_room(recipient);
         (!has_room).then(|| {
@@ -45,7 +46,7 @@ impl<I: Intake> Inbound<I> {
         })
     }
 
-    /// Defer mail to a role address if this client, or all clients, have sent too much.
+    /// Defers mail to a role address if this client, or all clients together, have sent too much.
     pub(super) async fn check_role_quota(
         &self,
         session: &Session,
@@ -62,7 +63,8 @@ impl<I: Intake> Inbound<I> {
         Some(rejection(Reply::new(450, Enhanced(4, 7, 1), text), ROLE_QUOTA))
     }
 
-    /// Whether the sender is a customer's contact, which has a quota of its own.
+    /// Returns whether the sender is an authenticated contact of a customer and is within its own
+    /// quota. If so, the message counts against that quota.
     async fn is_contact_with_room(&self, session: &Session) -> bool {
         let (Some(authenticator), Some(sender)) = (&self.authenticator, session.sender()) else {
             return false;

@@ -10,20 +10,21 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::system::quota::{Quota, Window};
 
 const HOUR: Duration = Duration::from_hours(1);
-/// Client networks that are tracked. The total also limits a larger botnet.
+/// The maximum number of client networks that are tracked. The quota for all clients together still
+/// limits a larger botnet.
 const NETWORKS_MAX: usize = 10_000;
 
-/// Counts the messages of the last hour.
+/// Counts the messages to role addresses, such as `postmaster`, in the last hour.
 #[derive(Debug)]
 pub(super) struct RoleQuota {
     per_client_max: usize,
     all_max: usize,
     exempt: Vec<IpNet>,
     networks: Quota,
-    /// Clients that have sent any.
+    /// The client networks that have sent at least one message in the last hour.
     seen: Quota,
     all: Window,
-    /// Messages of customers' contacts, by address.
+    /// The recent message counts of customers' contacts, by sender address.
     contacts: HashMap<String, Window>,
 }
 
@@ -41,8 +42,8 @@ impl RoleQuota {
         }
     }
 
-    /// Count a message from `ip`; `false` if there were too many. Half of the total is reserved for
-    /// clients that have sent none.
+    /// Counts a message from `ip`, and returns whether it is within the quota. Half of the total
+    /// quota is reserved for each client's first message.
     pub(super) fn take(&mut self, ip: IpAddr, now: Instant) -> bool {
         let is_exempt = self.exempt.iter().any(|network| network.contains(&ip));
         if !is_exempt && !self.networks.take(ip, now) {
@@ -52,7 +53,8 @@ impl RoleQuota {
         self.all.take(if is_first { self.all_max } else { self.all_max / 2 }, HOUR, now)
     }
 
-    /// Count a message of a customer's contact whose address is confirmed.
+    /// Counts a message from an authenticated contact of a customer, and returns whether it is
+    /// within that contact's quota.
     pub(super) fn take_contact(&mut self, contact: String, now: Instant) -> bool {
         self.contacts.retain(|_, window| window.is_used(HOUR, now));
         self.contacts.entry(contact).or_default().take(self.per_client_max, HOUR, now)

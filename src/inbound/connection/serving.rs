@@ -8,18 +8,19 @@ use std::sync::atomic::{AtomicU8, Ordering};
 pub enum ServingState {
     /// The host accepts mail.
     Serving,
-    /// The host does not accept mail, at present or before it is retired: clients get 421.
+    /// The host does not accept mail, temporarily or ahead of its retirement: clients get 421.
     Closed,
     /// The host is retired: clients get 521 (RFC 7504).
     Retired,
 }
 
-/// The shared state. Sessions read it before each command, so that must be cheap.
+/// The host's `ServingState`, shared through an atomic because sessions read it before each
+/// command.
 #[derive(Debug, Clone, Default)]
 pub struct Serving(Arc<AtomicU8>);
 
 impl Serving {
-    /// The current state.
+    /// Returns whether the host is serving, closed or retired.
     pub fn state(&self) -> ServingState {
         match self.0.load(Ordering::Relaxed) {
             0 => ServingState::Serving,
@@ -28,12 +29,12 @@ impl Serving {
         }
     }
 
-    /// Change the state.
+    /// Sets the serving state, which open sessions see at their next command.
     pub fn set(&self, state: ServingState) {
         self.0.store(state as u8, Ordering::Relaxed);
     }
 
-    /// Whether the host accepts mail.
+    /// Returns whether the host accepts mail.
     pub fn is_serving(&self) -> bool {
         self.state() == ServingState::Serving
     }

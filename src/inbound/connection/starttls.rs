@@ -19,8 +19,8 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     I: Intake,
 {
-    /// Upgrade to TLS. The buffer is empty: the session has rejected clients that pipelined
-    /// commands after STARTTLS (CVE-2011-0411).
+    /// Upgrades the connection to TLS. The input buffer is empty, because the session rejects
+    /// clients that pipeline commands after STARTTLS (CVE-2011-0411).
     pub(super) async fn start_tls(&mut self) -> Result<(), End> {
         self.send().await?;
         self.input.clear();
@@ -31,7 +31,7 @@ where
         let timeout = self.inbound.limits().tls_handshake_timeout;
         let now = Instant::now();
         self.deadline.set(now, now + timeout);
-        // The handshake needs more memory than the rest of the session.
+        // The handshake is boxed because it needs more memory than the rest of the session.
         match self.deadline.or_late(Box::pin(identity.accept(stream))).await {
             Some(Ok(stream)) => {
                 let version = stream.get_ref().1.protocol_version();
@@ -52,8 +52,9 @@ where
         }
     }
 
-    /// Nothing may be sent in clear text now. Support needs the record: some clients never fall
-    /// back, and their mail leaves no other sign.
+    /// Logs a failed TLS handshake and ends the connection without a reply, since plaintext is no
+    /// longer allowed. Support needs the log line: some clients never fall back, and their mail
+    /// leaves no other sign.
     fn fail_handshake(&self, why: &str) -> Result<(), End> {
         COUNTERS.tls_failed.inc();
         if let Some(log) = &self.inbound.log {
@@ -73,7 +74,7 @@ where
 }
 
 impl<I: Intake> Inbound<I> {
-    /// Whether a client is offered STARTTLS.
+    /// Returns whether STARTTLS is offered to `client`.
     pub(super) fn offers_tls(&self, client: IpAddr) -> bool {
         let is_hidden = || {
             let view = self.policy.view();

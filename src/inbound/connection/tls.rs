@@ -24,9 +24,9 @@ use super::pem::{self, Pem, PemError};
 /// PEM files of one certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate, followed by its intermediates.
+    /// The file with the certificate, followed by its intermediates.
     pub chain: PathBuf,
-    /// The private key.
+    /// The file with the unencrypted private key.
     pub key: PathBuf,
 }
 
@@ -39,17 +39,17 @@ pub enum TlsError {
     /// The certificate is invalid.
     #[error("{}: not a certificate: {source}", path.display())]
     Certificate {
-        /// The file.
+        /// The file that holds the invalid certificate.
         path: PathBuf,
-        /// The cause.
+        /// Why the certificate could not be parsed.
         source: webpki::Error,
     },
     /// The key cannot be used, or belongs to another certificate.
     #[error("{}: {}", path.display(), key_fault(source))]
     Key {
-        /// The file.
+        /// The file that holds the unusable key.
         path: PathBuf,
-        /// The cause.
+        /// Why the key was refused.
         source: rustls::Error,
     },
     /// The TLS library rejects the configuration.
@@ -67,33 +67,36 @@ fn key_fault(error: &rustls::Error) -> String {
 /// The certificates in use: those of the configuration file and those of the fleet's MX names.
 pub struct TlsIdentity {
     store: Arc<Store>,
-    /// For most clients.
+    /// The TLS configuration for most clients, which omits the slow key exchange group P-384.
     config: Arc<ServerConfig>,
-    /// For clients that support no key exchange but [`EXPENSIVE`], or do not name any.
+    /// The TLS configuration for clients that support no key exchange group but P-384, or name
+    /// none.
     config_with_all_groups: Arc<ServerConfig>,
 }
 
-/// P-384 takes several times as long as the other groups. Clients may prefer it.
+/// The key exchange group to avoid even if a client prefers it: P-384 takes several times as long
+/// as the others.
 const EXPENSIVE: NamedGroup = NamedGroup::secp384r1;
 
 /// Selects the certificate for a handshake.
 #[derive(Debug)]
 struct Store {
-    /// Certificates of the configuration file take precedence.
+    /// The certificates of the configuration file, which take precedence over those of the fleet.
     files: ArcSwap<Certificates>,
     fleet: ArcSwap<Certificates>,
 }
 
-/// Valid certificates.
+/// A set of parsed certificates with their keys, indexed by DNS name.
 #[derive(Debug, Default)]
 pub struct Certificates {
-    /// In order of preference for clients without a server name, or with an unknown one.
+    /// All certificates, in order of preference for clients that send no server name, or an unknown
+    /// one.
     all: Vec<Arc<CertifiedKey>>,
-    /// By name in lower case, including wildcards such as `*.example`.
+    /// The certificates for each lowercase DNS name, including wildcards such as `*.example`.
     by_name: HashMap<String, Vec<Arc<CertifiedKey>>>,
-    /// When the first of them expires: seconds since 1970, UTC.
+    /// The earliest expiry time among the certificates, in Unix seconds.
     first_end: Option<i64>,
-    /// The files that they were read from.
+    /// Each certificate that was loaded from disk, with the paths of its files.
     sources: Vec<(CertificateFiles, CertificatePair)>,
 }
 
@@ -101,34 +104,49 @@ pub struct Certificates {
 #[derive(Debug, Clone)]
 pub struct CertificatePair {
     key: Arc<CertifiedKey>,
-    /// Its names in lower case.
+    /// The certificate's DNS names, in lowercase.
     pub names: Vec<String>,
-    /// When the first certificate of the chain expires: seconds since 1970, UTC.
+    /// The earliest expiry time in the certificate chain, in Unix seconds.
     pub ends: Option<i64>,
     /// SHA-256 of the public key, as in TLSA records.
     pub key_hash: [u8; 32],
 }
 
 impl CertificatePair {
-    /// Parse a chain, leaf first, and its key from PEM.
+    /// Parses a certificate chain and its private key from PEM.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TlsError::Pem`] if a text lacks its PEM block or is damaged,
+    /// [`TlsError::Certificate`] if the leaf is invalid, and [`TlsError::Key`] if the key is
+    /// unsupported or matches no certificate.
     pub fn parse(chain_pem: &[u8], key_pem: &[u8]) -> Result<Self, TlsError> {
         let chain = Pem::new(Path::new("the certificate"), chain_pem)?;
         parse(&chain, &Pem::new(Path::new("the key"), key_pem)?)
     }
 
-    /// Parse files that were read before.
+    /// Parses a certificate chain and its private key from PEM files that have been read.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the certificate or key is missing, damaged or unsupported, or if they do not match.
     pub fn of(chain: &Pem, key: &Pem) -> Result<Self, TlsError> {
         parse(chain, key)
     }
 
-    /// The chain, leaf first, without the key that its file may contain.
+    /// Returns the chain as PEM, leaf first, without the private key that its file may contain.
     pub fn chain_pem(&self) -> String {
         pem::write(&self.key.cert)
     }
 }
 
 impl TlsIdentity {
-    /// Load certificates from files. The first is the default; there may be none.
+    /// Loads certificates from `files`, which may be empty. The first certificate is the default.
+    ///
+    /// # Errors
+    ///
+    /// Fails at the first file that is unreadable or holds no usable certificate or key, or with
+    /// [`TlsError::Setup`] if the TLS library rejects the configuration.
     pub fn load(files: &[CertificateFiles]) -> Result<Self, TlsError> {
         let files = ArcSwap::from_pointee(Self::read(files)?);
         let store = Arc::new(Store { files, fleet: ArcSwap::default() });
@@ -137,7 +155,8 @@ impl TlsIdentity {
         usual.kx_groups.retain(|group| group.name() != EXPENSIVE);
         let mut config = server_config(Arc::new(usual), &store)?;
         config.ignore_client_order = true; // the fastest cipher first
-        // Clients keep their sessions, so that any number can resume them.
+        // With session tickets the clients store the session state, so any number of clients can
+        // resume.
         config.ticketer = Ticketer::new().map_err(TlsError::Setup)?;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 1;
@@ -145,7 +164,12 @@ impl TlsIdentity {
         Ok(Self { store, config: Arc::new(config), config_with_all_groups })
     }
 
-    /// The TLS handshake with a client.
+    /// Performs the server side of a TLS handshake on `stream`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection breaks, or if the client aborts, sends invalid TLS, or supports none
+    /// of our versions, ciphers or certificates. The caller must apply a timeout.
     pub async fn accept<S>(&self, stream: S) -> io::Result<TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -160,14 +184,18 @@ impl TlsIdentity {
         start.into_stream(Arc::clone(config)).await
     }
 
-    /// Read certificates for [`TlsIdentity::replace`].
+    /// Reads certificates from files, for [`TlsIdentity::replace`].
+    ///
+    /// # Errors
+    ///
+    /// Fails at the first file that is unreadable or holds no usable certificate or matching key.
     pub fn read(files: &[CertificateFiles]) -> Result<Certificates, TlsError> {
         let pairs = files.iter().map(|files| Ok((files.clone(), read(files)?)));
         pairs.collect::<Result<_, _>>().map(Certificates::of_files)
     }
 
-    /// Use those of these certificates that are valid. In place of the others, what was last read
-    /// from their files stays in use. Returns their errors.
+    /// Reloads the certificates from `files`, and returns an error for each that is invalid. An
+    /// invalid certificate's last good version stays in use.
     pub fn renew(&self, files: &[CertificateFiles]) -> Vec<TlsError> {
         let (old, mut errors) = (self.store.files.load(), Vec::new());
         let pairs = files.iter().filter_map(|files| match read(files) {
@@ -181,45 +209,45 @@ impl TlsIdentity {
         errors
     }
 
-    /// Use these certificates for new handshakes.
+    /// Replaces the certificates of the configuration file for new handshakes.
     pub fn replace(&self, certificates: Certificates) {
         self.store.files.store(Arc::new(certificates));
     }
 
-    /// Use these certificates of the fleet for new handshakes. The first is the default if the
+    /// Replaces the fleet's certificates for new handshakes. The first is the default if the
     /// configuration file has none.
     pub fn replace_fleet(&self, pairs: Vec<CertificatePair>) {
         self.store.fleet.store(Arc::new(Certificates::of(pairs)));
     }
 
-    /// Whether there is a certificate.
+    /// Returns whether at least one certificate is loaded, so that TLS can be offered.
     pub fn is_ready(&self) -> bool {
         self.store.has_certs()
     }
 
-    /// Whether there is a certificate for `name`, in lower case.
+    /// Returns whether a certificate covers `name`, which must be in lowercase.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         [&self.store.files, &self.store.fleet].iter().any(|one| one.load().named(name).count() > 0)
     }
 
-    /// When the first certificate expires: seconds since 1970, UTC.
+    /// Returns the earliest expiry time among all certificates, in Unix seconds.
     pub fn first_end(&self) -> Option<i64> {
         let (files, fleet) = (self.store.files.load(), self.store.fleet.load());
         files.first_end.into_iter().chain(fleet.first_end).min()
     }
 
-    /// The certificates in use from the files of this host.
+    /// Returns the certificates in use that were loaded from this host's files.
     pub fn of_files(&self) -> Vec<CertificatePair> {
         self.store.files.load().sources.iter().map(|(_, pair)| pair.clone()).collect()
     }
 
-    /// The certificate for connections to servers that ask for one.
+    /// Returns the resolver that supplies a client certificate to servers that ask for one.
     pub fn client_certificate(&self) -> Arc<dyn ResolvesClientCert> {
         Arc::clone(&self.store) as Arc<dyn ResolvesClientCert>
     }
 }
 
-/// TLS 1.2 and 1.3 (RFC 8996 deprecates older versions).
+/// Builds a server configuration for TLS 1.2 and 1.3 (RFC 8996 deprecates older versions).
 fn server_config(
     provider: Arc<CryptoProvider>,
     store: &Arc<Store>,
@@ -255,7 +283,7 @@ impl Certificates {
         certificates
     }
 
-    /// Those of this name, then those with a wildcard for it.
+    /// Returns the certificates for exactly `name`, followed by those whose wildcard covers it.
     fn named(&self, name: &str) -> impl Iterator<Item = &Arc<CertifiedKey>> {
         let wildcard =
             name.split_once('.').and_then(|(_, up)| self.by_name.get(&format!("*.{up}")));
@@ -264,7 +292,7 @@ impl Certificates {
 }
 
 impl Store {
-    /// The first certificate that a peer can use: of this name, or else of any. Most senders do not
+    /// Returns the first usable certificate for `name`, or else for any name. Most senders do not
     /// check the name, and after a failed handshake they would send plaintext.
     fn select(
         &self,
@@ -278,11 +306,13 @@ impl Store {
 }
 
 impl ResolvesServerCert for Store {
-    /// rustls has removed the schemes for which the client has no cipher suite.
+    /// Selects a certificate for the client's server name and signature schemes. rustls has already
+    /// removed the schemes for which the client has no cipher suite.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let schemes = hello.signature_schemes();
         let usable = self.select(hello.server_name(), |key| can_sign(key, schemes));
-        // With any certificate, the client gets the alert that names the cause.
+        // Falling back to an unusable certificate gives the client a TLS alert that names the
+        // cause.
         usable.or_else(|| self.select(None, |_| true))
     }
 }
@@ -301,7 +331,7 @@ fn can_sign(key: &CertifiedKey, schemes: &[SignatureScheme]) -> bool {
     key.key.choose_scheme(schemes).is_some()
 }
 
-/// When the first certificate of a chain expires.
+/// Returns the earliest expiry time in a certificate chain, in Unix seconds.
 fn end(key: &CertifiedKey) -> Option<i64> {
     let ends = key.cert.iter().filter_map(|der| {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
@@ -310,7 +340,7 @@ fn end(key: &CertifiedKey) -> Option<i64> {
     ends.min()
 }
 
-/// SHA-256 of the leaf's public key. The leaf was parsed before.
+/// Returns the SHA-256 hash of the leaf's public key. The caller must have validated the leaf.
 fn key_hash(key: &CertifiedKey) -> [u8; 32] {
     let public = key.cert.first().and_then(|der| pem::public_key(der));
     let digest = ring::digest::digest(&ring::digest::SHA256, &public.unwrap_or_default());
@@ -323,7 +353,7 @@ fn read(files: &CertificateFiles) -> Result<CertificatePair, TlsError> {
     parse(&Pem::read(&files.chain)?, &Pem::read(&files.key)?)
 }
 
-/// Parse one certificate with its key.
+/// Parses a certificate chain and its key, and checks that they match.
 fn parse(chain_from: &Pem, key_from: &Pem) -> Result<CertificatePair, TlsError> {
     let certificates = chain_from.certificates()?;
     let key_error = |source| TlsError::Key { path: key_from.path(), source };
@@ -334,7 +364,7 @@ fn parse(chain_from: &Pem, key_from: &Pem) -> Result<CertificatePair, TlsError> 
     let leaf: &[u8] = chain.first().map_or(&[], |der| der);
     let names = match webpki::EndEntityCert::try_from(&CertificateDer::from(leaf)) {
         Ok(leaf) => leaf.valid_dns_names().map(str::to_ascii_lowercase).collect(),
-        // It has no such names, but most senders do not check them.
+        // A certificate older than X.509 v3 has no DNS names, but most senders do not check names.
         Err(webpki::Error::UnsupportedCertVersion) => Vec::new(),
         Err(source) => return Err(TlsError::Certificate { path: chain_from.path(), source }),
     };

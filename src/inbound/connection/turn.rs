@@ -1,19 +1,20 @@
-//! Lets sessions take turns.
+//! Shares the CPU fairly among SMTP sessions, by making busy sessions take turns.
 //!
-//! tokio counts reads, but one read may hold over a thousand commands. So sessions count their work:
-//! a turn has 16 commands or 64 KiB of input. A session that needs another one waits here instead of
-//! in tokio's run queue. That stays short however many clients send without a pause, and an ordinary
-//! message, which fits into one turn, waits for only a few of them.
+//! tokio's cooperative budget counts reads, but one read may hold over a thousand commands. So
+//! sessions count their work: a turn is 16 commands or 64 KiB of input. A session that needs
+//! another turn waits here instead of in tokio's run queue. The run queue thus stays short however
+//! many clients send without a pause, and an ordinary message, which fits into one turn, waits for
+//! only a few of those clients.
 
 use std::num::NonZero;
 
 use tokio::sync::Semaphore;
 
-/// The work of one turn, in bytes of input.
+/// The bytes of input that a session may process before it yields to other sessions.
 const TURN_BYTES: usize = 64 << 10;
-/// A command is as much work as this input.
+/// The cost of one SMTP command, expressed in bytes of input.
 const COMMAND_BYTES: usize = TURN_BYTES / 16;
-/// Sessions of each queue that may be ready for another turn, so that no processor is idle.
+/// How many sessions of each queue may be runnable per CPU, so that no CPU is idle.
 const READY_PER_PROCESSOR: usize = 2;
 
 /// The sessions that wait for another turn. Known senders do not wait behind strangers.
@@ -32,13 +33,13 @@ impl TurnQueues {
         Self { known: Semaphore::new(ready_max), strangers: Semaphore::new(ready_max) }
     }
 
-    /// The first turn of a session. `is_known`: its client is a known sender.
+    /// Returns the work counter for a new session. `is_known` selects the queue for known senders.
     pub(super) fn first_turn(&self, is_known: bool) -> Turn<'_> {
         Turn { queue: if is_known { &self.known } else { &self.strangers }, bytes: 0 }
     }
 }
 
-/// The work of a session in its current turn.
+/// Counts a session's work, and makes the session yield to others after each `TURN_BYTES`.
 pub(super) struct Turn<'a> {
     queue: &'a Semaphore,
     bytes: usize,
@@ -53,7 +54,8 @@ impl Turn<'_> {
         self.bytes += bytes;
         while self.bytes >= TURN_BYTES {
             self.bytes -= TURN_BYTES;
-            // The queue is never closed. No client can keep a place, since none is held during I/O.
+            // The semaphore is never closed. No client can keep a permit, since none is held during
+            // I/O.
             let _place = self.queue.acquire().await;
             tokio::task::yield_now().await;
         }

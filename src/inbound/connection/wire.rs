@@ -7,23 +7,23 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
-/// A stream that can be upgraded.
+/// A client's stream, which can be upgraded from plaintext to TLS.
 pub(super) enum Wire<S> {
-    /// Before STARTTLS.
+    /// The stream is plaintext, because STARTTLS has not been used.
     Clear(S),
-    /// After STARTTLS.
+    /// The stream is encrypted, after a successful STARTTLS.
     Tls(Box<TlsStream<S>>),
-    /// During a handshake, or after a failed one.
+    /// The stream has been handed to a TLS handshake, which is in progress or has failed.
     Gone,
 }
 
 impl<S> Wire<S> {
-    /// Encrypt bytes without sending them, if all fit into the buffer of the TLS session. The next
-    /// write or shutdown sends them.
+    /// Encrypts `bytes` into the TLS send buffer, for the next write or shutdown to send. Returns
+    /// `false` without TLS, or if the bytes may not fit.
     pub(super) fn buffer(&mut self, bytes: &[u8]) -> bool {
         let Self::Tls(stream) = self else { return false };
         let session = stream.get_mut().1;
-        // An empty buffer accepts more than all replies that are ever pending.
+        // An empty TLS send buffer has room for all the replies that can ever be pending.
         !session.wants_write() && session.writer().write_all(bytes).is_ok()
     }
 }

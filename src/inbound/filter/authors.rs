@@ -1,6 +1,6 @@
 //! Applies the rules that block senders to the From field, which is what people see of a sender.
 //!
-//! Anybody can write anything there, so it never allows a message.
+//! The From field is easy to forge, so it is never matched against rules that allow a sender.
 
 use std::sync::Arc;
 
@@ -14,10 +14,11 @@ use super::senders::{Ruling, Table, rule_for};
 use super::text::{Source, read_header};
 use super::{Filters, Refusal, is_protected, unreadable};
 
-/// Addresses in From fields that are checked. Genuine mail has one, rarely a few.
+/// The maximum number of addresses in From fields that are checked. Genuine mail has one, rarely a
+/// few.
 const AUTHORS_MAX: usize = 100;
 
-/// The tables that can reject a message for its From field.
+/// The tables of sender rules that can reject a message because of its From field.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AuthorRules {
     /// The domain as it was at RCPT: later changes must not affect other customers' recipients.
@@ -26,7 +27,7 @@ pub(super) struct AuthorRules {
 }
 
 impl AuthorRules {
-    /// For a recipient in this domain.
+    /// Selects the rule tables that apply to a recipient in `domain`.
     pub(super) fn new(view: &State, domain: &Domain, ruling: Ruling) -> Self {
         let own = Some(domain).filter(|domain| domain.senders.blocks_senders());
         Self {
@@ -41,13 +42,13 @@ impl AuthorRules {
         self.domain.is_none() && !self.has_fleet
     }
 
-    /// Whether both reject the same messages.
+    /// Returns whether `self` and `other` reject the same messages.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         let [one, two] = [self, other].map(|rules| rules.domain.as_ref().map(|row| &row.senders));
         one == two && self.has_fleet == other.has_fleet
     }
 
-    /// The table that blocks one of the authors.
+    /// Returns the rule table that blocks one of the `authors`, if any does.
     fn blocking(&self, view: &State, authors: &[Address]) -> Option<Table> {
         let blocks = |rules: &dyn RuleTable| {
             authors.iter().any(|from| rule_for(view, rules, from) == Some(SenderRule::Block))
@@ -60,7 +61,7 @@ impl AuthorRules {
 }
 
 impl Filters {
-    /// Reject a message with a blocked author, unless it is only for postmasters and operators.
+    /// Rejects a message with a blocked author, unless it is only for postmasters and operators.
     pub(super) async fn check_authors(
         &self,
         rules: &AuthorRules,
@@ -86,7 +87,7 @@ impl Filters {
     }
 }
 
-/// The addresses in all From fields. Display names and comments are not among them.
+/// Returns the addresses in all From fields, ignoring display names and comments.
 fn authors(header: &[u8]) -> Vec<Address> {
     let header = Entity::parse(header);
     let texts = header.addresses("From").filter(|text| !text.is_empty());

@@ -1,4 +1,5 @@
-//! A body that a milter sends instead of the old one. It is in memory until the message is stored.
+//! The replacement body that a milter sends for a message, held in memory until the message is
+//! stored.
 
 use std::sync::Arc;
 
@@ -7,23 +8,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::FilterError;
 
-/// A complete body.
+/// A complete replacement body from a milter.
 #[derive(Debug)]
 pub(super) struct Body {
-    /// As it is stored: lines end in CRLF, and a dot at the start of a line is doubled.
+    /// The body in its stored form: lines end in CRLF, and a dot at the start of a line is doubled.
     pub(super) stuffed: Bytes,
-    /// The size without dot-stuffing.
+    /// The size of the body without dot-stuffing.
     pub(super) bytes: u64,
 }
 
-/// A body that arrives.
+/// Collects a replacement body while its parts arrive from a milter.
 #[derive(Debug)]
 pub(super) struct NewBody {
     stuffed: Vec<u8>,
     dots: usize,
-    /// A permit for each byte that the new bodies of all messages may use.
+    /// The memory budget for the replacement bodies of all messages, with one permit per byte.
     memory: Arc<Semaphore>,
-    /// `None` until the first part.
+    /// The memory permits that this body holds, or `None` until its first part arrives.
     held: Option<OwnedSemaphorePermit>,
 }
 
@@ -32,12 +33,12 @@ impl NewBody {
         Self { stuffed: Vec::new(), dots: 0, memory, held: None }
     }
 
-    /// The size so far, without dot-stuffing.
+    /// Returns the size of the body so far, without dot-stuffing.
     pub(super) fn bytes(&self) -> u64 {
         (self.stuffed.len() - self.dots) as u64
     }
 
-    /// Add a part. A CR alone and a NUL are dropped, because SMTP does not allow them.
+    /// Appends a part of the body. Bare CRs and NULs are dropped, because SMTP does not allow them.
     pub(super) fn push(&mut self, part: &[u8]) -> Result<(), FilterError> {
         let before = self.stuffed.len();
         for byte in part {
@@ -51,7 +52,7 @@ impl NewBody {
                 _ => self.stuffed.push(*byte),
             }
         }
-        // Waiting could deadlock: the others that hold the memory may need more, too.
+        // Waiting for permits could deadlock, because the bodies that hold them may need more too.
         let more = u32::try_from(self.stuffed.len() - before).ok();
         let more = more.and_then(|more| Arc::clone(&self.memory).try_acquire_many_owned(more).ok());
         let more = more.ok_or(FilterError::Busy)?;
@@ -62,7 +63,8 @@ impl NewBody {
         Ok(())
     }
 
-    /// The body; `None` if no part has arrived. Its memory is counted until it is dropped.
+    /// Returns the complete body, or `None` if no part has arrived. The body holds its memory
+    /// permits until it is dropped.
     pub(super) fn finish(mut self) -> Option<Body> {
         self.held.as_ref()?;
         if !self.is_at_line_start() {

@@ -1,4 +1,5 @@
-//! Stops asking a filter that is down, so that only the messages of that moment wait for it.
+//! A circuit breaker that suspends a filter that is down, so that only the messages already in
+//! progress wait for the filter.
 //!
 //! A sender can make a filter fail on its message. So a failure only causes a health test, which
 //! contains nothing that a sender chose, and only a failed test suspends the filter.
@@ -11,41 +12,45 @@ use tokio::time::{sleep, timeout};
 
 use super::error::FilterError;
 
-/// How long a filter is left alone after a failed test. Then one message tests it again.
+/// How long a filter is suspended after a failed health test. The next message then triggers
+/// another test.
 const PAUSE: Duration = Duration::from_secs(10);
-/// While a message waits for its answer, the filter is tested at this interval. So a long scan has
-/// its time, and a filter that hangs does not keep all clients waiting for minutes.
+/// The interval of health tests while a message waits for a filter's answer. The tests let a long
+/// scan finish, but stop a hung filter from keeping all clients waiting for minutes.
 const WATCH_EVERY: Duration = Duration::from_secs(10);
-/// Maximum wait for the test. A filter that is only busy answers it between two messages.
+/// The timeout of a health test. A filter that is merely busy answers the test between two
+/// messages.
 const TEST_WAIT: Duration = Duration::from_secs(5);
-/// After a failure the test is repeated at this interval until `TEST_WAIT` is over. A message may
-/// have crashed the filter, and its supervisor starts it again.
+/// The interval at which a failing health test is repeated until `TEST_WAIT` is over. A message may
+/// have crashed the filter, which its supervisor then restarts.
 const TEST_EVERY: Duration = Duration::from_millis(200);
 
-/// Remembers whether a filter works.
+/// The circuit breaker of one filter, which suspends the filter while it fails its health test.
 #[derive(Debug)]
 pub(super) struct Breaker {
     filter: String,
     state: Mutex<State>,
-    /// Held during a test, so that many failures do not flood the filter with tests.
+    /// A lock that is held during a health test, so that many failures do not flood the filter with
+    /// tests.
     testing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// How often the filter has answered or failed the test.
+    /// The number of the filter's answers and health test results. A change shows that another task
+    /// has a newer result.
     results: u64,
-    /// Until when the filter is not asked.
+    /// When the filter's suspension ends, or `None` if the filter works.
     paused_until: Option<Instant>,
     tally: Tally,
 }
 
-/// What a filter has done with messages since the start.
+/// Counts of how a filter has handled messages since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// It has accepted, marked or rejected them.
+    /// The number of messages that the filter has accepted, marked or rejected.
     pub judged: u64,
-    /// It has deferred them, has failed on them, or was suspended.
+    /// The number of messages that the filter has deferred, failed on, or missed while suspended.
     pub missed: u64,
 }
 
@@ -60,11 +65,11 @@ pub(super) enum CheckResult {
     Skipped,
 }
 
-/// What to do with a message.
+/// Whether the circuit breaker lets a message through to the filter.
 #[derive(Debug, PartialEq, Eq)]
 enum Admission {
     Ask,
-    /// Ask only if the filter passes the test.
+    /// The filter is asked only if it first passes a health test.
     Test,
     Skip,
 }
@@ -74,7 +79,8 @@ enum Admission {
 pub(super) enum Failure {
     /// The filter is suspended.
     Down,
-    /// The message may be the cause. With the reason for the client.
+    /// The filter failed, possibly because of this message. The string is the reason for the
+    /// client.
     Message(&'static str),
 }
 
@@ -84,7 +90,8 @@ impl Breaker {
         Self { filter, state: Mutex::default(), testing: Default::default() }
     }
 
-    /// Ask the filter, unless it is suspended. `test` completes if the filter works.
+    /// Runs the request `ask` with the timeout `within`, unless the filter is suspended. `test` is
+    /// the filter's health test.
     pub(super) async fn run<T, F: Future<Output = Result<(), FilterError>>>(
         &self,
         within: Duration,
@@ -127,7 +134,7 @@ impl Breaker {
         Err(Failure::Message(error.public()))
     }
 
-    /// Count a result of the filter.
+    /// Counts a result of the filter, in the metrics and in the breaker's own totals.
     pub(super) fn count(&self, result: CheckResult) {
         let (label, is_judged) = match result {
             CheckResult::Accept => ("accept", true),
@@ -146,8 +153,8 @@ impl Breaker {
         self.state.lock().tally
     }
 
-    /// After a pause, one message tests the filter, and the others are not checked until it has a
-    /// result.
+    /// Decides whether the next message goes to the filter. After a suspension, one message tests
+    /// the filter, and other messages skip it until the test has a result.
     fn next(&self, now: Instant) -> Admission {
         let mut state = self.state.lock();
         match state.paused_until {
@@ -160,15 +167,15 @@ impl Breaker {
         }
     }
 
-    /// Test the filter, and suspend it if it fails.
+    /// Returns whether the filter passes the health test, and suspends the filter if not.
     async fn passes(
         &self,
         within: Duration,
         test: impl Future<Output = Result<(), FilterError>>,
     ) -> bool {
         let before = self.state.lock().results;
-        // What others find out meanwhile counts. A filter that answers them is only overloaded,
-        // as a sender may intend.
+        // A result that another task gets meanwhile overrides this test. A filter that answers
+        // other tasks is only overloaded, which a sender may intend.
         let found = |state: &State| (state.results != before).then(|| state.paused_until.is_none());
         let _turn = self.testing.lock().await;
         if let Some(works) = found(&self.state.lock()) {
@@ -200,7 +207,7 @@ impl Breaker {
     }
 }
 
-/// Repeat a test that fails, and return its last error shortly before `within` is over.
+/// Repeats `test` until it succeeds, or returns its last error shortly before `within` is over.
 async fn repeated<F: Future<Output = Result<(), FilterError>>>(
     within: Duration,
     test: impl Fn() -> F,
@@ -214,7 +221,7 @@ async fn repeated<F: Future<Output = Result<(), FilterError>>>(
     }
 }
 
-/// The answer of a filter, or why there is none.
+/// Waits for a filter's answer, and fails with `FilterError::Late` after `within`.
 pub(super) async fn answer<T>(
     within: Duration,
     ask: impl Future<Output = Result<T, FilterError>>,

@@ -1,4 +1,5 @@
-//! Passes a complete message through the milters and Rspamd. Each sees the changes of those before.
+//! Passes a complete message through the milters and Rspamd. Each filter sees the changes of the
+//! earlier ones.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,18 +20,20 @@ use super::screening::{Milters, Screening};
 use super::text::{Pieces, Source, Text};
 use super::{Filters, Refusal, command_timeout, dmarc, has_domain, unreadable};
 
-/// How much longer milters can make a message.
+/// The maximum number of bytes by which milters may enlarge a message body.
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
 
-/// A message whose text is complete.
+/// A message whose text has arrived completely, as input for the filters.
 pub struct Arrived<'a> {
-    /// Its queue ID.
+    /// The message's queue ID.
     pub id: &'a str,
-    /// Its envelope. Filters change it, and it holds the fields that they add.
+    /// The message's envelope, which filters may change, and which holds the header fields that
+    /// they add.
     pub envelope: &'a mut Envelope,
-    /// Its text, which begins with our Received field.
+    /// The message's text, which begins with our Received field.
     pub text: &'a mut dyn Source,
-    /// Size of the text without dot-stuffing, if [`Filters::checks_text`] was true when it began.
+    /// The size of the text without dot-stuffing, or `None` if [`Filters::checks_text`] was false
+    /// when the message began.
     pub bytes: Option<u64>,
 }
 
@@ -46,7 +49,7 @@ struct Chain<'a> {
     text: Text<'a>,
 }
 
-/// Filters that read this message.
+/// One stage of the filter chain that reads the message text.
 enum Stage<'a> {
     Milters(Box<Milters>),
     Rspamd(&'a str),
@@ -75,7 +78,13 @@ impl<'a> Stage<'a> {
 }
 
 impl Filters {
-    /// Filter a message before it is accepted. Returns the new text, if it has changed.
+    /// Filters a message before it is accepted. Returns the new text if a filter has changed it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the refusal for the client if a sender rule, DMARC, a milter or Rspamd rejects or
+    /// defers the message. The refusal is temporary if the text cannot be read, or if a filter
+    /// fails and may not be skipped.
     pub async fn message(
         &self,
         screening: Screening,
@@ -89,7 +98,7 @@ impl Filters {
             dmarc::apply(rules.dmarc, &self.cluster.view(), arrived.envelope)?;
         }
         match screening.rules.filter(|rules| rules.mode != FilterMode::Off) {
-            // Otherwise each session would need 11 KB more.
+            // Without the box, this future would add 11 KB to each session.
             Some(rules) => Box::pin(self.ask_all(rules, screening, arrived)).await,
             None => Ok(None),
         }
@@ -102,7 +111,8 @@ impl Filters {
         Arrived { id, envelope, text, bytes }: Arrived<'_>,
     ) -> Result<Option<Box<dyn Pieces>>, Refusal> {
         let view = self.cluster.view();
-        // Only operators receive mail without a domain, also reports of spam.
+        // Mail for no customer's domain goes to the operators, who must receive even reports of
+        // spam.
         if !envelope.recipients.iter().any(|to| has_domain(&view, to)) {
             return Ok(None);
         }
@@ -134,15 +144,16 @@ impl Filters {
 }
 
 impl Chain<'_> {
-    /// The time for the next filter. Even the last one has as long as for a command, since a short
-    /// timeout would make it fail its health test.
+    /// Returns the timeout for the next filter. Even the last filter gets at least the command
+    /// timeout, since less would make it fail its health test.
     fn wait(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).max(command_timeout(self.view))
     }
 
-    /// A milter may have found malware, so what it rejects is never accepted and marked.
+    /// Passes the message through each milter. A milter may have found malware, so its rejection is
+    /// never softened to a spam mark.
     async fn ask_milters(&mut self, Milters { opening, sessions }: Milters) -> Result<(), Refusal> {
-        // All milters have had the original envelope at RCPT, as in Postfix.
+        // Every milter sees the original recipients, which it got at RCPT, as in Postfix.
         let recipients = self.envelope.recipients.iter().filter(|to| has_domain(self.view, to));
         let recipients: Vec<Recipient> = recipients.cloned().collect();
         let (mut edits, body_bytes_max) = (Vec::new(), self.text.body_bytes + GROWTH_BYTES_MAX);

@@ -9,7 +9,7 @@ use mxfleet_cluster::settings::{FilterKind, FilterMode};
 
 use super::{Refusal, is_protected, rules};
 
-/// Mark or reject a message that has failed. After a temporary error, there is no policy.
+/// Marks or rejects a message that has failed DMARC. No policy applies after a temporary error.
 pub(super) fn apply(
     mode: FilterMode,
     view: &State,

@@ -1,9 +1,9 @@
 //! DNS blocklists and allowlists of clients (RFC 5782).
 //!
-//! An answer that a list gives for everybody is no entry: lists that are abandoned, or whose quota
-//! is used up, begin to do that at any moment. So an answer counts only after addresses that no
-//! list contains were found not to get it. A list that fails its test is ignored, so that nobody
-//! waits for it. Only a test decides that, never the lookup of a client.
+//! A list that is abandoned, or whose quota is used up, may begin at any moment to give the same
+//! answer for every address (a wildcard answer). So an answer counts only if addresses that no list
+//! contains do not get it too. A list that fails its health test is ignored, so that nobody waits
+//! for it. Only a test disables a list, never the lookup of a client.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -20,45 +20,52 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a client waits for all lists together. Those that do not answer in time are ignored.
+/// How long a client waits for all DNS lists together. Lists that do not answer in time are
+/// ignored.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a list that works is used before it is tested again.
 const WORKS_FOR: Duration = Duration::from_mins(10);
 /// How long a list that fails is ignored before it is tested again.
 const IGNORED_FOR: Duration = Duration::from_mins(1);
-/// How long an answer for everybody does not count. Caches keep it after the list has recovered.
+/// How long an answer is ignored after a list gave it for every address. DNS caches keep such a
+/// wildcard answer after the list has recovered.
 const FOR_EVERYBODY_FOR: Duration = Duration::from_mins(15);
-/// Entries that are not compared again for `WORKS_FOR`; about 100 bytes each.
+/// The maximum number of answers that are cached for `WORKS_FOR` as genuine listings. Each takes
+/// about 100 bytes.
 const CONFIRMED_MAX: usize = 10_000;
-/// Answers that are used of one lookup. Spamhaus has about ten different ones.
+/// The maximum number of answers that are used from one lookup. Spamhaus has about ten different
+/// return codes.
 const ANSWERS_MAX: usize = 32;
-/// RFC 5782 section 5: each list contains the first address and not the second.
+/// The test address that every DNS list must contain (RFC 5782 section 5).
 const LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
+/// The test address that no DNS list may contain (RFC 5782 section 5).
 const NOT_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const SILENT: &str = "it does not answer";
 /// Maximum length of a list's explanation.
 const REASON_BYTES_MAX: usize = 200;
 
-/// Looks up clients. Clones share the state of the lists.
+/// Looks up clients in DNS blocklists and allowlists. Clones share the state of the lists.
 #[derive(Clone)]
 pub(super) struct DnsLists {
     dns: Dns,
     known: Arc<Mutex<HashMap<Zone, Known>>>,
-    /// When an answer for a client was last found not to be one for everybody.
+    /// When each answer for a client was last confirmed as a genuine listing, not a wildcard
+    /// answer.
     confirmed: Arc<Cache<(Zone, IpAddr, Ipv4Addr), Instant>>,
 }
 
-/// What is known about a zone.
+/// The health of one DNS list's zone.
 #[derive(Default)]
 struct Known {
-    /// Whether it passed its last test, and when it is tested again.
+    /// Whether the zone passed its last health test, and when the next test is due.
     tested: Option<(bool, Instant)>,
     is_being_tested: bool,
-    /// Its answers for everybody, with the time until which they do not count.
+    /// The answers that the zone gives for every address, each with the time until which it is
+    /// ignored.
     for_everybody: Vec<(Ipv4Addr, Instant)>,
 }
 
-/// A zone with the name that logs and metrics have for it.
+/// The zone of a DNS list, with its label for logs and metrics.
 #[derive(Clone)]
 struct Site {
     zone: Zone,
@@ -70,8 +77,8 @@ impl DnsLists {
         Self { dns, known: Arc::default(), confirmed: Arc::new(Cache::new(CONFIRMED_MAX)) }
     }
 
-    /// Why a client is regarded as a source of spam: the sum of the lists that contain it reaches
-    /// the threshold.
+    /// Returns why `client` is regarded as a source of spam, if the weights of the lists that
+    /// contain it add up to `threshold` or more.
     pub(super) async fn check(
         &self,
         client: IpAddr,
@@ -101,7 +108,7 @@ impl DnsLists {
         Some(why)
     }
 
-    /// Test these lists now. Returns the names of those that do not work, and why.
+    /// Tests `lists` now. Returns the name of each list that does not work, with the reason.
     pub(super) async fn problems(&self, lists: &[DnsList]) -> Vec<(String, &'static str)> {
         let tests = sites(lists).into_iter().map(async |site| {
             let problem = self.test(&site, Instant::now() + TIMEOUT).await?;
@@ -110,7 +117,8 @@ impl DnsLists {
         join_all(tests).await.into_iter().flatten().collect()
     }
 
-    /// The entries of a client in a zone; none if that does not work.
+    /// Returns the codes under which a zone lists `client`. The result is empty if the zone does
+    /// not work.
     async fn entries(&self, client: IpAddr, site: &Site, until: Instant) -> Vec<Ipv4Addr> {
         if !self.works(site, until).await {
             return Vec::new();
@@ -124,7 +132,8 @@ impl DnsLists {
         entries
     }
 
-    /// The answers for a client that are not those for everybody; `None` if that is unknown.
+    /// Returns a zone's answers for `client`, except those that it gives for every address. Returns
+    /// `None` if a lookup fails.
     async fn confirmed_answers(
         &self,
         client: IpAddr,
@@ -147,7 +156,8 @@ impl DnsLists {
         Some(answers)
     }
 
-    /// Look up addresses that no list contains. The random one is in no name server's cache.
+    /// Records the answers that `zone` gives for addresses that no list contains. One address is
+    /// random, so that no name server has it cached.
     async fn learn_answers_for_everybody(&self, zone: &Zone, until: Instant) -> Option<()> {
         let [second, third, fourth, ..] = random_u64().to_le_bytes();
         let random = IpAddr::from([127, second.clamp(1, 254), third, fourth]);
@@ -165,7 +175,7 @@ impl DnsLists {
         fixed.and(random).map(drop)
     }
 
-    /// Returns whether there were any.
+    /// Removes the answers that `zone` gives for every address. Returns whether any were removed.
     fn drop_those_for_everybody(&self, zone: &Zone, answers: &mut Vec<Ipv4Addr>) -> bool {
         let before = answers.len();
         if before > 0 {
@@ -176,7 +186,8 @@ impl DnsLists {
         answers.len() < before
     }
 
-    /// Whether a list has passed its last test. Only the first one is waited for.
+    /// Returns whether a list passed its last health test. Waits only for the first test; later
+    /// tests run in the background.
     async fn works(&self, site: &Site, until: Instant) -> bool {
         let tested = self.known.lock().get(&site.zone).and_then(|known| known.tested);
         let Some((works, due)) = tested else { return self.test(site, until).await.is_none() };
@@ -195,7 +206,7 @@ impl DnsLists {
         }
     }
 
-    /// Find out and record why a list does not work.
+    /// Tests a list and records the result. Returns the problem, or `None` if the list works.
     async fn test(&self, site: &Site, until: Instant) -> Option<&'static str> {
         let (zone, dns) = (&site.zone, self.dns.uncached());
         let (listed, others) = tokio::join!(
@@ -223,7 +234,8 @@ impl DnsLists {
     }
 }
 
-/// Each zone once. It is named after its provider, and numbered from that provider's second zone.
+/// Returns the distinct zones of `lists`, labeled by provider. A provider's second and later zones
+/// get a number.
 fn sites(lists: &[DnsList]) -> Vec<Site> {
     let mut sites: Vec<Site> = Vec::new();
     for DnsList { zone, .. } in lists {
@@ -239,11 +251,12 @@ fn sites(lists: &[DnsList]) -> Vec<Site> {
     sites
 }
 
-/// The answers of a zone for an address; `None` after an error. That has the zone in its text.
+/// Returns the answers of a zone for an address, or `None` after an error. The error is dropped
+/// because its text contains the zone, which may be secret.
 async fn look_up(dns: &Dns, client: IpAddr, zone: &Zone, until: Instant) -> Option<Vec<Ipv4Addr>> {
     let name = name(client, zone.expose());
     let answers = timeout_at(until, dns.addresses_of_family(&name, true)).await.ok()?.ok()?;
-    // Other answers come from parked domains, and 127.255.255.0/24 means an error.
+    // Answers outside 127.0.0.0/8 come from parked domains, and 127.255.255.0/24 means an error.
     let entries = answers.iter().filter_map(|answer| match answer {
         IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[..3] != [127, 255, 255] => Some(*ip),
         IpAddr::V4(_) | IpAddr::V6(_) => None,
@@ -252,7 +265,7 @@ async fn look_up(dns: &Dns, client: IpAddr, zone: &Zone, until: Instant) -> Opti
     (answers.is_empty() || !entries.is_empty()).then_some(entries)
 }
 
-/// The name of an address in a list (RFC 5782 sections 2.1 and 2.4).
+/// Returns the DNS name under which `zone` would list `client` (RFC 5782 sections 2.1 and 2.4).
 fn name(client: IpAddr, zone: &str) -> String {
     let mut name = String::new();
     match client.to_canonical() {

@@ -1,8 +1,9 @@
-//! Changes of a header, with the positions of Postfix. Pure.
+//! Applies a filter's edits to a message header, counting positions as Postfix does. Does no I/O.
 //!
-//! A change counts the fields of its name that the filter has seen, and those that it has added or
-//! removed since. An insertion counts our Received field and all fields of the sender and of
-//! filters. The other fields of this relay stay on top, and no filter can remove ours.
+//! The position of a change counts the fields of that name that the filter has seen, adjusted for
+//! those that it has added or removed since. The position of an insertion counts our Received field
+//! and all fields of the sender and of filters. The other fields of this relay stay on top, and no
+//! filter can remove a field of this relay.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,20 +12,23 @@ use super::envelope::EnvelopeEdit;
 use super::error::FilterError;
 use super::field::Field;
 
-/// Changes of one filter for one message. Real filters need about ten.
+/// The maximum number of changes that one filter may make to one message. Real filters need about
+/// ten.
 const EDITS_MAX: usize = 1000;
-/// The size of its new fields: enough to rewrite all of a header of the default maximum size.
+/// The maximum total size of one filter's new header fields, which is enough to rewrite a whole
+/// header of the default maximum size.
 const FIELD_BYTES_MAX: usize = 512 * 1024;
 
-/// A change of a header.
+/// One change that a filter makes to a message header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Edit {
-    /// Add a field after `index` others, or at the end (`smfi_insheader`, `smfi_addheader`).
+    /// Adds a field after `index` others, or at the end (`smfi_insheader`, `smfi_addheader`).
     Insert { index: usize, field: Field },
-    /// Replace or remove the field that is number `place` of its name, from 1. If there is none,
-    /// the new field is added at the end (`smfi_chgheader`).
+    /// Replaces or removes occurrence number `place` (from 1) of the field `name`. If there is no
+    /// such occurrence, the new field is added at the end (`smfi_chgheader`).
     Change { name: Vec<u8>, place: usize, field: Option<Field> },
-    /// Remove several fields of a name: counted from 1, or from the end if negative; 0 means all.
+    /// Removes several occurrences of the field `name`. `places` count from 1, or from the end if
+    /// negative; 0 means all.
     Remove { name: Vec<u8>, places: BTreeSet<i64> },
 }
 
@@ -63,14 +67,16 @@ impl Changes {
     }
 }
 
-/// Applies the edits of one filter. Names are read once, because the sender chooses how many fields
-/// there are, and how many of them a filter removes.
+/// Applies the header edits of one filter. Field names are indexed once, because the sender
+/// controls how many fields there are, and how many of them a filter removes.
 pub(super) struct Editor {
-    /// Each field, and whether it was removed. The lists below hold indexes of this one.
+    /// Each header field, and whether it was removed. `order` and `named` hold indexes into this
+    /// list.
     slots: Vec<(HeaderField, bool)>,
-    /// All fields, from the top.
+    /// The indexes in `slots` of all header fields, from top to bottom.
     order: Vec<usize>,
-    /// For each name in lowercase, the fields that the filter counts, from the top.
+    /// For each lowercase field name, the indexes in `slots` of the fields that the filter can
+    /// address, from top to bottom.
     named: HashMap<Vec<u8>, Vec<usize>>,
     /// Whether a field of the sender was changed or removed.
     is_edited: bool,
@@ -95,7 +101,7 @@ impl Editor {
         }
     }
 
-    /// The fields, and whether one of the sender was changed or removed.
+    /// Returns the edited fields, and whether a field of the sender was changed or removed.
     pub(super) fn finish(self) -> (Vec<HeaderField>, bool) {
         let slots = self.order.iter().map(|slot| &self.slots[*slot]);
         let kept = slots.filter(|(_, is_removed)| !is_removed).map(|(entry, _)| entry.clone());
@@ -124,7 +130,7 @@ impl Editor {
     }
 
     fn change(&mut self, name: &[u8], place: usize, field: Option<Field>) {
-        // As in Sendmail, 0 means the first.
+        // As in Sendmail, position 0 means the first occurrence, like position 1.
         let rank = place.saturating_sub(1);
         let same = self.named.entry(name.to_ascii_lowercase()).or_default();
         let Some(&slot) = same.get(rank) else {
@@ -160,7 +166,8 @@ impl Editor {
         self.named.insert(name, kept);
     }
 
-    /// Remove a field, unless it is ours: OpenDKIM, for example, takes our results for forged.
+    /// Removes a field, unless this relay wrote it: OpenDKIM, for example, regards our
+    /// Authentication-Results as forged.
     fn drop_field(&mut self, slot: usize) {
         let (entry, is_removed) = &mut self.slots[slot];
         *is_removed = matches!(entry.origin, Origin::Sender | Origin::Filter);

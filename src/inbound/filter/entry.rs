@@ -2,30 +2,30 @@
 
 use super::field::Field;
 
-/// A field of a header.
+/// A header field together with who wrote it.
 #[derive(Debug, Clone)]
 pub(super) struct HeaderField {
     pub(super) field: Field,
     pub(super) origin: Origin,
 }
 
-/// Where a field comes from.
+/// Who wrote a header field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// This relay puts it before the stored text, such as Authentication-Results.
+    /// This relay prepends the field to the stored text, as it does with Authentication-Results.
     Own,
-    /// The Received field of this relay.
+    /// The field is this relay's own Received field.
     Received,
-    /// The sender wrote it. A filter may have changed it.
+    /// The sender wrote the field, though a filter may have changed it.
     Sender,
-    /// A filter added it.
+    /// A filter added the field.
     Filter,
 }
 
-/// The kinds of filters, which see different fields.
+/// The kind of filter that reads a header, which determines the fields that it sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reader {
-    /// Milters are written for Sendmail and Postfix, which hide their own Received field.
+    /// A milter does not see our Received field, because Sendmail and Postfix hide theirs too.
     Milter,
     Rspamd,
 }

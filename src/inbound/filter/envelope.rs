@@ -1,4 +1,4 @@
-//! Changes of the sender and the recipients of a message. Pure.
+//! Applies filters' changes to the sender and the recipients of a message. Does no I/O.
 
 use mxfleet_base::smtp::parameters::RcptParameters;
 use mxfleet_base::smtp::{Address, AddressError, Envelope, Recipient, ReversePath};
@@ -7,7 +7,7 @@ use mxfleet_delivery::route::resolve;
 
 use super::error::FilterError;
 
-/// One change.
+/// One change that a filter makes to the envelope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EnvelopeEdit {
     Sender(ReversePath),
@@ -15,7 +15,7 @@ pub(super) enum EnvelopeEdit {
     Remove(Address),
 }
 
-/// Filters write addresses with or without angle brackets.
+/// These constructors accept addresses with or without angle brackets, since filters write both.
 impl EnvelopeEdit {
     pub(super) fn sender(path: &str) -> Result<Self, FilterError> {
         match bare(path) {
@@ -24,7 +24,8 @@ impl EnvelopeEdit {
         }
     }
 
-    /// `parameters`: those of RCPT. As in Postfix, invalid ones are ignored.
+    /// Creates the edit that adds the recipient `path` with its RCPT `parameters`. As in Postfix,
+    /// invalid parameters are ignored.
     pub(super) fn add(path: &str, parameters: &str) -> Result<Self, FilterError> {
         let address = valid(Address::parse(bare(path), true))?;
         let RcptParameters { notify, orcpt } =
@@ -45,7 +46,8 @@ fn valid(address: Result<Address, AddressError>) -> Result<Address, FilterError>
     address.map_err(|error| FilterError::invalid(format!("an address: {error}")))
 }
 
-/// This relay accepts mail only for the domains of customers, also if a filter adds a recipient.
+/// Checks that each added recipient is in a customer's domain, because this relay accepts mail for
+/// no other domains.
 pub(super) fn check(edits: &[EnvelopeEdit], state: &State) -> Result<(), FilterError> {
     edits.iter().try_for_each(|edit| match edit {
         EnvelopeEdit::Add(to) if state.row_of(to.address.domain()).is_none() => {
@@ -55,7 +57,7 @@ pub(super) fn check(edits: &[EnvelopeEdit], state: &State) -> Result<(), FilterE
     })
 }
 
-/// Change an envelope. Returns `false` and keeps the recipients if none would be left.
+/// Applies `edits` to an envelope. Returns `false` and keeps the recipients if none would be left.
 pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope, state: &State) -> bool {
     if edits.is_empty() {
         return true;
@@ -65,13 +67,15 @@ pub(super) fn apply(edits: Vec<EnvelopeEdit>, envelope: &mut Envelope, state: &S
     for edit in edits {
         match edit {
             EnvelopeEdit::Sender(sender) => {
-                // The results were found for the old sender, and confirm nothing about the new one.
+                // The authentication results belong to the old sender, and confirm nothing about
+                // the new one.
                 envelope.filter_fields = envelope.own_fields();
                 (envelope.authentication, envelope.mail_from) = (None, sender);
             }
             EnvelopeEdit::Remove(to) => {
                 let removed = to.canonical();
-                // Milters know the address that the client gave.
+                // Match the address that the client gave as well, because milters know only that
+                // form.
                 recipients.retain(|(key, other)| *key != removed && !other.given().is_same(&to));
             }
             EnvelopeEdit::Add(Recipient { address, notify, orcpt, .. }) => {

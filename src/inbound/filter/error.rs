@@ -1,11 +1,11 @@
-//! Why a filter has no result.
+//! The errors of requests to milters and Rspamd.
 
 use std::io;
 use std::time::Duration;
 
 use hyper::StatusCode;
 
-/// Why a filter has no result. `Display` is for operators.
+/// Why a request to a filter failed. The `Display` text is for operators, not for SMTP clients.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FilterError {
     #[error("{0}")]
@@ -33,7 +33,8 @@ impl FilterError {
         Self::Invalid(why.into())
     }
 
-    /// The reason for the client, without addresses and without the filter's words.
+    /// Returns a reason that is safe to show the SMTP client: it has no addresses and no text from
+    /// the filter.
     pub(super) fn public(&self) -> &'static str {
         match self {
             Self::Connection(_) => "it closed the connection; the message may be too large for it",

@@ -10,8 +10,9 @@ use super::error::FilterError;
 pub(super) struct Field(Bytes);
 
 impl Field {
-    /// A field of a filter. `value` is all that follows the colon. Filters copy the sender's text
-    /// into it, so every value is accepted, and made harmless as in Postfix: it remains one field.
+    /// Creates a header field for a filter. `value` is all that follows the colon. Filters copy the
+    /// sender's text into values, so any value is accepted, and sanitized as in Postfix so that it
+    /// remains one field.
     pub(super) fn new(name: &[u8], value: &[u8]) -> Result<Self, FilterError> {
         if name.is_empty() || !name.iter().all(|b| b.is_ascii_graphic() && *b != b':') {
             let start = name[..name.len().min(100)].escape_ascii();
@@ -33,12 +34,12 @@ impl Field {
         Ok(Self(field.into()))
     }
 
-    /// A field with a space between the colon and `value`.
+    /// Creates a header field with a space between the colon and `value`.
     pub(super) fn text(name: &str, value: &str) -> Result<Self, FilterError> {
         Self::new(name.as_bytes(), format!(" {value}").as_bytes())
     }
 
-    /// The fields of a stored header, without the empty line.
+    /// Splits a stored header, given without its final empty line, into fields.
     pub(super) fn split(mut header: Bytes) -> impl Iterator<Item = Self> {
         std::iter::from_fn(move || {
             let mut ends = memchr::memchr_iter(b'\n', &header).map(|at| at + 1);
@@ -48,12 +49,12 @@ impl Field {
         })
     }
 
-    /// The field as it is stored and sent.
+    /// Returns the field as it is stored and sent, with dot-stuffing.
     pub(super) fn stuffed(&self) -> &[u8] {
         &self.0
     }
 
-    /// The field as the next server reads it.
+    /// Returns the field as the next server reads it, without dot-stuffing.
     pub(super) fn unstuffed(&self) -> &[u8] {
         self.0.strip_prefix(b".").unwrap_or(&self.0)
     }
@@ -63,7 +64,7 @@ impl Field {
         field[..memchr::memchr(b':', field).unwrap_or(0)].trim_ascii_end()
     }
 
-    /// What follows the colon, as milters get it: lines are separated by LF.
+    /// Returns the text after the colon as milters expect it, with lines separated by LF.
     pub(super) fn value(&self) -> Vec<u8> {
         let value = &self.0[memchr::memchr(b':', &self.0).map_or(0, |at| at + 1)..];
         let value = value.strip_suffix(b"\r\n").unwrap_or(value);
@@ -71,7 +72,8 @@ impl Field {
     }
 }
 
-/// A subject on one line, in ASCII (RFC 2047).
+/// Unfolds a subject and removes control characters. Non-ASCII text becomes encoded words
+/// (RFC 2047).
 pub(super) fn encoded(text: &str) -> String {
     let text = text.replace("\r\n", "\n").replace("\n\t", " ").replace("\n ", " ");
     let text: String = text.chars().filter(|c| !c.is_control()).collect();

@@ -1,4 +1,4 @@
-//! The entry of the fuzz target for the answers of filters and the changes of a header.
+//! The entry point for fuzzing the answers of filters and the header edits that they cause.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::header::Header;
 use super::milter::{self, Ending, Verdict};
 use super::rspamd;
 
-/// The limit for a new body. It is low, so that short inputs reach it.
+/// The size limit for a replacement body, set low so that short fuzz inputs reach it.
 const BODY_BYTES_MAX: usize = 1000;
 
 /// A message after the changes of a filter. All parts are dot-stuffed.
@@ -24,12 +24,12 @@ pub struct Filtered {
     pub seen: Vec<u8>,
     /// The header that would be delivered.
     pub delivered: Bytes,
-    /// The new body.
+    /// The replacement body, if the milter sent one.
     pub body: Option<Bytes>,
 }
 
-/// Apply `answer`, the JSON of Rspamd or the packets of a milter, to a stored header before which
-/// this relay puts `own`. `None`: the message is not accepted.
+/// Applies `answer`, which is JSON from Rspamd or packets from a milter, to the `stored` header.
+/// `own` holds the fields that this relay prepends. Returns `None` if the message is not accepted.
 pub fn filter(own: &str, stored: Bytes, answer: &[u8]) -> Option<Filtered> {
     let body = NewBody::new(Arc::new(Semaphore::new(2 * BODY_BYTES_MAX)));
     let body_bytes_max = BODY_BYTES_MAX as u64;

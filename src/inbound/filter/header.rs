@@ -1,4 +1,4 @@
-//! The header of a message as a value: what each filter sees, and what the customer receives. Pure.
+//! An in-memory message header: what each filter sees, and what the customer receives. Does no I/O.
 
 use bytes::Bytes;
 use mxfleet_base::smtp::Insertion;
@@ -7,10 +7,11 @@ use super::edit::{Edit, Editor};
 use super::entry::{HeaderField, Origin, Reader};
 use super::field::Field;
 
-/// Fields of filters that the envelope holds, which stays in memory. More are stored in the text.
+/// The maximum size of the filter-added fields that are kept in the envelope, which stays in
+/// memory. Further fields are stored in the text.
 const INSERTED_BYTES_MAX: usize = 64 * 1024;
 
-/// The fields of a message, from the top.
+/// The header fields of a message, from top to bottom.
 #[derive(Debug, Default)]
 pub(super) struct Header {
     entries: Vec<HeaderField>,
@@ -18,19 +19,19 @@ pub(super) struct Header {
     is_edited: bool,
 }
 
-/// How a header is stored.
+/// A filtered header, divided between the stored text and the envelope.
 #[derive(Debug)]
 pub(super) struct Stored {
     /// The header of the stored text.
     pub(super) text: Vec<u8>,
-    /// Whether it differs from the one that was stored first.
+    /// Whether `text` differs from the header that was stored on arrival.
     pub(super) is_changed: bool,
-    /// The fields that the envelope holds instead.
+    /// The filter-added fields that are kept in the envelope instead of the text.
     pub(super) insertions: Vec<Insertion>,
 }
 
 impl Header {
-    /// The header of a stored text, which begins with our Received field.
+    /// Parses the header of a stored text, which begins with our Received field.
     pub(super) fn new(stored: Bytes) -> Self {
         let entries = Field::split(stored).enumerate().map(|(number, field)| HeaderField {
             field,
@@ -39,7 +40,7 @@ impl Header {
         Self { entries: entries.collect(), is_edited: false }
     }
 
-    /// Set the fields that this relay puts before the stored text.
+    /// Sets the fields that this relay prepends to the stored text.
     pub(super) fn set_own(&mut self, fields: String) {
         let old = self.entries.iter().take_while(|entry| entry.origin == Origin::Own).count();
         let new =
@@ -47,13 +48,13 @@ impl Header {
         self.entries.splice(..old, new);
     }
 
-    /// The fields that a filter gets.
+    /// Returns the header fields that this kind of filter sees.
     pub(super) fn seen_by(&self, reader: Reader) -> impl Iterator<Item = &Field> {
         let seen = self.entries.iter().filter(move |entry| entry.is_seen_by(reader));
         seen.map(|entry| &entry.field)
     }
 
-    /// Apply the changes of one filter, in their order.
+    /// Applies the edits of one filter, in order.
     pub(super) fn apply(&mut self, reader: Reader, edits: Vec<Edit>) {
         if edits.is_empty() {
             return;
@@ -64,7 +65,7 @@ impl Header {
         *self = Self { entries, is_edited: is_edited || self.is_edited };
     }
 
-    /// Divide the fields between the stored text and the envelope.
+    /// Divides the header fields between the stored text and the envelope.
     pub(super) fn stored(&self) -> Stored {
         let mut stored =
             Stored { text: Vec::new(), is_changed: self.is_edited, insertions: Vec::new() };

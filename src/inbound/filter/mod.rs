@@ -1,6 +1,6 @@
 //! Filters mail before it is accepted: rules about senders and clients, DNS lists and milters at
-//! RCPT, and DMARC, milters and Rspamd at the end of the text. What is rejected is rejected during the
-//! session, so this relay never has to return it.
+//! RCPT, and DMARC, milters and Rspamd at the end of the text. All rejections happen during the
+//! SMTP session, so this relay never has to bounce filtered mail.
 //!
 //! A filter that fails never loses mail. While it fails its health test, mail is accepted and
 //! marked, or deferred if the domain wants that. After any other failure the message is deferred.
@@ -57,14 +57,15 @@ pub use screening::Screening;
 pub use senders::blocked_by_rules;
 pub use text::{Pieces, Source, whole};
 
-/// A line of a filter's reply to the client. With its codes it must fit into 512 bytes (RFC 5321
-/// section 4.5.3.1.5).
+/// The maximum length of the text in one line of a filter's reply to the client. With its codes,
+/// the line must fit into 512 bytes (RFC 5321 section 4.5.3.1.5).
 const REPLY_BYTES_MAX: usize = 400;
 
-/// The longest wait for a filter, except for a text. The same as `milter_command_timeout` in Postfix.
+/// The maximum wait for a filter's answer to anything but the message text. The value equals
+/// `milter_command_timeout` in Postfix.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The filters of a node. Clones share them.
+/// The mail filters of a node. Clones share their state.
 #[derive(Clone)]
 pub struct Filters {
     cluster: Cluster,
@@ -72,28 +73,30 @@ pub struct Filters {
     dns: Dns,
     dns_lists: DnsLists,
     rspamd: Arc<Rspamd>,
-    /// The name of this host.
+    /// The name of this host, as it is reported to milters and Rspamd.
     hostname: Arc<str>,
-    /// Whether Rspamd works, from the first time that it is asked.
+    /// The circuit breaker for Rspamd, created on first use.
     rspamd_breaker: Arc<OnceLock<Breaker>>,
-    /// The milters that were asked, by address.
+    /// The milters that have been used so far, by address.
     milters: Arc<Mutex<HashMap<String, Arc<Milter>>>>,
-    /// A permit for each byte of `filter_body_bytes_max`.
+    /// Limits the memory for replacement bodies from milters, with one permit for each byte of
+    /// `filter_body_bytes_max`.
     body_memory: Arc<Semaphore>,
     limits: Arc<Limits>,
 }
 
-/// Mail that is rejected or deferred.
+/// A filter's decision to reject or defer mail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The reply to the client.
+    /// The SMTP reply to the client: 5xx to reject, or 4xx to defer.
     pub reply: Reply,
-    /// The name of the check.
+    /// The filter that refused the mail.
     pub check: FilterKind,
 }
 
 impl Filters {
-    /// Filters that look up lists with `dns`, and senders with `authenticator`.
+    /// Creates the filters, which query DNS lists with `dns`, and look up senders with
+    /// `authenticator`.
     pub fn new(
         cluster: Cluster,
         dns: Dns,
@@ -115,15 +118,15 @@ impl Filters {
         }
     }
 
-    /// Whether the text of messages is filtered.
+    /// Returns whether any configured filter reads the text of messages.
     pub fn checks_text(&self) -> bool {
         self.cluster.view().filters().text
     }
 
-    /// Why the DNS lists regard a client as a source of spam.
+    /// Returns why the DNS lists regard `client` as a source of spam, or `None` if they do not.
     async fn listed(&self, view: &State, client: IpAddr) -> Option<String> {
         let lists = view.settings().get(settings::filter::DNS_LISTS);
-        // An operator may ask about a recipient without a client.
+        // The address is unspecified when an operator tests a recipient without naming a client.
         if lists.is_empty() || client.is_unspecified() {
             return None;
         }
@@ -131,7 +134,7 @@ impl Filters {
         self.dns_lists.check(client, &lists, threshold).await
     }
 
-    /// The name of a client, according to DNS.
+    /// Looks up the hostname of a client in DNS.
     async fn client_name(&self, client: IpAddr) -> Option<String> {
         self.authenticator.as_ref()?.client_name(client).await
     }
@@ -140,7 +143,8 @@ impl Filters {
         self.rspamd_breaker.get_or_init(|| Breaker::new(FilterKind::Rspamd.to_string()))
     }
 
-    /// A new session with each milter of the setting `filter.milters`.
+    /// Creates a session for each milter in `addresses`, the comma-separated value of
+    /// `filter.milters`.
     fn sessions(&self, addresses: &str) -> Vec<Session> {
         addresses.split(',').map(|address| Session::new(self.milter(address.trim()))).collect()
     }
@@ -151,30 +155,30 @@ impl Filters {
     }
 }
 
-/// How long a filter may take for a recipient, or for a health check.
+/// Returns how long a filter may take for a recipient, or for a health check.
 fn command_timeout(view: &State) -> Duration {
     view.settings().get(settings::filter::TIMEOUT).min(COMMAND_TIMEOUT)
 }
 
-/// Whether a recipient belongs to a customer. Only those are filtered.
+/// Returns whether a recipient belongs to a customer's domain. Only such recipients are filtered.
 fn has_domain(view: &State, to: &Recipient) -> bool {
     view.domains().get(to.row()).is_some()
 }
 
-/// Whether a message may be rejected for its author. Rejected senders can ask the postmaster (RFC
-/// 5321 section 4.5.1).
+/// Returns whether a message to these recipients may be rejected because of its author. Mail to
+/// postmasters is exempt, so that rejected senders can ask for help (RFC 5321 section 4.5.1).
 fn is_protected(view: &State, recipients: &[Recipient]) -> bool {
     recipients.iter().any(|to| has_domain(view, to) && !to.address.is_postmaster())
 }
 
-/// The message `id` cannot be read for this check.
+/// Logs that the text of message `id` cannot be read for `check`, and returns a temporary refusal.
 fn unreadable(id: &str, check: FilterKind, error: &std::io::Error) -> Refusal {
     tracing::warn!("cannot read the message {id} for filters: {error}");
     let why = "the message could not be stored, try again later";
     Refusal { reply: Reply::new(451, Enhanced(4, 3, 0), why), check }
 }
 
-/// A filter's words for the client.
+/// Truncates a filter's text so that it fits into one line of an SMTP reply.
 fn reply_text(text: &str) -> String {
     text[..text.floor_char_boundary(REPLY_BYTES_MAX)].to_owned()
 }

@@ -9,11 +9,12 @@ use mxfleet_cluster::settings::{self, DnsList, FilterKind, Value as _};
 use super::breaker::answer;
 use super::{Filters, milter};
 
-/// How long the operator waits for a filter. A failure is only a warning.
+/// The timeout for testing a filter that an operator configures. A failure only causes a warning.
 const TEST_WAIT: Duration = Duration::from_secs(1);
 
 impl Filters {
-    /// Why filters in the new value of a setting do not work on this host.
+    /// Tests the filters in the new `value` of a setting. Returns why they do not work on this
+    /// host, or `None` if they do.
     pub fn problem<'a>(
         &'a self,
         setting: &'a str,
@@ -39,7 +40,7 @@ impl Filters {
         })
     }
 
-    /// Why configured DNS lists do not work on this host.
+    /// Returns an explanation for each configured DNS list that does not work on this host.
     pub async fn failing_lists(&self) -> Vec<String> {
         let lists = self.cluster.view().settings().get(settings::filter::DNS_LISTS);
         let problems = self.dns_lists.problems(&lists).await;

@@ -23,26 +23,27 @@ use super::error::FilterError;
 use super::field::Field;
 use super::text::{Pieces, Text};
 
-/// Pieces of text that wait for the network.
+/// The number of pieces of message text that may be buffered on their way to Rspamd.
 const PIECES: usize = 2;
-/// The size up to which short parts of the text are joined.
+/// The size up to which short parts of the text are joined into one write.
 const JOINED_BYTES: usize = 64 * 1024;
-/// The JSON for one message. With many matching rules it has about 10 KB.
+/// The maximum size of Rspamd's JSON answer for one message. An answer with many matching rules has
+/// about 10 KB.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
-/// Keeps connections to Rspamd.
+/// An HTTP client for Rspamd that reuses its connections.
 pub(super) struct Rspamd {
     client: Client<HttpConnector, Channel<Bytes>>,
 }
 
-/// What Rspamd learns besides the text.
+/// The metadata that is sent to Rspamd with the text of a message.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct About<'a> {
-    /// The name of this host.
+    /// The name of this host, sent as `MTA-Name`.
     pub(super) hostname: &'a str,
     /// The name of the client, according to DNS.
     pub(super) client_name: Option<&'a str>,
-    /// The queue ID.
+    /// The message's queue ID, sent as `Queue-Id`.
     pub(super) id: &'a str,
     pub(super) envelope: &'a Envelope,
 }
@@ -56,14 +57,14 @@ impl Rspamd {
         Self { client: Client::builder(TokioExecutor::new()).build(connector) }
     }
 
-    /// Whether the worker at `url` answers.
+    /// Checks that the Rspamd worker at `url` answers a ping.
     pub(super) async fn test(&self, url: &str) -> Result<(), FilterError> {
         let (_, body) = Channel::new(1);
         self.ask(Request::get(format!("{url}/ping")).header(CONTENT_LENGTH, 0), body).await?;
         Ok(())
     }
 
-    /// Ask the worker at `url` about a message.
+    /// Sends a message to the Rspamd worker at `url`, and returns its report.
     pub(super) async fn check(
         &self,
         url: &str,
@@ -99,7 +100,8 @@ impl Rspamd {
     }
 }
 
-/// With the last error of a chain, such as `Connection refused`. The others only name the client.
+/// Builds a connection error from the root cause of `error`, such as `Connection refused`. The
+/// outer errors only name the HTTP client.
 fn no_connection(error: &dyn std::error::Error) -> FilterError {
     let mut cause = error;
     while let Some(source) = cause.source() {
@@ -108,7 +110,8 @@ fn no_connection(error: &dyn std::error::Error) -> FilterError {
     FilterError::Connection(format!("no connection: {cause}"))
 }
 
-/// A value that HTTP does not allow makes the request fail: nothing is checked without it.
+/// Builds the `/checkv2` request. A value that is invalid in an HTTP header fails the request, so
+/// that no message is checked with incomplete metadata.
 fn request(url: &str, About { hostname, client_name, id, envelope }: About<'_>) -> Builder {
     let origin = &envelope.origin;
     let (ip, tls) = (origin.ip.map(|ip| ip.to_string()), origin.tls.as_deref());
@@ -129,7 +132,8 @@ fn request(url: &str, About { hostname, client_name, id, envelope }: About<'_>) 
     values.fold(request, |request, (name, value)| request.header(name, value))
 }
 
-/// Send the text without dot-stuffing. If the request has ended, its result counts.
+/// Streams the text to Rspamd without dot-stuffing. A request that has ended early is no error
+/// here, because its own result decides.
 async fn send(
     header: Bytes,
     mut body: Box<dyn Pieces>,
@@ -142,7 +146,7 @@ async fn send(
     while let Some(piece) = body.next().await? {
         let mut rest = &piece[..];
         while let Some(mut part) = dots.next(&mut rest).map(|part| piece.slice_ref(part)) {
-            // Otherwise each line that begins with a dot would cost a write.
+            // Parts are joined so that each line that begins with a dot does not cost a write.
             if !rest.is_empty() {
                 let mut joined = part.to_vec();
                 while joined.len() < JOINED_BYTES

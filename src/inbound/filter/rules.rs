@@ -1,4 +1,4 @@
-//! What happens to a message, given the report of a filter. Pure.
+//! Decides what happens to a message, given the report of a filter. Does no I/O.
 
 use mxfleet_base::smtp::envelope::SPAM_FLAG;
 use mxfleet_base::smtp::{Enhanced, Reply};
@@ -9,21 +9,22 @@ use super::Refusal;
 use super::breaker::Failure;
 use super::rspamd::{Action, Report};
 
-/// What an accepted message is.
+/// Whether an accepted message is clean or is marked as spam.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Accepted {
     Clean,
     Spam,
 }
 
-/// The rules for a message.
+/// The filter options that apply to a message, from its domain and the fleet's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) mode: FilterMode,
-    /// For mail that fails DMARC.
+    /// What happens to mail that fails DMARC.
     pub(super) dmarc: FilterMode,
     pub(super) on_failure: FilterFailure,
-    /// Scores in tenths; `None` follows the filter.
+    /// The Rspamd score, in tenths, from which mail is marked as spam; `None` follows Rspamd's
+    /// action. `reject_score` does the same for rejection.
     pub(super) tag_score: Option<u32>,
     pub(super) reject_score: Option<u32>,
     /// Whether a rule allows the sender. Then only milters check the message.
@@ -31,7 +32,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// The rules of a domain for a sender that is allowed or not.
+    /// Resolves the filter options of `domain`. `is_allowed` means that a rule allows the sender.
     pub(super) fn new(state: &State, domain: &Domain, is_allowed: bool) -> Self {
         let (own, settings) = (&domain.options, state.settings());
         let mode = own.filter.unwrap_or_else(|| settings.get(settings::filter::MODE));
@@ -48,12 +49,13 @@ impl Rules {
         }
     }
 
-    /// Whether the mail of a client that DNS lists contain is marked.
+    /// Returns whether mail from a client on the DNS blocklists is marked as spam.
     pub(super) fn marks_listed(self) -> bool {
         self.mode == FilterMode::Tag && !self.is_allowed
     }
 
-    /// Whether mail goes on without a filter. Never if the sender can have caused the failure.
+    /// Checks whether mail may skip a filter that has failed. Mail never skips a filter if the
+    /// sender may have caused the failure.
     pub(super) fn allows(self, filter: FilterKind, failure: Failure) -> Result<(), Refusal> {
         let why = match (failure, self.on_failure) {
             (Failure::Down, FilterFailure::Accept) => return Ok(()),
@@ -65,7 +67,8 @@ impl Rules {
         Err(Refusal { reply: Reply::new(451, Enhanced(4, 7, 1), why), check: filter })
     }
 
-    /// A filter has not checked the message. If it goes on, that is noted in `fields`.
+    /// Handles a filter's failure to check the message: defers the message, or lets it pass with a
+    /// note in the header `fields`.
     pub(super) fn fail(
         self,
         filter: FilterKind,
@@ -77,11 +80,13 @@ impl Rules {
         Ok(())
     }
 
-    /// What follows from the report of Rspamd. An error is the reply that rejects or defers.
+    /// Decides from Rspamd's report whether a message is clean or spam, or returns the reply that
+    /// rejects or defers it.
     pub(super) fn outcome(self, report: &Report) -> Result<Accepted, Reply> {
         let Report { action, score, ref text, .. } = *report;
         let reaches = |tenths: u32| score * 10.0 >= f64::from(tenths);
-        // Rspamd explains a rejection that does not depend on the score, such as that of malware.
+        // Rspamd supplies a reply text for rejections that do not depend on the score, such as for
+        // malware.
         let is_forced = action == Action::Reject && text.is_some();
         let is_rejected = is_forced || self.reject_score.map_or(action == Action::Reject, reaches);
         let is_spam =
@@ -93,7 +98,8 @@ impl Rules {
             (true, _) if is_rejected => {
                 refuse(550, Enhanced(5, 7, 1), "the message was identified as spam")
             }
-            // It may mean that a scanner has failed, so it is not accepted and marked instead.
+            // A deferral may mean that a scanner has failed, so it applies even if the domain only
+            // marks spam.
             (_, Action::Defer) => refuse(451, Enhanced(4, 7, 1), "try again later"),
             _ if is_spam || is_rejected => Ok(Accepted::Spam),
             _ => Ok(Accepted::Clean),
@@ -101,7 +107,8 @@ impl Rules {
     }
 }
 
-/// Add the fields that mark a message as spam. One that is marked already only gets another reason.
+/// Adds the header fields that mark a message as spam. A message that is already marked only gets
+/// another reason.
 pub(super) fn mark(fields: &mut String, why: &str) {
     if !fields.contains(SPAM_FLAG) {
         fields.push_str(SPAM_FLAG);

@@ -25,17 +25,17 @@ use super::milter::{Ending, Link, Opening, Request, Session, Verdict};
 use super::rspamd::{About, Action};
 use super::text::{Pieces, Source, Text, whole};
 
-/// The queue ID of the sample in the logs of filters.
+/// The queue ID under which the test message appears in the logs of filters.
 const ID: &str = "HEALTHCHECK";
-/// The size of a body that a milter may put in place of the sample's.
+/// The maximum size of the body with which a milter may replace that of the test message.
 const BODY_BYTES_MAX: u64 = 64 << 10;
 
 /// A program that checks the text of messages.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Filter {
-    /// With its address.
+    /// The filter is the milter at this address.
     Milter(String),
-    /// With its URL.
+    /// The filter is the Rspamd worker at this URL.
     Rspamd(String),
 }
 
@@ -51,10 +51,11 @@ impl fmt::Display for Filter {
 /// Why a filter does not work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilterFault {
-    /// It fails its health test, so `filter.on_failure` decides about mail.
+    /// The filter fails its health test, so `filter.on_failure` decides about mail.
     #[error("does not answer: {0}")]
     Down(String),
-    /// It passes that test, so all mail that it does not judge is deferred.
+    /// The filter passes its health test but defers or fails on the test message. All mail that it
+    /// does not judge is deferred.
     #[error("answers, but does not accept a harmless message: {0}")]
     Defers(String),
 }
@@ -68,7 +69,7 @@ impl Source for Sample {
 }
 
 impl Filters {
-    /// The milters and Rspamd, each with its results so far.
+    /// Returns each configured milter and Rspamd, with its message counts so far.
     pub fn tallies(&self) -> Vec<(Filter, Tally)> {
         let view = self.cluster.view();
         let milters = view.settings().get(settings::filter::MILTERS).into_iter();
@@ -81,14 +82,21 @@ impl Filters {
         milters.chain(rspamd).collect()
     }
 
-    /// Test whether a filter answers, and `with_sample`, whether it judges a message.
+    /// Tests whether a filter answers and, if `with_sample` is set, whether it judges a test
+    /// message.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FilterFault::Down`] if the filter does not answer, and [`FilterFault::Defers`] if
+    /// it defers the test message, fails on it or times out. A rejection of the test message is no
+    /// error.
     pub fn examine<'a>(
         &'a self,
         filter: &'a Filter,
         with_sample: bool,
     ) -> BoxFuture<'a, Result<(), FilterFault>> {
         Box::pin(async move {
-            // As long as a recipient waits: a slow filter still works.
+            // Allow as much time as at RCPT, because a slow filter still works.
             let wait = super::command_timeout(&self.cluster.view());
             let greeted = match filter {
                 Filter::Milter(address) => answer(wait, self.milter(address).test()).await,
@@ -106,7 +114,7 @@ impl Filters {
         })
     }
 
-    /// The words with which a filter defers the sample, if it does.
+    /// Sends the test message to `filter`. Returns the reply text if the filter defers the message.
     async fn deferral(&self, filter: &Filter) -> Result<Option<String>, FilterError> {
         let (hostname, now_us) = (&*self.hostname, wall_us());
         let address = Address::parse(&format!("postmaster@{hostname}"), true)

@@ -1,4 +1,4 @@
-//! The checks at RCPT, and what they remember until the end of the transaction.
+//! The filter checks at RCPT, and the state that they keep until the end of the transaction.
 //!
 //! DNS can answer differently each time, and the sender may control it. So each question is asked
 //! once, and the rules under which the first recipient was accepted apply to the message.
@@ -22,26 +22,27 @@ use super::{Filters, Refusal, command_timeout, has_domain};
 /// What filters know about one SMTP transaction. Dropping it ends the dialogs with milters.
 #[derive(Default)]
 pub struct Screening {
-    /// The rules for the message; `None` if nothing is to be checked.
+    /// The filter options for the message, or `None` if nothing is to be checked.
     pub(super) rules: Option<Rules>,
-    /// The rules for its From field.
+    /// The sender rules that apply to the message's From field.
     pub(super) authors: AuthorRules,
     known: Known,
-    /// The result of the DNS lists, once that was needed.
+    /// The cached result of the DNS lists: `None` until it is needed, then the reason if the client
+    /// is listed.
     listing: Option<Option<String>>,
-    /// The milters, from the first recipient that they were asked about.
+    /// The milter sessions, which begin at the first recipient that milters are asked about.
     pub(super) milters: Option<Box<Milters>>,
 }
 
-/// The milters in a transaction.
+/// The sessions with all milters during one SMTP transaction.
 pub(super) struct Milters {
     pub(super) opening: Opening,
     pub(super) sessions: Vec<Session>,
 }
 
 impl Filters {
-    /// Whether a recipient rejects the sender or the client. Waits for DNS if a list is not cached.
-    /// `accepted`: the recipients before this one.
+    /// Returns the refusal if the rules for `recipient` block the sender or the client, or differ
+    /// from those of the `accepted` earlier recipients. May wait for DNS.
     pub async fn recipient(
         &self,
         screening: &mut Screening,
@@ -55,7 +56,8 @@ impl Filters {
         let filters = view.filters();
         let ruling = self.ruling(&mut screening.known, &view, domain, client, sender).await;
         let rules = Rules::new(&view, domain, matches!(ruling, Ruling::Allowed(_)));
-        // Rejected senders can ask the postmaster (RFC 5321 section 4.5.1).
+        // The postmaster is exempt, so that rejected senders can ask for help (RFC 5321 section
+        // 4.5.1).
         if !recipient.is_postmaster() {
             let mut objection = ruling.objection();
             if ruling == Ruling::NoRule {
@@ -78,7 +80,8 @@ impl Filters {
             None => false,
             Some(earlier) if filters.text => earlier != rules,
             Some(earlier) if earlier.dmarc != rules.dmarc => true,
-            // Otherwise only the mark of a listed client can differ.
+            // Without text filters and with equal DMARC modes, the rules can differ only in marking
+            // a listed client.
             Some(earlier) => {
                 earlier.marks_listed() != rules.marks_listed()
                     && self.listing(screening, &view, client.ip).await.is_some()
@@ -96,7 +99,8 @@ impl Filters {
         None
     }
 
-    /// Whether a milter rejects or defers a recipient that all other checks have accepted.
+    /// Returns the refusal if a milter rejects or defers a recipient that all other checks have
+    /// accepted.
     pub async fn milters(
         &self,
         screening: &mut Screening,
@@ -112,7 +116,7 @@ impl Filters {
             return None;
         }
         let wait = command_timeout(&view);
-        // In a box, because sessions that ask no milter must not need its memory.
+        // The future is boxed so that sessions that ask no milter do not pay for its memory.
         Box::pin(async {
             if screening.milters.is_none() {
                 let client_name = self.client_name(link.client.ip().to_canonical()).await;
@@ -141,7 +145,8 @@ impl Filters {
         .await
     }
 
-    /// Why the DNS lists regard the client of this transaction as a source of spam.
+    /// Returns why the DNS lists regard the client as a source of spam, if they do. The lookup is
+    /// made once per transaction.
     pub(super) async fn listing<'a>(
         &self,
         screening: &'a mut Screening,

@@ -6,7 +6,8 @@
 //! | 2 | The rules of the fleet | rejected, or allowed |
 //! | 3 | `sender.unknown_domain` | rejected |
 //!
-//! In each table, a blocked sender or client outweighs an allowed one of the other kind.
+//! Within each rule table, a blocked sender outweighs an allowed client, and a blocked client
+//! outweighs an allowed sender.
 //!
 //! **Invariant:** a sender is allowed only if SPF confirms it. Without that, its rule is only an
 //! exception from wider rules in the same table and from check 3. A forger gains nothing by that:
@@ -22,7 +23,7 @@ use mxfleet_cluster::{Domain, RuleTable, SenderRule, State};
 
 use super::{Filters, Refusal};
 
-/// What DNS has shown in one transaction. Each value is looked up when it is first needed.
+/// The cached DNS results of one transaction. Each value is looked up when it is first needed.
 #[derive(Default)]
 pub(super) struct Known {
     /// Whether SPF confirms the sender.
@@ -31,19 +32,19 @@ pub(super) struct Known {
     sender_domain: Option<SenderDomain>,
 }
 
-/// Whose rules they are.
+/// Whether a table of sender rules belongs to the recipient's domain or to the fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Table {
     Domain,
     Fleet,
 }
 
-/// What the rules make of a sender and its client.
+/// The result of matching a sender and its client against the sender rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ruling {
     BlockedSender(Table),
     BlockedClient(Table),
-    /// DNS lists and Rspamd do not check its mail.
+    /// A rule allows the sender or client, so DNS lists and Rspamd do not check the mail.
     Allowed(Table),
     /// A rule allows the sender, but SPF does not confirm it.
     Unconfirmed,
@@ -54,15 +55,15 @@ pub(super) enum Ruling {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SenderDomain {
     Exists,
-    /// It has no MX record and no address.
+    /// The domain has no MX record and no address.
     Missing,
-    /// RFC 7505.
+    /// The domain declares with a null MX record that it accepts no mail (RFC 7505).
     NullMx,
-    /// The lookup failed.
+    /// The DNS lookup of the domain failed.
     Unknown,
 }
 
-/// Why mail is not accepted, for any recipient.
+/// A reason to refuse mail, before it is worded as the reply for a particular recipient.
 pub(super) struct Objection {
     pub(super) check: FilterKind,
     code: u16,
@@ -71,7 +72,7 @@ pub(super) struct Objection {
 }
 
 impl Objection {
-    /// A permanent rejection by a policy.
+    /// Creates a permanent policy rejection (`550 5.7.1`).
     pub(super) fn policy(check: FilterKind, why: &str) -> Self {
         Self { check, code: 550, enhanced: Enhanced(5, 7, 1), why: why.to_owned() }
     }
@@ -100,14 +101,14 @@ impl Ruling {
     }
 }
 
-/// The rule of a table for an address.
+/// Returns the rule in `rules` that matches the sender address `from`, if any.
 pub(super) fn rule_for(view: &State, rules: &dyn RuleTable, from: &Address) -> Option<SenderRule> {
     let delimiters = view.settings().get(settings::recipient::DELIMITER);
     rules.sender_rule(&from.plain_local_part(), from.domain(), delimiters)
 }
 
-/// Checks 1 and 2 for mail in a log, without DNS: the `client` has its name already, and no sender
-/// counts as confirmed.
+/// Returns the refusal if the rules of the domain or the fleet would block logged mail. No DNS is
+/// used: `client` comes with its name, and no sender counts as confirmed by SPF.
 pub fn blocked_by_rules(
     view: &State,
     recipient: &Address,
@@ -130,7 +131,8 @@ pub fn blocked_by_rules(
 }
 
 impl Filters {
-    /// Checks 1 and 2.
+    /// Matches the sender and client against the rules of `domain`, then against those of the
+    /// fleet.
     pub(super) async fn ruling(
         &self,
         known: &mut Known,
@@ -171,7 +173,7 @@ impl Filters {
         rules: &(dyn RuleTable + Sync),
         client: IpAddr,
     ) -> Option<SenderRule> {
-        // An operator may ask about a recipient without a client.
+        // The address is unspecified when an operator tests a recipient without naming a client.
         if client.is_unspecified() {
             return None;
         }
@@ -188,7 +190,8 @@ impl Filters {
         known.is_confirmed == Some(true)
     }
 
-    /// Check 3, with the status codes of Postfix. The null sender and address literals pass.
+    /// Applies `sender.unknown_domain` to a sender whose domain cannot receive mail, with the
+    /// status codes of Postfix. The null sender and address literals pass.
     pub(super) async fn check_sender_domain(
         &self,
         known: &mut Known,
@@ -218,7 +221,8 @@ impl Filters {
     }
 }
 
-/// As a server would that sends a bounce (RFC 5321 section 5.1).
+/// Looks up whether `domain` can receive mail, as a server would before sending a bounce (RFC 5321
+/// section 5.1).
 async fn look_up(dns: &Dns, domain: &str) -> Result<SenderDomain, LookupError> {
     let exchangers = dns.exchangers(domain).await?;
     if !exchangers.is_empty() {

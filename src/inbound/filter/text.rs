@@ -10,19 +10,27 @@ use super::body::Body;
 use super::entry::Reader;
 use super::header::Header;
 
-/// Reads a text in pieces.
+/// Reads the text of a message in pieces.
 pub trait Pieces: Send {
-    /// The next piece; `None` at the end.
+    /// Returns the next piece of the text, or `None` at the end.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the text cannot be read from the spool.
     fn next(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>>;
 }
 
 /// A text that can be read several times: dot-stuffed, with CRLF, without the final dot.
 pub trait Source: Send {
-    /// Begin to read it.
+    /// Returns a new reader that starts at the beginning of the text.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spool cannot provide the text, because its disk fails or stalls.
     fn open(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Pieces>>>;
 }
 
-/// A text with the changes of the filters so far.
+/// The text of a message, including the changes that filters have made so far.
 pub(super) struct Text<'a> {
     pub(super) header: Header,
     /// Size of the body without dot-stuffing.
@@ -30,12 +38,14 @@ pub(super) struct Text<'a> {
     source: &'a mut dyn Source,
     /// Where the body begins in `source`; `None` if there is no empty line.
     body_at: Option<usize>,
-    /// The rest of what was opened for the header, so that one filter needs one pass.
+    /// The reader that is left over from reading the header. The first filter reads the body from
+    /// it, which saves a second pass.
     unread: Option<Joined>,
     new_body: Option<Bytes>,
 }
 
-/// The header of a text, what was read after it from the empty line on, and the rest.
+/// Reads the header of a text. Returns the header, the bytes already read from the empty line on,
+/// and a reader for the rest.
 pub(super) async fn read_header(
     source: &mut dyn Source,
 ) -> io::Result<(Bytes, Bytes, Box<dyn Pieces>)> {
@@ -52,8 +62,8 @@ pub(super) async fn read_header(
 }
 
 impl<'a> Text<'a> {
-    /// Read the header, whose size was limited when it arrived. `bytes`: the size of the text
-    /// without dot-stuffing.
+    /// Reads the header into memory; its size was limited on arrival. `bytes` is the size of the
+    /// whole text without dot-stuffing.
     pub(super) async fn read(source: &'a mut dyn Source, bytes: u64) -> io::Result<Self> {
         let (header, mut rest, pieces) = read_header(source).await?;
         let end = (!rest.is_empty()).then_some(header.len());
@@ -66,12 +76,12 @@ impl<'a> Text<'a> {
         Ok(Self { header, body_bytes, source, body_at, unread, new_body: None })
     }
 
-    /// The empty line after the header, if there is one.
+    /// Returns the empty line between header and body, or nothing if the message has no such line.
     pub(super) fn gap(&self) -> &'static [u8] {
         if self.body_at.is_some() || self.new_body.is_some() { b"\r\n" } else { b"" }
     }
 
-    /// Begin to read the body, which is dot-stuffed.
+    /// Returns a reader for the dot-stuffed body.
     pub(super) async fn body(&mut self) -> io::Result<Box<dyn Pieces>> {
         Ok(match (self.new_body.clone(), self.unread.take(), self.body_at) {
             (Some(body), ..) => whole(body),
@@ -87,7 +97,8 @@ impl<'a> Text<'a> {
         (self.body_bytes, self.new_body) = (body.bytes, Some(body.stuffed));
     }
 
-    /// The fields that the envelope must hold, and the text to store if it has changed.
+    /// Returns the header fields that the envelope must hold, and the text to store if it has
+    /// changed.
     pub(super) async fn finish(mut self) -> io::Result<(Vec<Insertion>, Option<Box<dyn Pieces>>)> {
         let mut stored = self.header.stored();
         if !stored.is_changed && self.new_body.is_none() {
@@ -99,12 +110,12 @@ impl<'a> Text<'a> {
     }
 }
 
-/// A text in memory.
+/// Returns a reader that yields an in-memory text as one piece.
 pub fn whole(text: Bytes) -> Box<dyn Pieces> {
     Box::new(Joined::new(text, 0, None))
 }
 
-/// One piece, followed by another text without its first `skip` bytes.
+/// A reader that yields `first`, followed by the text of `rest` without its first `skip` bytes.
 struct Joined {
     first: Bytes,
     skip: usize,

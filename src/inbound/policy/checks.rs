@@ -1,4 +1,4 @@
-//! The checks in the order of their execution.
+//! The recipient checks at RCPT, in the order in which they run.
 
 use std::cell::OnceCell;
 
@@ -8,7 +8,7 @@ use mxfleet_cluster::{
 };
 use mxfleet_reports::bounce::verp::{VerpToken, is_verp_token, signing_keys};
 
-/// Hits of this check have a metric of their own.
+/// The name of the blacklist check, whose hits have a metric of their own.
 pub(super) const BLACKLIST: &str = "blacklist";
 pub(super) const CUSTOMER_ACTIVE: &str = "customer_active";
 pub(super) const CALLOUT: &str = "callout";
@@ -17,25 +17,26 @@ pub(super) const SERVED: &str = "served_domain";
 const RETURN_PATH: &str = "return_path";
 pub(super) const ROLE: &str = "role_address";
 
-/// The input of the checks.
+/// Everything that the checks need to decide about one recipient.
 pub(super) struct CheckInput<'a> {
-    /// Has the signing keys of return paths.
+    /// The cluster handle, which provides the signing keys of return paths.
     pub(super) cluster: &'a Cluster,
     pub(super) state: &'a State,
     /// All names of this host.
     pub(super) own_names: &'a [String],
-    /// A webhook receives alerts for mail to `trouble`.
+    /// Whether a webhook receives alerts for mail to the role address `trouble`.
     pub(super) has_webhook: bool,
-    /// The address that the client gave. Replies name this one.
+    /// The address that the client gave, which is the one that replies quote.
     pub(super) recipient: &'a Address,
-    /// The recipient that it stands for.
+    /// The recipient that the client's address resolves to.
     pub(super) to: &'a Recipient,
-    /// The row of `to`, if it belongs to a customer. It is no alias.
+    /// The domain row of `to`, if it belongs to a customer. The row is never an alias.
     pub(super) row: Option<&'a Domain>,
-    /// The key of `to`, computed when a check needs it.
+    /// The key of `to` in the blacklist and the callout cache, computed when a check first needs
+    /// it.
     pub(super) key: OnceCell<String>,
-    /// Entries expire by its latest time, even if this host's clock is years behind; return
-    /// paths by its earliest, even if it is ahead.
+    /// The fleet's clock. Table entries expire by its latest time, even if this host's clock is
+    /// years behind. Return paths expire by its earliest time, even if this host's clock is ahead.
     pub(super) clock: FleetClock,
 }
 
@@ -47,12 +48,12 @@ impl CheckInput<'_> {
 
 /// One check of a recipient.
 pub(super) struct Check {
-    /// The name in metrics, logs and `mxfleet explain rcpt`.
+    /// The name of the check in metrics, logs and `mxfleet explain rcpt`.
     pub(super) name: &'static str,
     /// Returns the reply if the recipient is rejected.
     pub(super) run: fn(&CheckInput<'_>) -> Option<Reply>,
-    /// The result may change with the replicated state, for example when a domain is added. While
-    /// the state is out of date, the rejection is temporary.
+    /// Whether the result may change with the replicated state, for example when a domain is added.
+    /// While the state is out of date, such a check rejects only temporarily.
     pub(super) depends_on_state: bool,
 }
 
@@ -62,7 +63,7 @@ impl Check {
     }
 }
 
-/// All checks, in order.
+/// All recipient checks, in the order in which they run.
 pub(super) const CHECKS: &[Check] = &[
     Check::of_state(RETURN_PATH, valid_return_path),
     Check::of_state(ROLE, role_has_reader),
@@ -74,7 +75,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check::of_state(CALLOUT, known_to_server),
 ];
 
-/// A return path needs our signature and must not be expired.
+/// Rejects a return path that lacks our signature or has expired.
 fn valid_return_path(input: &CheckInput<'_>) -> Option<Reply> {
     if !is_return_path(input) {
         return None;
@@ -88,15 +89,16 @@ fn valid_return_path(input: &CheckInput<'_>) -> Option<Reply> {
     Some(rejection(550, Enhanced(5, 7, 1), input, &format!("invalid return path: {forged}")))
 }
 
-/// Whether the address has the form of a return path. After the check above, it is a valid one.
+/// Returns whether the address has the form of one of our return paths. `valid_return_path` checks
+/// the signature.
 pub(super) fn is_return_path(input: &CheckInput<'_>) -> bool {
     let recipient = input.recipient;
     is_verp_token(recipient.local_part())
         && input.own_names.iter().any(|name| name == recipient.domain())
 }
 
-/// Mail to role addresses is deferred while no operators are configured. Mail to `postmaster` must
-/// be accepted (RFC 5321 section 4.5.1), and is kept in the queue.
+/// Defers mail to role addresses while no operators are configured. Mail to `postmaster` must be
+/// accepted (RFC 5321 section 4.5.1), and is kept in the queue.
 fn role_has_reader(input: &CheckInput<'_>) -> Option<Reply> {
     let role = role(input)?;
     let is_accepted = role == Role::Postmaster
@@ -105,8 +107,8 @@ fn role_has_reader(input: &CheckInput<'_>) -> Option<Reply> {
         .then(|| rejection(450, Enhanced(4, 3, 5), input, "no operators are configured yet"))
 }
 
-/// The role of a recipient at the service's domain, at this host or at an MX name. Customers'
-/// domains have none.
+/// Returns the role of a recipient at the service's domain, at this host or at an MX name.
+/// Customers' domains have no role addresses.
 pub(super) fn role(input: &CheckInput<'_>) -> Option<Role> {
     if input.row.is_some() {
         return None;
@@ -115,20 +117,20 @@ pub(super) fn role(input: &CheckInput<'_>) -> Option<Role> {
     is_own(input.state, input.own_names, input.recipient.domain()).then_some(role)
 }
 
-/// Whether a domain is that of the service or of a host.
+/// Returns whether `domain` is the service's domain or the name of a host.
 pub(super) fn is_own(state: &State, own_names: &[String], domain: &str) -> bool {
     state.settings().service_domain() == Some(domain) || is_host(state, own_names, domain)
 }
 
-/// Whether a domain is a name of this host, an MX name or the domain of test messages, whose sender
-/// some servers verify.
+/// Returns whether `domain` is a name of this host, an MX name, or the domain of test messages,
+/// whose sender some servers verify.
 pub(super) fn is_host(state: &State, own_names: &[String], domain: &str) -> bool {
     own_names.iter().any(|name| name == domain)
         || state.names().get(domain).is_some()
         || state.settings().get(settings::service::TEST_DOMAIN) == Some(domain)
 }
 
-/// Whether mail to this role reaches somebody: the webhook, or an operator with a mailbox
+/// Returns whether mail to this role reaches somebody: the webhook, or an operator with a mailbox
 /// elsewhere.
 pub(super) fn has_reader(
     state: &State,
@@ -143,7 +145,8 @@ pub(super) fn has_reader(
     state.settings().operators().any(is_elsewhere) || (has_webhook && role == Role::Trouble)
 }
 
-/// The domain must belong to a customer. A subdomain needs a row of its own, or a wildcard.
+/// Rejects a recipient whose domain belongs to no customer. A subdomain needs a row of its own, or
+/// a wildcard.
 fn served_domain(input: &CheckInput<'_>) -> Option<Reply> {
     if is_return_path(input) || role(input).is_some() {
         return None;
@@ -154,14 +157,14 @@ fn served_domain(input: &CheckInput<'_>) -> Option<Reply> {
     }
 }
 
-/// A local part such as `user%other` asks the customer's server to relay, and that server trusts us
-/// (`allow_untrusted_routing` in Postfix).
+/// Rejects source routing such as `user%other`, which asks the customer's server to relay. That
+/// server trusts us, and might comply (see `allow_untrusted_routing` in Postfix).
 fn relay_syntax(input: &CheckInput<'_>) -> Option<Reply> {
     let routed = input.recipient.local_part().bytes().any(|b| matches!(b, b'@' | b'%' | b'!'));
     routed.then(|| rejection(550, Enhanced(5, 7, 1), input, "no source routing"))
 }
 
-/// Mail for suspended customers is deferred.
+/// Defers mail for suspended customers.
 fn customer_active(input: &CheckInput<'_>) -> Option<Reply> {
     match input.state.customers().get(&input.row?.customer)?.status {
         CustomerStatus::Active => None,
@@ -171,7 +174,7 @@ fn customer_active(input: &CheckInput<'_>) -> Option<Reply> {
     }
 }
 
-/// The recipient must not be blacklisted. `postmaster` never is (RFC 5321 section 4.5.1).
+/// Rejects a blacklisted recipient. `postmaster` is exempt (RFC 5321 section 4.5.1).
 fn not_blacklisted(input: &CheckInput<'_>) -> Option<Reply> {
     let recipient = input.recipient;
     if recipient.is_postmaster() {
@@ -183,8 +186,8 @@ fn not_blacklisted(input: &CheckInput<'_>) -> Option<Reply> {
     listed.then(|| Reply::new(550, Enhanced(5, 7, 1), text()))
 }
 
-/// The recipient must be on the customer's recipient list, if there is one. With callouts the
-/// server decides about the others, unless it accepts everybody.
+/// Rejects a recipient that the domain's recipient list lacks. If callouts are enabled, the server
+/// decides about such recipients instead, unless it is a catch-all.
 fn on_recipient_list(input: &CheckInput<'_>) -> Option<Reply> {
     let list = input.list()?;
     let passes = input.recipient.is_postmaster()
@@ -193,12 +196,13 @@ fn on_recipient_list(input: &CheckInput<'_>) -> Option<Reply> {
     (!passes).then(|| unknown(input.recipient))
 }
 
-/// A recent callout must not have found that the recipient is unknown.
+/// Rejects a recipient that a recent callout found to be unknown.
 fn known_to_server(input: &CheckInput<'_>) -> Option<Reply> {
     (verification(input) == Verification::Unknown).then(|| unknown(input.recipient))
 }
 
-/// The result of earlier callouts, in domains that use them. `postmaster` always exists.
+/// Returns what earlier callouts show about the recipient, in domains that use callouts.
+/// `postmaster` always exists.
 pub(super) fn verification(input: &CheckInput<'_>) -> Verification {
     if !input.uses_callouts() || input.recipient.is_postmaster() {
         return Verification::Passes;
@@ -210,20 +214,20 @@ pub(super) fn verification(input: &CheckInput<'_>) -> Verification {
     match input.state.recipients().verification(input.key(), input.clock.latest()) {
         Verification::Unknown if input.outweighs_callout() => Verification::Passes,
         Verification::Unknown => Verification::Unknown,
-        // Only a server that rejects somebody can overrule the list.
+        // Only a server that is known not to be a catch-all can overrule the recipient list.
         _ if is_listed == Some(false) && input.catch_all() != Some(false) => Verification::Ask,
         Verification::Ask if !input.accepts_any_extension() => Verification::Ask,
         Verification::Ask | Verification::Passes => Verification::Passes,
     }
 }
 
-/// A temporary rejection in place of one that may be out of date.
+/// Returns the temporary reply that replaces a rejection based on an outdated state.
 pub(super) fn try_later(recipient: &Address) -> Reply {
     let text = format!("<{recipient}>: cannot be verified at the moment, try again later");
     Reply::new(450, Enhanced(4, 3, 2), text)
 }
 
-/// The text follows the examples of RFC 5321.
+/// Returns the "no such user" reply, worded as in the examples of RFC 5321.
 pub(super) fn unknown(recipient: &Address) -> Reply {
     Reply::new(550, Enhanced(5, 1, 1), format!("<{recipient}>... no such user here"))
 }

@@ -1,9 +1,9 @@
-//! The contacts of customers. Pure.
+//! Finds the contact addresses of a customer, and the customers of a contact.
 
 use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{Customer, State};
 
-/// The contacts with a valid address, without duplicates.
+/// Returns the valid contact addresses of a customer, without duplicates.
 pub fn contacts(customer: &Customer) -> Vec<Address> {
     let mut found: Vec<Address> = Vec::new();
     for contact in customer.contacts.iter().filter_map(|text| Address::parse(text, true).ok()) {
@@ -14,8 +14,8 @@ pub fn contacts(customer: &Customer) -> Vec<Address> {
     found
 }
 
-/// The first `most` customers with this contact, each with the address as it is recorded. This
-/// checks every customer, so it must not run on an async thread.
+/// Returns up to `most` customers that have this contact, each with the address as it is recorded.
+/// This scans every customer, so it must not run on an async thread.
 pub fn customers_of<'a>(
     state: &'a State,
     contact: &Address,

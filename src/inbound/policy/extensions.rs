@@ -1,7 +1,7 @@
-//! What is known about a mailbox also decides about its addresses with extensions.
+//! Applies what is known about a mailbox (`jane`) to its addresses with extensions (`jane+shop`).
 //!
-//! The full address always comes first. A server may reject `jane+shop` and accept `jane`, so
-//! nothing that is known about an extension is ever held against its mailbox.
+//! Knowledge about the full address takes precedence. A server may reject `jane+shop` and accept
+//! `jane`, so nothing that is known about an extension is ever held against its mailbox.
 
 use mxfleet_base::smtp::Recipient;
 use mxfleet_cluster::{RecipientList, Verification, settings};
@@ -14,20 +14,21 @@ impl CheckInput<'_> {
         self.state.settings().get(settings::recipient::DELIMITER)
     }
 
-    /// The recipient list that applies. That of an alias domain replaces that of its target.
+    /// Returns the recipient list that applies. The list of an alias domain replaces the list of
+    /// its target.
     pub(super) fn list(&self) -> Option<&RecipientList> {
         let lists = self.state.recipients();
         let alias = self.to.original.as_ref().and_then(|given| self.state.row_of(given.domain()));
         alias.and_then(|alias| lists.list(&alias.name)).or_else(|| lists.list(self.to.row()))
     }
 
-    /// Whether a list has the recipient, with or without its extension.
+    /// Returns whether `list` has the recipient, with or without its extension.
     pub(super) fn is_on(&self, list: &RecipientList) -> bool {
         list::accepts(list, &list::folded(&self.to.address), self.delimiters())
     }
 
-    /// The mailbox of a recipient with an extension, if it is blacklisted and nothing shows that
-    /// the full address works.
+    /// Returns the recipient without its extension, if that mailbox is blacklisted and nothing
+    /// shows that the full address works.
     pub(super) fn blacklisted_mailbox(&self) -> Option<Recipient> {
         let (blacklist, now) = (self.state.blacklist(), self.clock.latest());
         let mailbox = self.to.mailbox(self.delimiters())?;
@@ -36,7 +37,8 @@ impl CheckInput<'_> {
         }
         let entry = blacklist.entry(self.key(), now);
         let answer = self.state.recipients().last_answer(self.key());
-        // A pattern that also matches the mailbox shows nothing.
+        // A list pattern that also matches the bare mailbox does not prove that the full address
+        // works.
         let is_named = |list: &RecipientList| {
             list.has(&list::folded(&self.to.address)) && !list.has(&list::folded(&mailbox.address))
         };
@@ -46,7 +48,7 @@ impl CheckInput<'_> {
         (!works).then_some(mailbox)
     }
 
-    /// Whether a callout has shown that the recipient's mailbox accepts any extension.
+    /// Returns whether a callout has shown that the recipient's mailbox accepts any extension.
     pub(super) fn accepts_any_extension(&self) -> bool {
         self.to.with_any_extension(self.delimiters()).is_some_and(|any| {
             let found = self.state.recipients().verification(&any.key(), self.clock.latest());

@@ -1,9 +1,9 @@
 //! Backpressure for guessed recipients.
 //!
 //! Recipients that are invented anew each time never reach the blacklist, and can be accepted much
-//! faster than a server can reject them. So while many of them wait for the first reply of their
-//! server, each client network gets only an allowance of further ones, and the others are answered
-//! 450. A real sender tries again, and no other client can use up its allowance.
+//! faster than a server can reject them. So while many such guesses wait for the first reply of
+//! their server, each client network gets only an allowance of further unknown recipients, and a
+//! 450 reply beyond that. A real sender tries again, and no other client can use up its allowance.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -17,32 +17,34 @@ use mxfleet_base::system::client_network::site_network;
 use mxfleet_base::system::rate::Rate;
 use parking_lot::Mutex;
 
-/// The name of this check.
+/// The name of the check for guessed recipients in logs and metrics.
 pub const GUESSES: &str = "guessed_recipients";
 
-/// The unknown recipients that a network may name beyond the limits, at once and in each period: as
-/// many as one message may have everywhere (RFC 5321 section 4.5.3.1.8), in a usual pause of senders.
+/// The number of unknown recipients that a network may name beyond the limits, in a burst and per
+/// `ALLOWANCE_PERIOD`, which is a typical retry interval. Every server must allow this many
+/// recipients in one message (RFC 5321 section 4.5.3.1.8).
 const ALLOWANCE: u32 = 100;
 const ALLOWANCE_PERIOD: Duration = Duration::from_mins(5);
-/// From this multiple of `guesses_queued_max` on, all strangers share one allowance, since a botnet
-/// has any number of networks.
+/// The multiple of `guesses_queued_max` at which all unknown clients begin to share one allowance,
+/// since a botnet has any number of networks.
 const FLOOD_FACTOR: u64 = 10;
-/// Unknown recipients of a domain in transactions that have not ended. Without this limit, many
-/// clients could have all their guesses accepted before the server has seen the first one.
+/// The maximum number of a domain's unknown recipients in open transactions. Without this limit,
+/// many clients could have all their guesses accepted before the server has seen the first one.
 const PENDING_MAX: u64 = 5000;
 /// A domain counts as under attack for this time after a recipient was deferred.
 const SHOWN_FOR: Duration = Duration::from_mins(2);
 
-/// The queued guesses of a destination.
+/// A callback that returns the number of guessed recipients that are queued for a destination.
 pub type QueuedGuesses = Box<dyn Fn(&Destination) -> u64 + Send + Sync>;
 
-/// A domain, and whether the senders are known. So strangers cannot use up the share of those.
+/// A domain, and whether the clients are known senders. Counting the two groups separately keeps
+/// strangers from using up the share of known senders.
 type Share = (Arc<str>, bool);
 
 /// The number of unknown recipients in open transactions.
 type PendingCounts = Arc<Mutex<HashMap<Share, u64>>>;
 
-/// An unknown recipient of an open transaction. It counts until it is dropped.
+/// A guard that counts one unknown recipient of an open transaction until it is dropped.
 pub(crate) struct PendingGuess {
     counts: PendingCounts,
     share: Share,
@@ -62,7 +64,8 @@ impl Drop for PendingGuess {
 pub struct Guesses {
     queued: QueuedGuesses,
     queued_max: u64,
-    /// By domain and client network; without one for all strangers.
+    /// The allowances of unknown recipients, by domain and client network. The network `None`
+    /// stands for all strangers during a flood.
     allowances: Rate<(Arc<str>, Option<IpNet>)>,
     pending: PendingCounts,
     /// When a recipient was last deferred, by domain.
@@ -70,7 +73,7 @@ pub struct Guesses {
 }
 
 impl Guesses {
-    /// With the limit `guesses_queued_max`.
+    /// Creates the limiter, which compares the counts from `queued` with `guesses_queued_max`.
     pub fn new(limits: &Limits, queued: QueuedGuesses) -> Self {
         Self {
             queued,
@@ -81,8 +84,8 @@ impl Guesses {
         }
     }
 
-    /// Add an unknown recipient to those that are `pending` in its transaction, or return the reply
-    /// that defers it. `is_known`: the `client` is a known sender.
+    /// Adds an unknown recipient to the `pending` guesses of its transaction, or returns the reply
+    /// that defers it. `is_known` means that `client` is a known sender.
     pub(super) fn defer(
         &self,
         to: &Recipient,
@@ -104,7 +107,8 @@ impl Guesses {
         Some(Reply::new(450, Enhanced(4, 7, 1), format!("<{}>: {why}", to.given())))
     }
 
-    /// Whether a share has room for one more, or the client has some of its allowance left.
+    /// Returns whether `share` has room for another unknown recipient, or else takes one from the
+    /// client's allowance if any is left.
     fn take(&self, to: &Recipient, share: &Share, client: IpAddr, now: Instant) -> bool {
         let (queued, (domain, is_known)) = ((self.queued)(&to.destination()), share);
         let pending = self.pending.lock().get(share).copied().unwrap_or(0);
@@ -117,7 +121,7 @@ impl Guesses {
         self.allowances.take((Arc::clone(domain), network), now).is_ok()
     }
 
-    /// The domains whose unknown recipients were deferred lately, in order.
+    /// Returns the domains whose unknown recipients were deferred recently, sorted by name.
     pub(super) fn attacked(&self, now: Instant) -> Vec<String> {
         let mut domains = self.deferred_at.lock();
         domains.retain(|_, at| now - *at < SHOWN_FOR);

@@ -38,7 +38,8 @@ pub use spool_shares::{IncomingMessage, SpoolShares};
 use verify::Doubt;
 pub use verify::OUTAGE;
 
-/// The part of a domain's size limit that is kept for the fields that we add.
+/// The part of a domain's message size limit that is reserved for the header fields that this relay
+/// adds.
 const OWN_FIELDS_BYTES: u64 = 1024;
 
 /// The decision about one recipient.
@@ -46,19 +47,19 @@ const OWN_FIELDS_BYTES: u64 = 1024;
 pub enum Decision {
     /// The recipient is accepted.
     Accept,
-    /// A check has failed.
+    /// A check has rejected or deferred the recipient.
     Reject {
-        /// The reply to the client.
+        /// The SMTP reply to the client's RCPT command.
         reply: Reply,
-        /// The name of the check.
+        /// The name of the failed check, as logs and metrics show it.
         check: &'static str,
     },
     /// The customer's server must be asked with [`Policy::verify`].
     Callout,
     /// The recipient is a role address, whose mail goes to the operators.
     Operators,
-    /// The recipient is a return path, and the sender is not null. The recipient is accepted, since
-    /// customers' servers verify it this way, but no message for it.
+    /// The recipient is a return path, but the sender is not null. RCPT is accepted, since
+    /// customers' servers verify the address this way, but no message is accepted for it.
     OnlyBounces,
 }
 
@@ -73,7 +74,7 @@ pub struct Explained {
 }
 
 impl Explained {
-    /// The row that matches the address. It may be a wildcard or an alias.
+    /// Returns the domain row that matches the given address, which may be a wildcard or an alias.
     pub fn matched(&self) -> Option<&Domain> {
         match &self.recipient.original {
             Some(given) => self.state.row_of(given.domain()),
@@ -81,13 +82,13 @@ impl Explained {
         }
     }
 
-    /// The row whose route and options apply. It is no alias.
+    /// Returns the domain row whose route and options apply, which is never an alias.
     pub fn row(&self) -> Option<&Domain> {
         self.state.domains().get(self.recipient.row())
     }
 }
 
-/// The checks and their dependencies.
+/// Decides at RCPT which recipients are accepted.
 pub struct Policy {
     cluster: Cluster,
     hostnames: Vec<String>,
@@ -98,38 +99,40 @@ pub struct Policy {
     monitor: RejectionMonitor,
 }
 
-/// The result of all checks.
+/// The result of running all recipient checks.
 enum Checked {
-    /// The check with this index has failed.
+    /// The check with this index in `CHECKS` has failed.
     Rejected(usize, Reply),
-    /// All have passed, but the customer's server must be asked.
+    /// All checks have passed, but the customer's server must be asked.
     NeedsCallout,
-    /// All have passed, and the recipient is a role address.
+    /// All checks have passed, and the recipient is a role address.
     Role,
-    /// All have passed, and the recipient is a return path that accepts no mail from this sender.
+    /// All checks have passed, and the recipient is a return path that accepts no mail from this
+    /// sender.
     OnlyBounces,
-    /// All have passed.
+    /// All checks have passed, and the recipient is accepted.
     Passed,
 }
 
-/// A counter for each check and one for accepted recipients.
+/// The metrics of decisions: a rejection counter for each check, and a counter of accepted
+/// recipients.
 struct Counted {
     accepted: IntCounter,
     rejected: Vec<IntCounter>,
 }
 
 impl Policy {
-    /// The largest message that the fleet accepts.
+    /// Returns the size of the largest message that the fleet accepts.
     pub fn message_bytes_max(&self) -> u64 {
         self.view().settings().get(settings::smtp::MESSAGE_SIZE_MAX)
     }
 
-    /// The largest message for a recipient, if its domain has a limit.
+    /// Returns the maximum message size for a recipient, if its domain has a limit.
     pub fn bytes_max(&self, to: &Recipient) -> Option<u64> {
         bytes_max(&self.view(), to)
     }
 
-    /// `hostnames`: all names of this host, in lower case.
+    /// Creates the policy of a host. `hostnames` lists all names of the host, in lowercase.
     pub fn new(cluster: Cluster, hostnames: Vec<String>) -> Self {
         let counter = |check: &str, decision: &str| {
             METRICS.policy_decisions_total.with_label_values(&[check, decision])
@@ -151,32 +154,32 @@ impl Policy {
         }
     }
 
-    /// Verify recipients with callouts, in domains that have them enabled.
+    /// Verifies recipients with `callout`, in domains that have callouts enabled.
     #[must_use]
     pub fn with_callout(self, callout: Callout) -> Self {
         Self { callout: Some(callout), ..self }
     }
 
-    /// Limit guessed recipients.
+    /// Enables the limit on guessed recipients, which slows down dictionary attacks.
     #[must_use]
     pub fn with_guesses(self, guesses: Guesses) -> Self {
         Self { guesses: Some(guesses), ..self }
     }
 
-    /// Whether a webhook receives alerts for mail to `trouble`.
+    /// Sets whether a webhook receives alerts for mail to the role address `trouble`.
     #[must_use]
     pub fn with_webhook(self, has_webhook: bool) -> Self {
         Self { has_webhook, ..self }
     }
 
-    /// Use this monitor for rejection rates.
+    /// Replaces the default monitor of rejection rates.
     #[must_use]
     pub fn with_monitor(self, monitor: RejectionMonitor) -> Self {
         Self { monitor, ..self }
     }
 
-    /// Decide about one recipient, and count it. The sender matters only for return paths: anybody
-    /// may write to customers.
+    /// Decides about one recipient, and counts the decision. The sender matters only for return
+    /// paths: anybody may write to customers.
     pub fn rcpt(&self, sender: &ReversePath, recipient: &Recipient, now: UnixTime) -> Decision {
         let state = self.cluster.view();
         match self.check(&state, sender, recipient, now) {
@@ -189,14 +192,16 @@ impl Policy {
                 if CHECKS[index].name == BLACKLIST {
                     METRICS.blacklist_hits_total.inc();
                     if let Some(callout) = &self.callout {
-                        // Either may be listed, and either may work by now.
+                        // Recheck the address with and without its extension: either may be
+                        // blacklisted, and either may work by now.
                         let delimiters = state.settings().get(settings::recipient::DELIMITER);
                         recipient.mailbox(delimiters).iter().for_each(|to| callout.recheck(to));
                         callout.recheck(recipient);
                     }
                 }
                 self.counted.rejected[index].inc();
-                // Suspended customers and missing operators are no sudden change of the domain.
+                // Rejections for a suspended customer or missing operators must not trigger the
+                // rejection monitor.
                 if ![CUSTOMER_ACTIVE, ROLE].contains(&CHECKS[index].name) {
                     self.watch(&state, recipient, now, false);
                 }
@@ -207,7 +212,7 @@ impl Policy {
                 Decision::Operators
             }
             Checked::OnlyBounces => Decision::OnlyBounces,
-            // Counted after the callout.
+            // The decision is counted after the callout.
             Checked::NeedsCallout if self.callout.is_some() => Decision::Callout,
             Checked::NeedsCallout | Checked::Passed => {
                 self.counted.accepted.inc();
@@ -217,8 +222,8 @@ impl Policy {
         }
     }
 
-    /// Mark an accepted recipient if it is unknown. Returns the reply if its domain has had too
-    /// many of those. `client`: its address, and whether it is a known sender.
+    /// Sets `is_unknown` on an accepted recipient, and returns a deferral if its domain has had too
+    /// many unknown recipients. `client` is the client's address and whether it is a known sender.
     pub(crate) fn limit_guesses(
         &self,
         to: &mut Recipient,
@@ -235,18 +240,18 @@ impl Policy {
         Some(reply)
     }
 
-    /// The domains that are under a dictionary attack, in order.
+    /// Returns the domains that are under a dictionary attack, sorted by name.
     pub fn attacked_domains(&self) -> Vec<String> {
         self.guesses.as_ref().map(|guesses| guesses.attacked(Instant::now())).unwrap_or_default()
     }
 
-    /// Monitors the rejection rate of each domain.
+    /// Returns the monitor of each domain's rejection rate.
     pub fn monitor(&self) -> &RejectionMonitor {
         &self.monitor
     }
 
-    /// What [`Policy::target`] and [`Policy::rcpt`] would decide about an address. Nothing is
-    /// counted, and no server is asked.
+    /// Returns what [`Policy::target`] and [`Policy::rcpt`] would decide about an address. Nothing
+    /// is counted, and no server is asked.
     pub fn explain(&self, sender: &ReversePath, address: Address, now: UnixTime) -> Explained {
         let state = self.cluster.view();
         let recipient = self.recipient(&state, address);
@@ -303,7 +308,7 @@ impl Policy {
         }
     }
 
-    /// Find the queue of a recipient with [`Recipient::has_own_mx`]. Takes at most
+    /// Finds the queue for a recipient that has [`Recipient::has_own_mx`] set. Takes at most
     /// `callout_timeout`.
     pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
         if let Some(callout) = &self.callout {
@@ -311,8 +316,13 @@ impl Policy {
         }
     }
 
-    /// The recipient that an address stands for. `None` is `<Postmaster>` without a domain, the one
-    /// of this host.
+    /// Resolves the address of a RCPT command to a recipient. `None` stands for `<Postmaster>`
+    /// without a domain.
+    ///
+    /// # Errors
+    ///
+    /// Returns a 550 reply if `given` is `None` and neither the service's domain nor a hostname
+    /// yields a postmaster address.
     pub fn target(&self, given: Option<Address>) -> Result<Recipient, Reply> {
         let view = self.cluster.view();
         let to = match given {
@@ -327,8 +337,8 @@ impl Policy {
         Ok(Recipient { is_local, ..to })
     }
 
-    /// A role address at a host or MX name becomes the one at the service's domain if somebody
-    /// reads it, so that any host can forward the mail.
+    /// Resolves an address to a recipient. A role address at a host or MX name becomes the one at
+    /// the service's domain if somebody reads it, so that any host can forward the mail.
     fn recipient(&self, view: &State, address: Address) -> Recipient {
         let role = Role::of(&address).filter(|role| {
             checks::is_host(view, &self.hostnames, address.domain())
@@ -336,7 +346,8 @@ impl Policy {
         });
         let address = role.and_then(|role| self.role_address(view, role)).unwrap_or(address);
         let to = resolve(view, address);
-        // The state learns the name of this host only after it has started.
+        // The local hostnames are checked here, because the replicated state learns them only after
+        // the node has started.
         let is_host =
             |to: &Recipient| self.hostnames.iter().any(|name| name == to.given().domain());
         let is_indirect = to.wildcard.is_some() || to.original.is_some();
@@ -348,7 +359,7 @@ impl Policy {
         role_at(role, view.settings().service_domain().or(own)?)
     }
 
-    /// The replicated state as of now.
+    /// Returns a snapshot of the current replicated state.
     pub fn view(&self) -> Arc<State> {
         self.cluster.view()
     }

@@ -1,35 +1,39 @@
 //! Detects domains whose valid recipients are suddenly rejected.
 //!
-//! Most mail to customers is for recipients that do not exist, so only those that have received
-//! mail are counted. A domain is abnormal if the number of its accepted recipients falls (a flood of
-//! rejections does not change it) and their share as well (a quiet night does not change it).
-//! Memory is bounded: only domains with accepted recipients are tracked, and idle ones are removed.
+//! Most mail to customers is for recipients that do not exist, so only recipients that have
+//! received mail are counted. A domain is abnormal if both the number and the share of its accepted
+//! recipients collapse. A flood of rejections lowers only the share, and a quiet night only the
+//! number. Memory is bounded: only domains with accepted recipients are tracked, and idle domains
+//! are removed.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Number of locks, so that sessions rarely wait for each other.
+/// The number of separately locked shards, so that sessions rarely wait for each other.
 const SHARDS: usize = 16;
-/// Domains of one shard; more are not tracked.
+/// The maximum number of domains that one shard tracks.
 const DOMAINS_MAX: usize = 8192;
-/// Windows without traffic until a domain is removed: a day with the default window.
+/// The number of time windows without traffic after which a domain is forgotten: a day with the
+/// default window.
 const IDLE_WINDOWS_MAX: u16 = 288;
-/// Windows with traffic until the averages are reliable.
+/// The number of time windows with traffic that a domain needs before its averages are reliable.
 const WARMUP_WINDOWS: u32 = 3;
-/// Domains with fewer accepted recipients per window are too small to judge.
+/// The average number of accepted recipients per window below which a domain is too small to judge.
 const ACCEPTED_AVERAGE_MIN: f64 = 5.0;
-/// Windows with fewer rejections are not judged.
+/// The minimum number of rejections for a window to count as abnormal.
 const REJECTED_MIN: u32 = 10;
-/// A value below this part of its average has collapsed.
+/// The fraction of its average below which the number or share of accepted recipients counts as
+/// collapsed.
 const COLLAPSED: f64 = 0.25;
-/// Weight of a window in the averages. That of an abnormal window is small, so that a change
-/// becomes normal after a day.
+/// The weight of a normal window in the moving averages.
 const WEIGHT: f64 = 0.2;
+/// The weight of an abnormal window in the moving averages. It is small, so that a lasting change
+/// takes a day to become normal.
 const WEIGHT_ABNORMAL: f64 = 0.005;
 
-/// Counts recipients by domain.
+/// Counts accepted and rejected recipients by domain, to detect sudden changes.
 #[derive(Debug)]
 pub struct RejectionMonitor {
     shards: [Mutex<HashMap<Box<str>, Domain>>; SHARDS],
@@ -41,7 +45,7 @@ pub struct RejectionMonitor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RateChange {
     pub domain: String,
-    /// Whether it has become abnormal.
+    /// Whether the domain has become abnormal (`true`) or normal again (`false`).
     pub is_abnormal: bool,
     /// Recipients accepted in the last window.
     pub accepted: u32,
@@ -61,13 +65,13 @@ struct Domain {
 }
 
 impl RejectionMonitor {
-    /// A monitor with this window. The first one begins at `now`.
+    /// Creates a monitor that counts in periods of length `window`, starting at `now`.
     pub fn new(window: Duration, now: Instant) -> Self {
         let shards = std::array::from_fn(|_| Mutex::default());
         Self { shards, window, window_began: Mutex::new(now) }
     }
 
-    /// Count a recipient of this domain.
+    /// Counts an accepted or rejected recipient of `domain`.
     pub fn count(&self, domain: &str, accepted: bool) {
         let mut shard = self.shard(domain);
         if let Some(known) = shard.get_mut(domain) {
@@ -78,7 +82,8 @@ impl RejectionMonitor {
         }
     }
 
-    /// At the end of a window, compare it with the averages and return all changes.
+    /// If the current window has ended, compares it with the averages and returns the domains that
+    /// became abnormal or normal.
     pub fn compare(&self, now: Instant) -> Vec<RateChange> {
         {
             let mut began = self.window_began.lock();
@@ -102,7 +107,7 @@ impl RejectionMonitor {
         changes
     }
 
-    /// The number of domains with abnormal rejections.
+    /// Returns the number of domains with abnormal rejections.
     pub fn abnormal(&self) -> usize {
         let count = |shard: &Mutex<HashMap<_, Domain>>| {
             let shard = shard.lock();
@@ -112,14 +117,14 @@ impl RejectionMonitor {
     }
 
     fn shard(&self, domain: &str) -> MutexGuard<'_, HashMap<Box<str>, Domain>> {
-        // Hash all bytes, since many names have the same end.
+        // Hash all bytes, since many domain names have the same suffix.
         let sum = domain.bytes().fold(0_usize, |sum, b| sum.wrapping_mul(31) ^ usize::from(b));
         self.shards[sum % SHARDS].lock()
     }
 }
 
 impl Domain {
-    /// End the window. Returns whether the domain has become abnormal or normal.
+    /// Ends the current window and updates the averages. Returns whether `is_abnormal` has changed.
     fn close_window(&mut self) -> bool {
         let (accepted, rejected) = (std::mem::take(&mut self.accepted), self.rejected);
         self.rejected = 0;

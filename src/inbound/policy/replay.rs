@@ -9,14 +9,14 @@ use super::checks::{CHECKS, CUSTOMER_ACTIVE, SERVED};
 use super::{Policy, bytes_max};
 use crate::filter::blocked_by_rules;
 
-/// A message for one recipient, as far as it is known.
+/// What is known about a past message for one recipient.
 #[derive(Debug, Clone)]
 pub struct PastMail {
-    /// The address that the client gave.
+    /// The recipient address as the client gave it.
     pub to: Address,
     pub from: ReversePath,
     pub client: Option<IpAddr>,
-    /// The size of the text.
+    /// The size of the message text.
     pub bytes: u64,
 }
 
@@ -36,7 +36,7 @@ pub enum Refused {
 }
 
 impl Policy {
-    /// Why a fleet with this state would not accept the mail; `None` if it would.
+    /// Returns why a fleet with this state would refuse the mail, or `None` if it would accept it.
     pub fn replay(&self, state: &State, mail: &PastMail, now: UnixTime) -> Option<Refused> {
         let to = self.recipient(state, mail.to.clone());
         let input = self.input(state, &to, now);

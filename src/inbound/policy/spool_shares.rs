@@ -1,8 +1,8 @@
 //! Shares of the spool, so that queued mail for one customer cannot use up the disk for all others.
 //!
 //! The queued mail of a customer may use a percentage of the space that others leave free, however
-//! many domains the customer has. Beyond it, its recipients are answered 452. Mail to role
-//! addresses has a small fixed share, and so have bounces to signed return paths.
+//! many domains the customer has. Beyond that share, the customer's recipients get a 452 reply.
+//! Mail to role addresses and bounces to signed return paths each have a small fixed share.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -20,13 +20,13 @@ use parking_lot::Mutex;
 
 /// Minimum time between two measurements of the queue.
 const MEASURE_EVERY: Duration = Duration::from_millis(100);
-/// Measuring takes at most this fraction of the time.
+/// The pause after measuring the queue is at least this multiple of the time that measuring took.
 const MEASURE_FRACTION: u32 = 20;
 /// Text of an incoming message is counted in steps of this size. Smaller messages are counted once
 /// they are queued.
 const STEP_BYTES: u64 = 64 * 1024;
 
-/// Returns the bytes of each queue.
+/// A callback that returns the queued bytes of each destination.
 type QueueSizes = Box<dyn Fn() -> Vec<(Destination, u64)> + Send + Sync>;
 
 /// Limits the part of the spool that each customer may use.
@@ -43,14 +43,14 @@ struct Inner {
     usage: Mutex<Usage>,
 }
 
-/// The owner of a share.
+/// Whose share of the spool a message counts against.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Owner {
-    /// A customer, by its ID.
+    /// The share belongs to the customer with this ID.
     Customer(String),
-    /// The operators, for mail to role addresses.
+    /// The share holds mail to role addresses, which goes to the operators.
     Operators,
-    /// This relay, for bounces of relayed mail.
+    /// The share holds bounces of relayed mail, which go to this relay's return paths.
     ReturnPaths,
 }
 
@@ -60,19 +60,19 @@ struct Usage {
     next_measurement: Option<Instant>,
     /// Free disk space beyond the reserve.
     free: u64,
-    /// Queued mail. It is measured by owner only if the whole spool could fill a share.
+    /// The bytes of queued mail by owner, measured only if the whole spool could fill a share.
     queued: HashMap<Owner, u64>,
     /// An upper bound for owners that are not in `queued`: the size of the whole spool.
     unmeasured: u64,
-    /// Messages being received.
+    /// The bytes of the messages that are being received, by owner.
     incoming: HashMap<Owner, u64>,
-    /// Messages received since the last measurement.
+    /// The bytes of the messages received since the last measurement, by owner.
     received: HashMap<Owner, u64>,
-    /// Owners that have used up their share, to log changes.
+    /// The owners that have used up their share, remembered so that only changes are logged.
     full: HashSet<Owner>,
 }
 
-/// Counts a message while it is received.
+/// A guard that counts a message against its owners' spool shares while it is received.
 pub struct IncomingMessage {
     shares: SpoolShares,
     owners: Vec<Owner>,
@@ -81,7 +81,8 @@ pub struct IncomingMessage {
 }
 
 impl SpoolShares {
-    /// Shares of this spool, whose queues have the sizes that `queue_sizes` returns.
+    /// Creates the accounting of shares for `spool`. `queue_sizes` returns the queued bytes of each
+    /// destination.
     pub fn new(
         cluster: Cluster,
         spool: Spool,
@@ -92,12 +93,12 @@ impl SpoolShares {
         Self { inner: Arc::new(Inner { cluster, spool, limits, queue_sizes, usage }) }
     }
 
-    /// Whether the owner of this address has room for another message.
+    /// Returns whether the spool share that `recipient` belongs to has room for another message.
     pub fn has_room(&self, recipient: &Address) -> bool {
         self.owner_has_room(&owner(&self.inner.cluster.view(), recipient))
     }
 
-    /// Count a message for these recipients while it is received.
+    /// Starts counting an incoming message against the spool shares of `recipients`.
     pub fn incoming(&self, recipients: &[Recipient]) -> IncomingMessage {
         let view = self.inner.cluster.view();
         let mut owners: Vec<Owner> = Vec::with_capacity(1);
@@ -124,7 +125,7 @@ impl SpoolShares {
         usage.has_room(owner, &self.inner.limits)
     }
 
-    /// Measure the spool, and log which shares have become full or free.
+    /// Measures the spool, and logs which shares have become full or free.
     fn measure(&self, usage: &mut Usage, by_owner: bool) {
         let Inner { cluster, spool, limits, queue_sizes, .. } = &*self.inner;
         usage.free = spool.room_bytes();
@@ -155,7 +156,12 @@ impl SpoolShares {
 }
 
 impl IncomingMessage {
-    /// Count more text. The error is the reply that rejects the message.
+    /// Counts `bytes` more of the message's text.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reply that refuses the message if a share is used up, or if mail to a role
+    /// address exceeds `unread_message_bytes_max` while no operators are configured.
     pub fn grow(&mut self, bytes: usize) -> Result<(), Canned> {
         self.bytes += bytes as u64;
         if self.bytes - self.counted < STEP_BYTES {
@@ -214,7 +220,8 @@ impl Usage {
     }
 }
 
-/// The share of a customer with this much queued mail, on a disk with this much free space.
+/// Returns the bytes that a customer with `queued` bytes of mail may use, on a disk with `free`
+/// bytes left.
 fn share(free: u64, queued: u64, limits: &Limits) -> u64 {
     (free.saturating_add(queued) / 100).saturating_mul(limits.spool_share_percent)
 }
@@ -226,7 +233,8 @@ fn owner(view: &State, recipient: &Address) -> Owner {
     }
 }
 
-/// The owner of a domain's queue. Bounces to return paths leave it at once.
+/// Returns the owner of a domain's queue. Bounces to return paths need no case here, because they
+/// leave the queue at once.
 fn owner_of(row: Option<&Domain>) -> Owner {
     match row {
         Some(row) => Owner::Customer(row.customer.clone()),

@@ -1,5 +1,5 @@
-//! Recipients that have passed all checks, but depend on their server: through a callout, or
-//! because only known recipients are accepted while it is down.
+//! Decides about recipients that have passed all checks but depend on their server: either a
+//! callout is needed, or only known recipients are accepted while the server is down.
 
 use mxfleet_base::smtp::{Enhanced, Recipient, Reply, extension};
 use mxfleet_base::telemetry::metrics::METRICS;
@@ -12,21 +12,25 @@ use crate::callout::{Answer, Callout};
 /// The name of the check that defers recipients while their server is down.
 pub const OUTAGE: &str = "outage";
 
-/// What the state leaves open about a recipient.
+/// What the replicated state leaves undecided about a recipient, so that its server must be
+/// consulted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Doubt {
-    /// The domain uses callouts, and none has decided.
+    /// Whether the domain uses callouts and no cached callout has confirmed the recipient.
     needs_callout: bool,
-    /// The domain has a recipient list that lacks it.
+    /// Whether the domain has a recipient list that lacks the recipient.
     is_unlisted: bool,
-    /// See [`CheckInput::outweighs_callout`].
+    /// Whether the recipient is accepted even after a negative callout; see
+    /// [`CheckInput::outweighs_callout`].
     outweighs_callout: bool,
-    /// Whether it is known, if that matters in its domain.
+    /// Whether the recipient has received mail, or `None` if its domain does not limit recipients
+    /// during outages.
     is_known: Option<bool>,
 }
 
 impl Doubt {
-    /// `None` if the recipient is accepted without its server.
+    /// Returns what remains to be verified, or `None` if the recipient is accepted without
+    /// consulting its server.
     pub(super) fn of(input: &CheckInput<'_>) -> Option<Self> {
         let limits = input.state.domains().options(input.to.row()).outage_recipients;
         let limits = limits == OutageRecipients::Known;
@@ -35,7 +39,7 @@ impl Doubt {
         }
         let is_listed = input.is_listed();
         let needs_callout = checks::verification(input) != Verification::Passes;
-        // The callouts of a server that accepts everybody show nothing.
+        // A positive callout proves nothing if the server is a catch-all.
         let is_verified =
             input.uses_callouts() && !needs_callout && input.catch_all() != Some(true);
         if is_listed == Some(true) || is_verified {
@@ -54,18 +58,20 @@ impl CheckInput<'_> {
         self.row.is_some_and(|row| row.options.verify == Verify::Callout)
     }
 
-    /// Whether the recipient is on its domain's list. One that has everybody counts as none.
+    /// Returns whether the recipient is on its domain's recipient list, or `None` if there is no
+    /// list or it matches everybody.
     pub(super) fn is_listed(&self) -> Option<bool> {
         self.list().filter(|list| !list.has("*")).map(|list| self.is_on(list))
     }
 
-    /// Whether the server accepts everybody, if a callout has shown that.
+    /// Returns whether the domain's server accepts any recipient, or `None` if no callout has
+    /// tested that.
     pub(super) fn catch_all(&self) -> Option<bool> {
         self.state.recipients().is_catch_all(self.to.row(), self.clock.latest())
     }
 
-    /// Whether nothing shows that a customer's recipient exists. The servers of domains with VERP
-    /// return paths accept everybody, so nothing ever could.
+    /// Returns whether there is no evidence that a customer's recipient exists. VERP domains are
+    /// exempt: their servers accept everybody, so there could never be evidence.
     pub(super) fn is_unknown(&self, callout: Option<&Callout>) -> bool {
         let is_verified = || {
             self.uses_callouts()
@@ -80,17 +86,18 @@ impl CheckInput<'_> {
             && !is_verified()
     }
 
-    /// Whether the recipient is accepted after a negative callout. If it has received mail, the
-    /// server's directory may be broken for the moment. Otherwise the blacklist soon takes over.
+    /// Returns whether the recipient is accepted despite a negative callout, because it has
+    /// received mail and the server's directory may be broken for the moment. If the mailbox is
+    /// really gone, the blacklist soon takes over.
     pub(super) fn outweighs_callout(&self) -> bool {
-        // A server may accept a mailbox, and yet not each of its extensions.
+        // A server may accept a mailbox but reject some of its address extensions.
         (self.to.mailbox(self.delimiters()).is_none() || self.accepts_any_extension())
             && self.is_listed().is_none()
             && self.state.recipients().is_known(self.key(), self.clock.earliest())
     }
 
-    /// Whether the recipient received mail, with or without its extension. Its record is kept if
-    /// this host's clock is ahead.
+    /// Returns whether the recipient has received mail, with or without its extension. The record
+    /// does not expire early if this host's clock is ahead.
     fn is_known(&self) -> bool {
         let is_known = |key: &str| self.state.recipients().is_known(key, self.clock.earliest());
         let local = self.to.address.plain_local_part();
@@ -100,7 +107,7 @@ impl CheckInput<'_> {
 }
 
 impl Policy {
-    /// Decide about a recipient with the help of its server, and count the result. Takes at most
+    /// Decides about a recipient with the help of its server, and counts the result. Takes at most
     /// twice `callout_timeout`, and never returns [`Decision::Callout`].
     pub async fn verify(&self, to: &Recipient, now: UnixTime) -> Decision {
         let doubt = Doubt::of(&self.input(&self.cluster.view(), to, now));
@@ -124,8 +131,9 @@ impl Policy {
         Decision::Reject { reply, check }
     }
 
-    /// Count a decision in the monitor, if the recipient has received mail. Junk is accepted, too,
-    /// until it is blacklisted. The known recipients of a domain are removed with it.
+    /// Counts a decision in the rejection monitor if the recipient has received mail, which
+    /// excludes junk that is accepted until it is blacklisted. Recipients without a domain row
+    /// count too, because removing a domain also removes its known recipients.
     pub(super) fn watch(&self, state: &State, to: &Recipient, now: UnixTime, is_accepted: bool) {
         let input = self.input(state, to, now);
         if input.row.is_none() || input.is_known() {
@@ -133,7 +141,8 @@ impl Policy {
         }
     }
 
-    /// The reply and the name of the check, if the recipient is rejected.
+    /// Consults the recipient's server. Returns the reply and the name of the check if the
+    /// recipient is refused.
     async fn resolve(
         &self,
         callout: &Callout,
@@ -152,7 +161,8 @@ impl Policy {
             (Answer::Unknown, _) => Some((unknown(), CALLOUT)),
             (Answer::AcceptsAll, _) => Some((unknown(), LIST)),
             (Answer::Open, _) if is_unlisted => Some((checks::try_later(to.given()), LIST)),
-            // After `Skipped`, no answer would await the next attempt. It counts as a guess instead.
+            // A skipped callout would leave no cached answer for the client's retry, so the
+            // recipient is not deferred, but counts as a guess.
             (Answer::Open | Answer::Skipped, None) => None,
             (Answer::Open | Answer::Skipped, Some(false)) => {
                 (!callout.admits_unknown(to).await).then(|| (outage_reply(to), OUTAGE))
@@ -160,8 +170,8 @@ impl Policy {
         }
     }
 
-    /// Whether a rejection by this check becomes [`outage_reply`]. While a server is down, it
-    /// cannot correct what we hold against a recipient.
+    /// Returns whether a rejection by `check` is replaced with [`outage_reply`]. While a server is
+    /// down, it cannot correct a wrong rejection.
     pub(super) fn is_in_outage(&self, state: &State, to: &Recipient, check: &str) -> bool {
         state.domains().options(to.row()).outage_recipients == OutageRecipients::Known
             && [BLACKLIST, LIST, CALLOUT].contains(&check)
@@ -169,13 +179,14 @@ impl Policy {
     }
 }
 
-/// Defer a recipient because its server is down, and count it.
+/// Defers a recipient because its server is down, and counts the decision.
 pub(super) fn deferred(to: &Recipient) -> Decision {
     METRICS.policy_decisions_total.with_label_values(&[OUTAGE, "reject"]).inc();
     Decision::Reject { reply: outage_reply(to), check: OUTAGE }
 }
 
-/// RFC 3463 section 3.5: no answer from host.
+/// Returns the reply for a recipient whose server is down: `450 4.4.1`, "no answer from host"
+/// (RFC 3463 section 3.5).
 pub(super) fn outage_reply(to: &Recipient) -> Reply {
     let why = "the mail server of this domain is not available, try again later";
     Reply::new(450, Enhanced(4, 4, 1), format!("<{}>: {why}", to.given()))

@@ -1,8 +1,9 @@
-//! Recognizes the fields of a sender that a customer could take for ours (RFC 8601 section 5).
+//! Recognizes the sender's header fields that a customer could mistake for ours (RFC 8601 section
+//! 5).
 //!
-//! Parsers of Authentication-Results differ: they skip or do not skip comments, join words, decode
-//! encoded words and accept suffixes. So this does not imitate them. A field stays only if it
-//! plainly names somebody else, or if nothing in it can become one of our names. Pure.
+//! Parsers of Authentication-Results differ in whether they skip comments, join words, decode
+//! encoded words and accept suffixes. So this module imitates none of them. A field stays only if
+//! it plainly names somebody else, or if nothing in it can become one of our names.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -10,36 +11,40 @@ use std::sync::Arc;
 
 use mxfleet_base::smtp::authentication::RESULTS_FIELD;
 
-/// We and Rspamd report on spam in these fields, and in those that add a hyphen and more to them.
+/// The header fields in which this relay and Rspamd report spam. Each name also covers its
+/// extensions, such as `X-Spam-Flag`.
 const SPAM_FIELDS: [&[u8]; 3] = [b"X-Spam", b"X-Spamd", b"X-Rspamd"];
-/// Filters take this field for one of the server before them (RFC 7208 section 9.1). It need not
-/// name its writer, and OpenDMARC believes it even against our Authentication-Results.
+/// The SPF result field, which filters attribute to the preceding server (RFC 7208 section 9.1).
+/// The field need not name its writer, and OpenDMARC trusts it even over our
+/// Authentication-Results.
 const SPF_FIELD: &[u8] = b"Received-SPF";
 
-/// The same results in an ARC set (RFC 8617 section 4.1.1). Rules often match the end of its name.
+/// The ARC variant of Authentication-Results (RFC 8617 section 4.1.1). Filter rules often match
+/// only the end of the name, and so confuse the two.
 const ARC_FIELD: &[u8] = b"ARC-Authentication-Results";
 
-/// The fields that only this fleet may write.
+/// Identifies the header fields that only this fleet may write.
 #[derive(Debug, Clone)]
 pub struct OwnFields {
     fleet: Arc<BTreeSet<String>>,
-    /// The fleet may not know it yet.
+    /// This host's name, kept separately because `fleet` may not include it yet.
     hostname: String,
     reports_spam: bool,
 }
 
-/// Whether a field claims to be ours, judged by its name.
+/// Whether a header field claims to be ours, judged by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Claim {
     None,
     Ours,
-    /// [`OwnFields::may_have_written`] decides.
+    /// The claim depends on the field's value, which [`OwnFields::may_have_written`] examines.
     InValue,
 }
 
 impl OwnFields {
-    /// `fleet`: the authserv-ids that customers may trust, in lower case. `reports_spam`: whether
-    /// filters check this message.
+    /// Creates the matcher for one message. `fleet` holds the lowercase authserv-ids that customers
+    /// may trust. `reports_spam` means that filters check the message, so spam fields are reserved
+    /// too.
     pub fn new(fleet: Arc<BTreeSet<String>>, hostname: &str, reports_spam: bool) -> Self {
         Self { fleet, hostname: hostname.to_ascii_lowercase(), reports_spam }
     }
@@ -63,8 +68,8 @@ impl OwnFields {
         }
     }
 
-    /// Whether some parser could find one of our names as the authserv-id in this value of an
-    /// Authentication-Results field.
+    /// Returns whether some parser could read one of our names as the authserv-id in this value of
+    /// an Authentication-Results field.
     pub(super) fn may_have_written(&self, value: &[u8]) -> bool {
         let value = String::from_utf8_lossy(value).to_ascii_lowercase();
         let value = without_instance(&value);
@@ -75,7 +80,8 @@ impl OwnFields {
         if is_plain && rest.starts_with(';') {
             return self.is_ours(first);
         }
-        // Among the other forms is that of Microsoft, which has no authserv-id.
+        // Irregular values, such as Microsoft's without an authserv-id, are searched for anything
+        // that could become one of our names.
         self.begins_one_of_ours(first)
             || !value.is_ascii()
             || value.contains("=?")
@@ -93,7 +99,7 @@ impl OwnFields {
     }
 }
 
-/// A value without the `i=1;` of ARC.
+/// Strips the ARC instance tag, such as `i=1;`, from the start of a field value.
 fn without_instance(value: &str) -> &str {
     let tag = value.trim_ascii_start().strip_prefix("i=");
     tag.and_then(|tag| tag.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix(';'))
@@ -104,7 +110,7 @@ fn is_in_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
 }
 
-/// The text after white space, and after comments whose end no parser can see elsewhere.
+/// Skips leading whitespace, and comments that are so simple that all parsers agree where they end.
 fn after_plain_comments(mut text: &str) -> &str {
     loop {
         text = text.trim_ascii_start();

@@ -1,34 +1,36 @@
 //! Normalizes the header when a message arrives, so that our checks, the filters and the customer's
 //! server all find the same fields, and the same end.
 //!
-//! As in Postfix, the first line that is no field begins the body and gets an empty line before it,
-//! blanks before the colon of a field are removed, and a `From ` line of a Unix mailbox becomes a
-//! field. Fields that could be taken for ours are removed. All else stays byte for byte.
+//! As in Postfix, the first line that is not a field begins the body and gets an empty line before
+//! it, blanks before the colon of a field are removed, and a `From ` line of a Unix mailbox becomes
+//! a field. Fields that could be mistaken for ours are removed. All else stays byte for byte.
 //!
-//! Pure. Input and output are dot-stuffed. The result does not depend on how the text is split.
+//! The normalizer does no I/O. Input and output are dot-stuffed, and the result does not depend on
+//! how the text is split.
 
 use mxfleet_base::config::Limits;
 
 use super::forged::{Claim, OwnFields};
 
-/// The colon of a field must be within the longest line of RFC 5322 section 2.1.1.
+/// The maximum length of a field name: its colon must fall within the longest line that RFC 5322
+/// section 2.1.1 allows.
 const NAME_BYTES_MAX: usize = 998;
 /// The longest Authentication-Results field that is examined. Longer ones are removed.
 const RESULTS_BYTES_MAX: usize = 16 * 1024;
-/// Put before the first line of a message that was copied from a Unix mailbox.
+/// The prefix that turns the leading `From ` line of a Unix mailbox into a header field.
 const MAILBOX_FIELD: &[u8] = b"X-Mailbox-Line: ";
 
-/// Normalizes one header as a stream.
+/// Normalizes the header of one message while it streams in.
 #[derive(Debug)]
 pub struct Normalizer {
-    /// The fields to remove.
+    /// Identifies the forged fields to remove; `None` keeps all fields.
     own: Option<OwnFields>,
     place: Place,
-    /// The beginning of the current line, until it is known what the line is.
+    /// The start of the current line, buffered until it is clear whether the line is a field.
     line: Vec<u8>,
     /// What happens to the current field; `None` if the next line cannot continue one.
     field: Option<FieldAction>,
-    /// What the sender may still use of `header_bytes_max` and `header_fields_max`.
+    /// How much of `header_bytes_max` the sender may still use.
     bytes_left: usize,
     fields_left: usize,
     is_first_line: bool,
@@ -37,16 +39,16 @@ pub struct Normalizer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     LineStart,
-    /// After the dot with which SMTP lets a line begin (RFC 5321 section 4.5.2).
+    /// The parser is just past the leading dot of a dot-stuffed line (RFC 5321 section 4.5.2).
     Dot,
-    /// In what may be the name of a field.
+    /// The parser is in what may be the name of a field.
     Name,
-    /// In blanks after a name of this length.
+    /// The parser is in the blanks after a field name of this length.
     Blanks(usize),
-    /// In the rest of a line of a field.
+    /// The parser is in a field's value, up to the end of the line.
     Value,
     Body,
-    /// Beyond a limit.
+    /// The header has exceeded its size or field limit, and further input is dropped.
     TooLarge,
 }
 
@@ -54,7 +56,8 @@ enum Place {
 enum FieldAction {
     Kept,
     Removed,
-    /// It is held until it is complete. Its value begins at `value`.
+    /// The field is buffered until it is complete and can be checked for forgery. `value` is the
+    /// offset of its value in `text`.
     Examined {
         text: Vec<u8>,
         value: usize,
@@ -62,7 +65,7 @@ enum FieldAction {
 }
 
 impl Normalizer {
-    /// A normalizer for a text of which nothing has arrived. Without `own`, it removes no field.
+    /// Creates a normalizer for a new message. Without `own`, no field is removed.
     pub fn new(own: Option<OwnFields>, limits: &Limits) -> Self {
         Self {
             own,
@@ -75,8 +78,8 @@ impl Normalizer {
         }
     }
 
-    /// Take the next piece of the text. What it completes of the header is appended to `out`; the
-    /// returned rest of the piece follows unchanged.
+    /// Processes the next piece of the text. Appends normalized header bytes to `out`, and returns
+    /// the rest of the piece, which follows them unchanged.
     pub fn pass<'a>(&mut self, piece: &'a [u8], out: &mut Vec<u8>) -> &'a [u8] {
         let mut rest = piece;
         while let Some(&byte) = rest.first() {
@@ -97,7 +100,7 @@ impl Normalizer {
         rest
     }
 
-    /// The text has ended. What is still held is appended to `out`.
+    /// Ends the text, and appends any buffered bytes to `out`.
     pub fn finish(&mut self, out: &mut Vec<u8>) {
         match self.place {
             Place::Body | Place::TooLarge => {}
@@ -108,15 +111,16 @@ impl Normalizer {
         }
     }
 
-    /// Whether the header exceeds `header_bytes_max` or `header_fields_max`.
+    /// Returns whether the header exceeds `header_bytes_max` or `header_fields_max`.
     pub(crate) fn is_too_large(&self) -> bool {
         self.place == Place::TooLarge
     }
 
-    /// Like the next three functions, this returns the number of bytes that it has taken.
+    /// Classifies a line by its first byte. Returns the number of bytes consumed, as all state
+    /// handlers do.
     fn begin_line(&mut self, byte: u8, out: &mut Vec<u8>) -> usize {
         match (byte, self.place) {
-            // The next server removes this dot, so what follows it decides.
+            // The next server removes a leading dot, so the byte after the dot classifies the line.
             (b'.', Place::LineStart) => {
                 self.place = Place::Dot;
                 return 1;
@@ -188,7 +192,8 @@ impl Normalizer {
         part.len()
     }
 
-    /// `line` is the name of a field, and its colon comes next.
+    /// Decides whether to keep, remove or examine the field whose name is in `self.line`. The colon
+    /// comes next.
     fn begin_field(&mut self, out: &mut Vec<u8>) {
         let Some(left) = self.fields_left.checked_sub(1) else {
             self.place = Place::TooLarge;
@@ -218,7 +223,7 @@ impl Normalizer {
         }
     }
 
-    /// The current line is no field.
+    /// Ends the header with an empty line, because the current line is not a field.
     fn begin_body(&mut self, out: &mut Vec<u8>) {
         self.end_field(out);
         out.extend_from_slice(b"\r\n");
@@ -227,7 +232,8 @@ impl Normalizer {
     }
 }
 
-/// Whether a line that begins with this word and these blanks separates messages in a mailbox.
+/// Returns whether `line` begins like the `From ` separator of a Unix mailbox, possibly quoted with
+/// `>`.
 fn is_mailbox_line(line: &[u8]) -> bool {
     let quotes = line.iter().take_while(|byte| **byte == b'>').count();
     line[quotes..].starts_with(b"From ")

@@ -1,5 +1,5 @@
-//! What all sessions of a node share: its name and limits, the banner and EHLO replies made of
-//! them, and the memory for envelopes and headers.
+//! What all SMTP sessions of a node share: the hostname, the limits, the banner and EHLO replies,
+//! and the memory budgets for envelopes and headers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,16 +7,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{GREETING, Recipient};
 
-/// Memory that every envelope may use. If the memory for all envelopes is used up, ordinary mail
-/// still passes, and only long lists of recipients are deferred.
+/// The memory that each envelope may use outside the shared budget. If the budget is used up,
+/// ordinary mail still passes, and only long lists of recipients are deferred.
 const ENVELOPE_BYTES_FREE: usize = 4 * 1024;
-/// An envelope may use this part of the memory that is left, so that clients together cannot use up
-/// all of it.
+/// One envelope may use the remaining shared memory divided by this number, so that clients
+/// together cannot use up all of it.
 const ENVELOPE_PART: usize = 256;
-/// Memory that every header may use. Hardly any genuine one is larger.
+/// The memory that each header may use outside the shared budget. Hardly any genuine header is
+/// larger.
 const HEADER_BYTES_FREE: usize = 64 * 1024;
 
-/// The server as its clients see it.
+/// The hostname, banner, limits and memory budgets that all SMTP sessions of a node share.
 #[derive(Debug)]
 pub struct ServerIdentity {
     hostname: String,
@@ -32,7 +33,7 @@ pub struct ServerIdentity {
 #[derive(Debug)]
 pub(super) struct EnvelopeMemory {
     server: Arc<ServerIdentity>,
-    /// Bytes of its addresses.
+    /// The total length of the envelope's recipient addresses.
     text_bytes: usize,
     bytes: usize,
 }
@@ -42,7 +43,7 @@ impl EnvelopeMemory {
         Self { server: Arc::clone(server), text_bytes: 0, bytes: 0 }
     }
 
-    /// Whether a recipient with an address of this size may be added.
+    /// Returns whether the memory limits allow another recipient with an address of `text_bytes`.
     pub(super) fn has_room(&self, text_bytes: usize) -> bool {
         let limits = &self.server.limits;
         let total = counted(self.bytes + recipient(text_bytes));
@@ -51,7 +52,7 @@ impl EnvelopeMemory {
         self.text_bytes + text_bytes <= limits.envelope_bytes_max && total <= part
     }
 
-    /// A recipient with an address of this size was added.
+    /// Counts the memory of a new recipient with an address of `text_bytes`.
     pub(super) fn grow(&mut self, text_bytes: usize) {
         let before = counted(self.bytes);
         self.text_bytes += text_bytes;
@@ -67,7 +68,8 @@ impl Drop for EnvelopeMemory {
     }
 }
 
-/// Memory of the header of one message, which its checks hold until they end. Released on drop.
+/// Counts the memory of one message's header, which is held until the message's checks end.
+/// Dropping the value releases the count.
 #[derive(Debug)]
 pub(super) struct HeaderMemory {
     server: Arc<ServerIdentity>,
@@ -79,7 +81,8 @@ impl HeaderMemory {
         Self { server: Arc::clone(server), bytes: 0 }
     }
 
-    /// Count more bytes. False, and not counted, if `all_headers_bytes_max` has no room for them.
+    /// Counts `bytes` more of the header. Returns `false` and counts nothing if
+    /// `all_headers_bytes_max` would be exceeded.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         let grown = (self.bytes + bytes).saturating_sub(self.bytes.max(HEADER_BYTES_FREE));
         let most = self.server.limits.all_headers_bytes_max;
@@ -98,18 +101,18 @@ impl Drop for HeaderMemory {
     }
 }
 
-/// Memory of a recipient with an address of this size.
+/// Returns the memory used by a recipient with an address of `text_bytes`.
 fn recipient(text_bytes: usize) -> usize {
     size_of::<Recipient>() + text_bytes
 }
 
-/// The part of an envelope's memory that counts for all envelopes.
+/// Returns the part of an envelope's memory that counts against the shared budget.
 fn counted(bytes: usize) -> usize {
     bytes.saturating_sub(ENVELOPE_BYTES_FREE)
 }
 
 impl ServerIdentity {
-    /// The server with this hostname and these limits.
+    /// Creates the shared state of a server that greets clients as `hostname`.
     pub fn new(hostname: &str, limits: Arc<Limits>) -> Self {
         Self {
             banner: format!("220 {hostname} {GREETING}\r\n"),
@@ -120,12 +123,12 @@ impl ServerIdentity {
         }
     }
 
-    /// The name in the banner, in EHLO and in Received fields.
+    /// Returns the name in the banner, in the EHLO reply and in Received fields.
     pub fn hostname(&self) -> &str {
         &self.hostname
     }
 
-    /// The limits of the node.
+    /// Returns the node's configured limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
@@ -134,7 +137,8 @@ impl ServerIdentity {
         &self.banner
     }
 
-    /// The reply to EHLO or HELO. STARTTLS is not offered twice (RFC 3207 section 4.2).
+    /// Builds the reply to EHLO or HELO. `offers_tls` must be false once TLS is active (RFC 3207
+    /// section 4.2).
     pub(super) fn hello(&self, extended: bool, offers_tls: bool, bytes_max: u64) -> String {
         let Self { hostname, limits, .. } = self;
         if !extended {

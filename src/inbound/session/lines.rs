@@ -6,25 +6,26 @@ use memchr::memchr;
 /// The first byte of a TLS record that starts a handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// What the input begins with.
+/// What the line reader has found at the start of a client's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framed {
-    /// A complete line of this length, with its CRLF or bare LF.
+    /// The input begins with a complete line of this length, including its CRLF or bare LF.
     Line(usize),
-    /// An incomplete line.
+    /// The line is incomplete, so more input is needed.
     More {
-        /// Bytes to drop, because the line is too long.
+        /// The number of bytes to drop from the input, which is 0 unless the line is already too
+        /// long.
         discard: usize,
     },
-    /// The end of a line that was too long: bytes to drop.
+    /// An overlong line has ended, and the caller must drop this number of bytes.
     TooLong(usize),
-    /// A line beyond the length that we are willing to discard.
+    /// The line is too long even to be discarded, so the connection must be closed.
     Endless,
-    /// A TLS handshake on a connection without TLS.
+    /// The client has begun a TLS handshake where a command was expected.
     TlsHello,
 }
 
-/// Finds line ends.
+/// Finds the command lines in a client's input, and skips overlong lines.
 #[derive(Debug, Clone, Default)]
 pub struct LineReader {
     /// Bytes of the current line that were dropped.
@@ -32,8 +33,8 @@ pub struct LineReader {
 }
 
 impl LineReader {
-    /// Find the first line of `input`. It may have `bytes_max` bytes, CRLF included. Longer lines
-    /// are dropped while they arrive, up to `discard_max` bytes.
+    /// Finds the first line of `input`, which may have `bytes_max` bytes including CRLF. Longer
+    /// lines are dropped while they arrive, up to `discard_max` bytes.
     pub fn next(&mut self, input: &[u8], bytes_max: usize, discard_max: u64) -> Framed {
         if self.discarded == 0 && input.first() == Some(&TLS_HANDSHAKE) {
             return Framed::TlsHello;

@@ -35,19 +35,19 @@ use mxfleet_base::smtp::{Recipient, Reply, ReversePath};
 pub struct LineContext {
     /// The current time, to measure transactions.
     pub now: Instant,
-    /// More input has already arrived after the line.
+    /// Whether more input has already arrived after this command line.
     pub buffered: bool,
-    /// The spool accepts mail.
+    /// Whether the spool accepts mail.
     pub writable: bool,
-    /// The node is stopping.
+    /// Whether the node is stopping, or the host has ceased to accept mail.
     pub stopping: bool,
-    /// STARTTLS is offered to this client.
+    /// Whether STARTTLS is offered to this client.
     pub tls: bool,
     /// The setting `smtp.message_size_max`.
     pub message_bytes_max: u64,
 }
 
-/// What the connection must do after a line.
+/// What the connection must do after the session has handled a command line.
 #[derive(Debug)]
 pub enum SessionAction {
     /// Send the replies and read the next line.
@@ -78,10 +78,10 @@ pub struct Session {
     helo: Option<Helo>,
     tls: Option<Tls>,
     transaction: Option<Box<Transaction>>,
-    /// The last MAIL was answered 452 because the spool is full. A pipelining client sends the rest
-    /// of its envelope anyway, and could take a permanent error there as the result.
+    /// Whether the last MAIL got 452 because the spool is full. A pipelining client sends the rest
+    /// of its envelope anyway, and could mistake a permanent error there for the result.
     deferred: bool,
-    /// The first chunk of a message was read, but not the last.
+    /// Whether a BDAT message is in progress: its first chunk was read, but not its last.
     chunking: bool,
     commands: u32,
     tally: tally::Tally,
@@ -98,13 +98,13 @@ struct Helo {
 /// The result of the TLS handshake.
 #[derive(Debug)]
 struct Tls {
-    /// Such as `TLSv1.3`.
+    /// The negotiated protocol version, such as `TLSv1.3`.
     version: &'static str,
     mx_name: Option<String>,
 }
 
 impl Session {
-    /// A session with the client at `ip`.
+    /// Creates a session with the client at `ip`.
     pub fn new(server: Arc<ServerIdentity>, ip: IpAddr) -> Self {
         Self {
             server,
@@ -120,12 +120,12 @@ impl Session {
         }
     }
 
-    /// The banner.
+    /// Adds the 220 greeting to `out`.
     pub fn greet(&self, out: &mut Outbox) {
         out.line(220, self.server.banner());
     }
 
-    /// Handle one line, without its CRLF.
+    /// Handles one command line, given without its CRLF, and adds any reply to `out`.
     pub fn line(&mut self, line: &[u8], context: &LineContext, out: &mut Outbox) -> SessionAction {
         self.commands = self.commands.saturating_add(1);
         let utf8 = self.transaction.as_ref().is_some_and(|t| t.mail.parameters.smtputf8);
@@ -142,7 +142,7 @@ impl Session {
             }
             Ok(command) => self.command(command, context, out),
             Err(reply) => {
-                // Then the reply to DATA is that no recipient is valid, not that RCPT is missing.
+                // After a malformed RCPT, DATA must report "no valid recipients", not "need RCPT".
                 if command::is_rcpt(line)
                     && let Some(transaction) = &mut self.transaction
                 {
@@ -185,8 +185,8 @@ impl Session {
         }
     }
 
-    /// EHLO and HELO end the transaction (RFC 5321 section 4.1.4). No command may be pipelined
-    /// after them (RFC 2920 section 3.1).
+    /// Handles EHLO or HELO, which ends the transaction (RFC 5321 section 4.1.4). No command may be
+    /// pipelined after either (RFC 2920 section 3.1).
     fn hello(
         &mut self,
         name: String,
@@ -241,45 +241,45 @@ impl Session {
             Some(t)
                 if t.only_bounces || t.accepted >= limits.recipients_max || !t.has_room(&rcpt) =>
             {
-                // Not an error: the client sends to the others in another transaction.
+                // This counts as no error: the client sends to the rest in another transaction.
                 respond(canned::TOO_MANY_RECIPIENTS, out)
             }
             Some(_) => SessionAction::Rcpt(rcpt),
         }
     }
 
-    /// The client's address.
+    /// Returns the client's IP address.
     pub fn ip(&self) -> IpAddr {
         self.ip
     }
 
-    /// The name that the client gave in HELO or EHLO.
+    /// Returns the name that the client gave in HELO or EHLO.
     pub fn helo(&self) -> Option<&str> {
         self.helo.as_ref().map(|helo| helo.name.as_str())
     }
 
-    /// Whether the session uses TLS.
+    /// Returns whether the session uses TLS.
     pub(crate) fn is_secured(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// The sender of the current transaction; `None` if there is no transaction.
+    /// Returns the envelope sender, which is `None` for the null sender or outside a transaction.
     pub fn sender(&self) -> &ReversePath {
         const NONE: &ReversePath = &None;
         self.transaction.as_ref().map_or(NONE, |t| &t.mail.from)
     }
 
-    /// MAIL of the current transaction, until its text begins.
+    /// Returns the MAIL command of the current transaction, or `None` once the text has begun.
     pub(crate) fn mail_command(&self) -> Option<&Mail> {
         self.transaction.as_ref().map(|transaction| &transaction.mail)
     }
 
-    /// The accepted recipients of the current transaction.
+    /// Returns the accepted recipients of the current transaction.
     pub fn recipients(&self) -> &[Recipient] {
         self.transaction.as_ref().map_or(&[], |transaction| &transaction.recipients)
     }
 
-    /// Reply to the recipient of [`SessionAction::Rcpt`] with the policy's decision.
+    /// Answers the RCPT command of [`SessionAction::Rcpt`] with the policy's decision.
     ///
     /// A deferral is not the client's error. Neither is a rejection after an accepted recipient, or a
     /// mailing list with old addresses would lose its connection before the text.
@@ -307,8 +307,8 @@ impl Session {
         SessionAction::Read
     }
 
-    /// Accept a return path that somebody verifies. Its message will be rejected, so it must be the
-    /// only recipient.
+    /// Accepts RCPT for a return path that a server is verifying. Any message will be rejected, so
+    /// the return path must be the only recipient.
     pub(crate) fn accept_without_message(&mut self, out: &mut Outbox) -> SessionAction {
         match &mut self.transaction {
             Some(transaction) if transaction.recipients.is_empty() => {
@@ -319,8 +319,8 @@ impl Session {
         }
     }
 
-    /// DATA ends a group of pipelined commands (RFC 2920 section 3.1). A client that sends text
-    /// before our 354 does not read replies.
+    /// Handles DATA, which must end a group of pipelined commands (RFC 2920 section 3.1). A client
+    /// that sends text before our 354 does not read replies, and is disconnected.
     fn data(&mut self, context: &LineContext, out: &mut Outbox) -> SessionAction {
         if context.buffered {
             return Self::close(canned::TALKED_EARLY, out);
@@ -332,7 +332,7 @@ impl Session {
         }
     }
 
-    /// The chunk follows BDAT even if we reject it (RFC 3030 section 2).
+    /// Handles BDAT. The client sends the chunk even if it is rejected (RFC 3030 section 2).
     fn bdat(&mut self, chunk: Chunk) -> SessionAction {
         if self.chunking {
             return SessionAction::Chunk(chunk, None);
@@ -346,7 +346,7 @@ impl Session {
         }
     }
 
-    /// End the envelope; the text follows.
+    /// Completes the envelope before the text, or returns the reply that refuses the text.
     fn incoming(&mut self) -> Result<Box<Incoming>, Canned> {
         if self.chunking {
             return Err(canned::AFTER_BDAT);
@@ -377,7 +377,7 @@ impl Session {
         Ok(Box::new(Incoming { transaction, helo, ip: self.ip, protocol, tls, mx_name }))
     }
 
-    /// ETRN is not allowed during a transaction (RFC 1985 section 5).
+    /// Handles ETRN, which is not allowed during a transaction (RFC 1985 section 5).
     fn etrn(&mut self, domain: Box<str>, out: &mut Outbox) -> SessionAction {
         if self.helo.is_none() {
             return self.reject(canned::NEED_HELO, out);
@@ -388,7 +388,7 @@ impl Session {
         SessionAction::Etrn(domain)
     }
 
-    /// Reply to [`SessionAction::Etrn`].
+    /// Answers the ETRN command of [`SessionAction::Etrn`] with `result`.
     pub fn retried(&mut self, result: Result<(), Canned>, out: &mut Outbox) -> SessionAction {
         match result {
             Ok(()) => respond(canned::ETRN_OK, out),
@@ -413,28 +413,28 @@ impl Session {
         SessionAction::StartTls
     }
 
-    /// TLS is established, and the session starts again (RFC 3207 section 4.2). `mx_name` is the
-    /// server name that the client requested, if it is one of ours.
+    /// Restarts the session after the TLS handshake (RFC 3207 section 4.2). `mx_name` is the server
+    /// name that the client requested, if it is one of ours.
     pub fn secured(&mut self, version: &'static str, mx_name: Option<String>) {
         self.reset();
         self.helo = None;
         self.tls = Some(Tls { version, mx_name });
     }
 
-    /// The message is stored.
+    /// Replies 250 for the message that was stored as `id`, and resets the error counts.
     pub fn accepted(&mut self, id: &dyn std::fmt::Display, out: &mut Outbox) {
         self.chunking = false;
         self.tally = tally::Tally::default();
         out.format(250, format_args!("250 2.0.0 Ok: queued as {id}\r\n"));
     }
 
-    /// The message is rejected after its text.
+    /// Rejects the current message with a fixed reply.
     pub(crate) fn reject_message(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
         self.chunking = false;
         self.reject(reply, out)
     }
 
-    /// A filter has rejected the message.
+    /// Rejects the current message with the reply of a filter.
     pub(crate) fn reject_filtered(&mut self, reply: &Reply, out: &mut Outbox) -> SessionAction {
         self.chunking = false;
         self.reject_with(reply, out)
@@ -450,12 +450,12 @@ impl Session {
         }
     }
 
-    /// Whether further chunks of a message follow.
+    /// Returns whether further BDAT chunks of a message are expected.
     pub(crate) fn is_chunking(&self) -> bool {
         self.chunking
     }
 
-    /// Reply with an error. Too many errors end the session.
+    /// Replies with an error, or ends the session if the client has caused too many errors.
     pub fn reject(&mut self, reply: Canned, out: &mut Outbox) -> SessionAction {
         match self.count_error() {
             Some(last_reply) => Self::close(last_reply, out),
@@ -463,7 +463,7 @@ impl Session {
         }
     }
 
-    /// Reply and end the session.
+    /// Adds a last reply, and returns the action that ends the session.
     pub fn close(reply: Canned, out: &mut Outbox) -> SessionAction {
         out.canned(reply);
         SessionAction::Close

@@ -1,4 +1,4 @@
-//! Replies to be sent. The replies to a group of pipelined commands leave in one write.
+//! Buffers SMTP replies, so that the replies to a group of pipelined commands leave in one write.
 
 use std::fmt;
 
@@ -9,30 +9,30 @@ use mxfleet_base::smtp::{Canned, RejectionLog, Reply};
 pub struct Outbox {
     bytes: Vec<u8>,
     codes: Vec<u16>,
-    /// All rejections, sent or not.
+    /// All rejections of the session, whether or not their replies have been sent.
     pub rejections: RejectionLog,
 }
 
 impl Outbox {
-    /// Add a canned reply.
+    /// Adds a reply with a fixed text, and records it if it is a rejection.
     pub fn canned(&mut self, reply: Canned) {
         self.rejections.reply(reply);
         self.line(reply.code(), reply.line());
     }
 
-    /// Add a reply with variable text. The caller adds rejections to [`Outbox::rejections`].
+    /// Adds a reply with variable text. The caller adds rejections to [`Outbox::rejections`].
     pub fn reply(&mut self, reply: &Reply) {
         self.codes.push(reply.code);
         reply.write_to(&mut self.bytes);
     }
 
-    /// Add complete reply lines.
+    /// Adds a preformatted reply, whose `lines` include their codes and CRLFs.
     pub fn line(&mut self, code: u16, lines: &str) {
         self.codes.push(code);
         self.bytes.extend_from_slice(lines.as_bytes());
     }
 
-    /// Add a complete reply line with arguments.
+    /// Formats a complete reply line directly into the buffer.
     pub fn format(&mut self, code: u16, line: fmt::Arguments<'_>) {
         use std::io::Write as _;
         self.codes.push(code);
@@ -40,29 +40,29 @@ impl Outbox {
         let _ = self.bytes.write_fmt(line);
     }
 
-    /// Remove the replies until [`Outbox::resume`]; the log of rejections stays.
+    /// Takes the unsent replies out until [`Outbox::resume`]. The log of rejections stays.
     pub(crate) fn set_aside(&mut self) -> Self {
         let rejections = std::mem::take(&mut self.rejections);
         std::mem::replace(self, Self { rejections, ..Self::default() })
     }
 
-    /// Restore the replies that were set aside.
+    /// Restores the replies that `set_aside` has taken out.
     pub fn resume(&mut self, aside: Self) {
         self.bytes = aside.bytes;
         self.codes = aside.codes;
     }
 
-    /// The bytes to send.
+    /// Returns the unsent replies as they go on the wire.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The codes of the unsent replies.
+    /// Returns the SMTP codes of the unsent replies.
     pub fn codes(&self) -> &[u16] {
         &self.codes
     }
 
-    /// All replies were sent.
+    /// Empties the buffer after its replies have been sent.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.codes.clear();

@@ -1,9 +1,10 @@
-//! Counts what a client has sent without a message, as Postfix does.
+//! Counts a client's errors and junk commands since its last accepted message, as Postfix does.
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::command::Command;
 
-/// The counts since the last accepted message. Each method returns whether the session must end.
+/// The errors and junk commands since the last accepted message. Each method returns whether the
+/// session must end.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     errors: u32,
@@ -27,7 +28,8 @@ fn exceeds(count: &mut u32, limit: u32) -> bool {
     *count > limit
 }
 
-/// Whether a command can succeed again and again without bringing a message nearer.
+/// Returns whether a command can succeed any number of times without making progress toward a
+/// message.
 fn is_junk(command: &Command) -> bool {
     match command {
         Command::Noop

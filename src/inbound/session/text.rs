@@ -1,4 +1,4 @@
-//! Checks the text of a message as a stream: its end, size and hops.
+//! Scans the text of a message while it arrives: finds its end, and checks its size and hop count.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::header::Normalizer;
 use super::identity::{HeaderMemory, ServerIdentity};
 use super::trace::HeaderReader;
 
-/// The text of one message, sent with DATA or BDAT.
+/// Scans, normalizes and checks the text of one message, sent with DATA or BDAT.
 #[derive(Debug)]
 pub struct Text {
     scanner: TextScanner,
@@ -25,7 +25,7 @@ pub struct Text {
 }
 
 impl Text {
-    /// A text of which nothing has arrived.
+    /// Creates the checker for a new message of at most `bytes_max` bytes.
     pub fn new(
         server: &Arc<ServerIdentity>,
         framing: Framing,
@@ -45,18 +45,18 @@ impl Text {
         }
     }
 
-    /// Scan input for the text and its end.
+    /// Scans `input` for the next piece of the text, and for its end.
     pub fn scan<'a>(&mut self, input: &'a [u8]) -> Scan<'a> {
         self.scanner.scan(input)
     }
 
-    /// The last chunk has ended. Returns what must be added to the text.
+    /// Returns the bytes that must be appended to the text after the last BDAT chunk.
     pub(crate) fn finish_chunks(&self) -> &'static [u8] {
         self.scanner.finish()
     }
 
-    /// Normalize a piece that [`Text::scan`] has found. Returns what to store:
-    /// a part of the header, and what follows it.
+    /// Normalizes a piece that [`Text::scan`] has found. Returns the header bytes and the body
+    /// bytes to store.
     pub(crate) fn normalize<'a>(&mut self, piece: &'a [u8]) -> (Vec<u8>, &'a [u8]) {
         let mut header = Vec::new();
         let body = self.normalizer.pass(piece, &mut header);
@@ -67,20 +67,20 @@ impl Text {
         (header, body)
     }
 
-    /// The text has ended. Returns what remains to be stored.
+    /// Ends the text, and returns the buffered header bytes that remain to be stored.
     pub fn finish(&mut self) -> Vec<u8> {
         let mut header = Vec::new();
         self.normalizer.finish(&mut header);
         header
     }
 
-    /// The text could not be stored.
+    /// Marks the message to be refused with `failure`, unless an earlier failure is recorded.
     pub fn fail(&mut self, failure: Canned) {
         self.failure.get_or_insert(failure);
     }
 
-    /// Why the message will be rejected, as far as it is known. The order of the checks does not
-    /// depend on how the text arrives.
+    /// Returns the reply that will refuse the message, if a reason is known so far. The order of
+    /// the checks does not depend on how the text arrives.
     pub fn fault(&self) -> Option<Canned> {
         if self.bytes() > self.bytes_max {
             Some(canned::TOO_BIG)
@@ -95,12 +95,12 @@ impl Text {
         }
     }
 
-    /// The fields that identify the message.
+    /// Takes the message's Message-ID and From values.
     pub(crate) fn header_fields(&mut self) -> HeaderFields {
         self.header.take_fields()
     }
 
-    /// The size as the client counts it (RFC 1870 section 3).
+    /// Returns the size of the text so far, as the client counts it (RFC 1870 section 3).
     pub fn bytes(&self) -> u64 {
         self.scanner.bytes()
     }

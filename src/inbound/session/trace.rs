@@ -7,10 +7,11 @@ use std::net::IpAddr;
 
 use mxfleet_base::smtp::{Address, HeaderFields, date};
 
-/// Bytes of a field that are parsed. What follows is irrelevant for loops.
+/// The maximum number of bytes that are parsed of a header line. The rest is irrelevant for loop
+/// detection.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// Longer values of Message-ID and From are cut.
+/// The length at which the recorded values of Message-ID and From are truncated.
 const VALUE_BYTES_MAX: usize = 250;
 
 /// The content of a Received field.
@@ -26,7 +27,7 @@ pub(super) struct Trace<'a> {
     pub(super) now_us: u64,
 }
 
-/// The protocol keyword of RFC 3848 and RFC 6531 section 4.3.
+/// Returns the protocol keyword for the Received field (RFC 3848 and RFC 6531 section 4.3).
 pub(super) fn protocol(extended: bool, tls: bool, utf8: bool) -> &'static str {
     match (utf8, extended, tls) {
         (true, _, true) => "UTF8SMTPS",
@@ -37,7 +38,7 @@ pub(super) fn protocol(extended: bool, tls: bool, utf8: bool) -> &'static str {
     }
 }
 
-/// The field in ASCII, folded, with its CRLF.
+/// Formats the Received field in ASCII, folded, with its final CRLF.
 pub(super) fn received(trace: &Trace<'_>) -> String {
     let mut field = String::with_capacity(256);
     // Writing to a String cannot fail.
@@ -54,7 +55,7 @@ pub(super) fn received(trace: &Trace<'_>) -> String {
         ")\r\n\tby {} (mxfleet) with {} id {}",
         trace.hostname, trace.protocol, trace.id
     );
-    // The clause is optional, and must not make the header need SMTPUTF8.
+    // The `for` clause is optional, and is omitted if it would make the header need SMTPUTF8.
     if let Some(recipient) = trace.recipient.and_then(ascii_spelling) {
         let _ = write!(field, "\r\n\tfor <{recipient}>");
     }
@@ -62,7 +63,8 @@ pub(super) fn received(trace: &Trace<'_>) -> String {
     field
 }
 
-/// An address as written, or with its domain as A-label. `None` if its local part is not ASCII.
+/// Returns an address as written, or with its domain as an A-label. Returns `None` if its local
+/// part is not ASCII.
 fn ascii_spelling(address: &Address) -> Option<Cow<'_, str>> {
     let spelling = if address.is_ascii() { address.as_str().into() } else { address.mailbox() };
     spelling.is_ascii().then_some(spelling)
@@ -73,18 +75,19 @@ fn ascii_spelling(address: &Address) -> Option<Cow<'_, str>> {
 #[derive(Debug)]
 pub(super) struct HeaderReader {
     hostname: Box<str>,
-    /// An incomplete line.
+    /// The start of a header line whose end has not arrived yet.
     partial: Vec<u8>,
     in_header: bool,
     field: Field,
-    /// The last word was `by`, so the next one is the host that wrote the field.
+    /// Whether the last word in a Received field was `by`, so that the next word names the host
+    /// that wrote the field.
     after_by: bool,
     hops: usize,
     own_hops: usize,
     fields: HeaderFields,
 }
 
-/// The field of the current line.
+/// The kind of header field that the current line belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Field {
     Received,
@@ -107,22 +110,22 @@ impl HeaderReader {
         }
     }
 
-    /// Received fields so far.
+    /// Returns the number of Received fields seen so far.
     pub(super) fn hops(&self) -> usize {
         self.hops
     }
 
-    /// Received fields written by this host.
+    /// Returns the number of Received fields that this host has written.
     pub(super) fn own_hops(&self) -> usize {
         self.own_hops
     }
 
-    /// The first Message-ID and From fields.
+    /// Takes the values of the first Message-ID and From fields.
     pub(super) fn take_fields(&mut self) -> HeaderFields {
         std::mem::take(&mut self.fields)
     }
 
-    /// The next piece of the message.
+    /// Parses the next piece of the message, ignoring everything after the header.
     pub(super) fn feed(&mut self, mut text: &[u8]) {
         while self.in_header && !text.is_empty() {
             let Some(end) = memchr::memchr(b'\n', text) else {
@@ -173,7 +176,7 @@ impl HeaderReader {
     fn words(&mut self, text: &[u8]) {
         match self.field {
             Field::Received => {}
-            // The value may begin in the next line.
+            // The Message-ID value may begin on a continuation line.
             Field::MessageId if self.fields.message_id.is_none() => {
                 self.fields.message_id = joined(None, text);
                 return;
@@ -194,7 +197,7 @@ impl HeaderReader {
     }
 }
 
-/// A value with its next line; `None` while it is empty.
+/// Appends a line to a field's value. Returns `None` while the value is empty.
 fn joined(value: Option<String>, line: &[u8]) -> Option<String> {
     let line = String::from_utf8_lossy(line.trim_ascii());
     let mut value = match value {

@@ -19,13 +19,14 @@ use super::trace::{self, Trace};
 pub struct Transaction {
     pub(super) mail: Mail,
     pub(super) recipients: Vec<Recipient>,
-    /// Accepted RCPT commands, repeated recipients included.
+    /// The number of accepted RCPT commands, including repeated recipients.
     pub(super) accepted: usize,
-    /// The recipient is a return path that accepts only bounces, so the text will be rejected.
+    /// Whether the recipient is a return path that accepts only bounces, so that the text will be
+    /// rejected.
     pub(super) only_bounces: bool,
-    /// A recipient was rejected, so DATA without recipients is answered 554, not 503.
+    /// Whether a recipient was rejected, so that DATA without recipients gets 554, not 503.
     pub(super) rejected_any: bool,
-    /// A recipient was deferred, so that reply is 451.
+    /// Whether a recipient was deferred, so that DATA without recipients gets 451.
     pub(super) deferred_any: bool,
     started: Instant,
     memory: EnvelopeMemory,
@@ -46,13 +47,13 @@ impl Transaction {
         }
     }
 
-    /// Whether the memory limits allow another recipient.
+    /// Returns whether the memory limits allow another recipient.
     pub(super) fn has_room(&self, rcpt: &Rcpt) -> bool {
         let address = rcpt.to.as_ref().map_or(0, |address| address.as_str().len());
         self.memory.has_room(address + rcpt.parameters.orcpt.as_ref().map_or(0, String::len))
     }
 
-    /// Add an accepted recipient. Repeated ones are ignored with their parameters, so that the
+    /// Adds an accepted recipient. A repeated recipient and its parameters are ignored, so that the
     /// server gets one copy.
     pub(super) fn add(&mut self, recipient: Recipient) {
         self.accepted += 1;
@@ -65,13 +66,13 @@ impl Transaction {
     }
 }
 
-/// Whether two addresses are the same mailbox. The case of a local part may matter to its server
-/// (RFC 5321 section 2.4).
+/// Returns whether two addresses are the same mailbox. Local parts are compared case-sensitively,
+/// because case may matter to their server (RFC 5321 section 2.4).
 fn is_same(one: &Address, other: &Address) -> bool {
     one.local_part() == other.local_part() && one.domain() == other.domain()
 }
 
-/// A complete envelope whose text follows.
+/// The complete envelope and client details of a message whose text is about to arrive.
 #[derive(Debug)]
 pub struct Incoming {
     pub(super) transaction: Transaction,
@@ -83,37 +84,37 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// The SIZE parameter; 0 if missing.
+    /// Returns the SIZE parameter of MAIL, or 0 if the client gave none.
     pub(crate) fn declared_bytes(&self) -> u64 {
         self.transaction.mail.parameters.size.unwrap_or(0)
     }
 
-    /// When MAIL was accepted.
+    /// Returns when the MAIL command was accepted.
     pub fn started(&self) -> Instant {
         self.transaction.started
     }
 
-    /// The address of MAIL FROM.
+    /// Returns the address of MAIL FROM, which is `None` for the null sender.
     pub fn sender(&self) -> &ReversePath {
         &self.transaction.mail.from
     }
 
-    /// The accepted recipients.
+    /// Returns the accepted recipients, without duplicates.
     pub fn recipients(&self) -> &[Recipient] {
         &self.transaction.recipients
     }
 
-    /// The client's address.
+    /// Returns the client's IP address.
     pub fn ip(&self) -> IpAddr {
         self.ip
     }
 
-    /// The client's name in EHLO or HELO.
+    /// Returns the name that the client gave in EHLO or HELO.
     pub fn helo(&self) -> &str {
         &self.helo
     }
 
-    /// The Received field to put before the text.
+    /// Returns the Received field to put before the text.
     pub fn trace(
         &self,
         hostname: &str,
@@ -139,8 +140,8 @@ impl Incoming {
         trace::received(&trace)
     }
 
-    /// Take the envelope to store; `received_at_us` is the time at which the text ended. Its memory
-    /// is counted until `self` is dropped.
+    /// Takes the envelope to store; `received_at_us` is the time at which the text ended. The
+    /// envelope's memory is counted until `self` is dropped.
     pub(crate) fn take_envelope(
         &mut self,
         received_at_us: u64,

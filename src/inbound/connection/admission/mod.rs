@@ -1,7 +1,7 @@
 //! Load shedding: known senders are served first when the host cannot serve everybody.
 //!
-//! The others are answered 421 before TLS, which costs a thirtieth of a session. This file measures
-//! the lag and keeps the state; `shedder.rs` decides.
+//! Clients that are shed get a 421 reply before TLS, which costs a thirtieth of a session. This
+//! file measures the scheduling lag and keeps the state; `shedder.rs` decides whom to shed.
 
 mod sample;
 mod shedder;
@@ -25,12 +25,12 @@ use tokio::task::spawn_blocking;
 use self::sample::Sample;
 use self::shedder::Shedder;
 
-/// The pause between two measurements of the lag.
+/// The pause between two measurements of the runtime's scheduling lag.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
 /// The host counts as overloaded for this time after it has turned a client away.
 const SHOWN_FOR: Duration = Duration::from_secs(30);
 
-/// Admits clients. Clones share their state.
+/// Decides which clients are served while the host is overloaded. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Admission(Arc<Inner>);
 
@@ -39,33 +39,35 @@ struct Inner {
     known: KnownNetworks,
     exempt: Vec<IpNet>,
     shedder: Mutex<Shedder>,
-    /// `None` while the lag is not measured.
+    /// The running measurement of the scheduling lag, or `None` while the lag is not measured.
     sample: Mutex<Option<Sample>>,
-    /// [`count_parks`] at the last admission.
+    /// The value of [`count_parks`] when the last client asked for admission.
     parks: AtomicU64,
-    /// No thread has run out of work between two admissions.
+    /// Starts the lag measurement when no worker thread has run out of work between two admissions.
     busy: Notify,
     refused_at: Mutex<Option<Instant>>,
 }
 
-/// What a session may do without being admitted again.
+/// A session's permission from load shedding to continue without being admitted again.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ticket {
     client: IpAddr,
     pub(super) is_known: bool,
-    /// It was admitted during an overload, and has not begun a message since.
+    /// Whether the session was admitted during an overload, and has not begun a message since.
     is_valid: bool,
 }
 
 impl Admission {
-    /// Clients in `exempt` networks are always admitted.
+    /// Creates the admission control, which prefers `known` senders and always admits clients in
+    /// the `exempt` networks.
     pub fn new(known: KnownNetworks, exempt: Vec<IpNet>) -> Self {
         let (shedder, refused_at) = (Mutex::new(Shedder::new(clock::now())), Mutex::default());
         let (sample, parks, busy) = Default::default();
         Self(Arc::new(Inner { known, exempt, shedder, sample, parks, busy, refused_at }))
     }
 
-    /// Measure the lag whenever the sessions keep all threads busy. This must run on their runtime.
+    /// Measures the scheduling lag whenever the SMTP sessions keep all threads busy. Must run on
+    /// the sessions' runtime.
     pub async fn run(self) {
         loop {
             self.0.busy.notified().await;
@@ -75,7 +77,7 @@ impl Admission {
         }
     }
 
-    /// Take one sample. Returns whether another one is needed.
+    /// Takes one sample of the scheduling lag. Returns whether another sample is needed.
     async fn measure(&self) -> bool {
         let (due, parks) = (clock::now() + SAMPLE_PAUSE, count_parks());
         *self.0.sample.lock() = Some(Sample::new(due, parks));
@@ -87,18 +89,18 @@ impl Admission {
         shedder.is_shedding() || !lag.is_zero() || count_parks() == parks
     }
 
-    /// The lag of the current sample so far.
+    /// Returns the scheduling lag that the running sample has accumulated so far.
     fn lag(&self, now: Instant) -> Duration {
         let mut sample = self.0.sample.lock();
         sample.as_mut().map_or(Duration::ZERO, |sample| sample.lag(count_parks(), now))
     }
 
-    /// Whether clients were turned away lately, for lack of processor time or of sessions.
+    /// Returns whether clients were turned away recently, for lack of CPU time or of session slots.
     pub fn is_overloaded(&self) -> bool {
         self.0.refused_at.lock().is_some_and(|at| clock::now() - at < SHOWN_FOR)
     }
 
-    /// A client is turned away because the host is overloaded.
+    /// Records that a client was turned away because the host is overloaded.
     pub(super) fn record_refusal(&self) {
         if !self.is_overloaded() {
             tracing::warn!("this host is overloaded: some clients get 421, known senders last");
@@ -106,7 +108,7 @@ impl Admission {
         *self.0.refused_at.lock() = Some(clock::now());
     }
 
-    /// Admit a new connection, or not.
+    /// Returns a ticket if `client` is admitted, or `None` if it is shed.
     pub(super) fn admit(&self, client: IpAddr) -> Option<Ticket> {
         let parks = count_parks();
         if self.0.parks.swap(parks, Ordering::Relaxed) == parks {
@@ -120,8 +122,8 @@ impl Admission {
         is_admitted.then(|| Ticket { client, is_known, is_valid: shedder.is_shedding() })
     }
 
-    /// Whether a session may go on with this line. A handshake or a message needs a ticket, or a
-    /// flood could use connections that it has opened before, and keep them.
+    /// Returns whether a session may execute the command `line`. STARTTLS and MAIL need a valid
+    /// ticket, or a flood could keep using connections that it opened before the overload.
     pub(super) fn allows(&self, ticket: &mut Ticket, line: &[u8]) -> bool {
         let is_mail = match line.first().map(u8::to_ascii_uppercase) {
             Some(b'M') => true,
@@ -137,13 +139,13 @@ impl Admission {
     }
 }
 
-/// How often the threads of this runtime have gone to sleep for lack of work.
+/// Returns how often the threads of this runtime have gone to sleep for lack of work.
 fn count_parks() -> u64 {
     let metrics = Handle::current().metrics();
     (0..metrics.num_workers()).map(|worker| metrics.worker_park_count(worker)).sum()
 }
 
-/// Wait until the tasks that are ready now have run.
+/// Waits until all tasks that are ready now have run.
 async fn wait_behind_all_tasks() {
     // A worker's own queue holds 256 tasks, so in a flood most of them wait in the global queue. Only
     // a task that is spawned from another thread is sure to go there.
@@ -153,7 +155,8 @@ async fn wait_behind_all_tasks() {
     {
         let _ = probe.await; // it fails only if the runtime stops
     }
-    // Unlike `yield_now`, which tokio may resume first, this joins the end of the worker's queue.
+    // Waking itself puts this task at the end of the worker's queue. After `yield_now`, tokio might
+    // resume the task first.
     let mut has_waited = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {

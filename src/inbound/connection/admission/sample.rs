@@ -1,13 +1,13 @@
-//! One measurement of the lag: how long a task waits behind the sessions. Pure.
+//! One measurement of the scheduling lag: how long a task waits behind the SMTP sessions.
 
 use std::time::{Duration, Instant};
 
-/// A task that is due at some time, and has not run yet.
+/// A lag measurement in progress: a probe task that has a due time and has not run yet.
 #[derive(Debug)]
 pub(super) struct Sample {
-    /// Since when the task has been due while no thread was idle.
+    /// The time since which the probe task has been due while no thread was idle.
     since: Instant,
-    /// How often the threads had gone to sleep for lack of work, when that was last read.
+    /// The last known count of how often the worker threads have gone to sleep for lack of work.
     parks: u64,
 }
 
@@ -16,8 +16,8 @@ impl Sample {
         Self { since: due, parks }
     }
 
-    /// The lag so far. If a thread has run out of work, the sessions have not caused the wait until
-    /// then: the machine has stalled, and turning clients away would not help.
+    /// Returns the scheduling lag so far. The lag restarts at zero if a thread has run out of work:
+    /// then a stall of the machine caused the wait, and turning clients away would not help.
     pub(super) fn lag(&mut self, parks: u64, now: Instant) -> Duration {
         if std::mem::replace(&mut self.parks, parks) != parks {
             self.since = self.since.max(now);

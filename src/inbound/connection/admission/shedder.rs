@@ -1,9 +1,10 @@
-//! Decides which clients are served while the processors are too slow for all. Pure.
+//! Decides which clients are served while the CPUs cannot keep up with all of them. Does no I/O.
 //!
-//! The signal is the *lag*: how long a session that is ready waits for a processor. While that is
-//! short, everybody is admitted. Otherwise one rate is lowered until it is short again, and raised
-//! while it is. All strangers share that rate, and each known network has the same rate for itself.
-//! So a flood, also one from a known network, gets no more than any known sender may take.
+//! The signal is the *lag*: how long a ready session waits for a CPU. While the lag is short,
+//! everybody is admitted. Otherwise an admission rate is lowered until the lag is short again, and
+//! raised while it stays short. All strangers share that rate, and each known network has the same
+//! rate for itself. So a flood, even from a known network, gets no more than any known sender may
+//! take.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 use mxfleet_base::system::client_network::{provider_network, site_network};
 
-/// A longer lag is stress.
+/// The scheduling lag above which the host counts as stressed.
 const LAG_MAX: Duration = Duration::from_millis(100);
 /// Shedding begins when stress has lasted this long, so that a burst or a pause defers nobody.
 const STRESS_FOR: Duration = Duration::from_millis(400);
@@ -20,37 +21,43 @@ const STRESS_FOR: Duration = Duration::from_millis(400);
 const LAG_TARGET: Duration = Duration::from_millis(40);
 /// Shedding ends after this time without stress and without a client that was turned away.
 const CALM_FOR: Duration = Duration::from_secs(5);
-/// The lowest rate per second for all strangers together, and for each known network.
+/// The lowest admission rate per second for all unknown clients (strangers) together.
 const STRANGERS_RATE_MIN: f64 = 5.0;
+/// The lowest admission rate per second for each known network.
 const KNOWN_RATE_MIN: f64 = 10.0;
-/// A stranger's network with more attempts per second gets only what other strangers leave.
+/// The attempts per second above which an unknown network gets only the capacity that other unknown
+/// clients leave unused.
 const MODEST_RATE: f64 = 2.0;
-/// All networks of a provider together have this multiple of the rate of one.
+/// The admission rate of all networks of one provider together, as a multiple of one network's
+/// rate.
 const PROVIDER_MULTIPLE: f64 = 8.0;
-/// Clients that may arrive at once: this number, or those of a quarter of a second.
+/// The minimum number of clients that may arrive at once. At high rates, a burst may be as large as
+/// the admissions of a quarter of a second.
 const BURST_MIN: f64 = 10.0;
 
 /// The state of load shedding.
 #[derive(Debug)]
 pub(super) struct Shedder {
     sampled_at: Instant,
-    /// The lag at that time.
+    /// The scheduling lag that was measured at `sampled_at`.
     lag: Duration,
-    /// Clients that were admitted since then.
+    /// The number of clients admitted since `sampled_at`.
     admitted: u32,
-    /// Since when each lag was too long, and the rate that would shorten it.
+    /// The time since which every sample has exceeded `LAG_MAX`, and the admission rate that would
+    /// shorten the lag.
     stress: Option<(Instant, f64)>,
     shedding: Option<Shedding>,
 }
 
 #[derive(Debug)]
 struct Shedding {
-    /// Per second.
+    /// The admission rate, in clients per second.
     rate: f64,
-    /// The last time of stress, or at which a client was turned away.
+    /// When the lag was last too long, or a client was last turned away.
     needed_at: Instant,
     strangers: Bucket,
-    /// What known networks were given, and what other networks asked for.
+    /// A bucket for each pair of network and "is known". The buckets count the admissions of known
+    /// networks, and the attempts of other networks.
     networks: HashMap<(IpNet, bool), Bucket>,
     swept_at: Instant,
 }
@@ -67,7 +74,8 @@ impl Bucket {
         Self { level: 0.0, at: now }
     }
 
-    /// How full it is now, from 0 to 1 and beyond.
+    /// Drains the bucket at `rate` until `now`, and returns its level as a fraction of its size,
+    /// which may exceed 1.
     fn fullness(&mut self, rate: f64, now: Instant) -> f64 {
         let (leaked, size) = (rate * (now - self.at).as_secs_f64(), BURST_MIN.max(rate / 4.0));
         (self.level, self.at) = ((self.level.min(2.0 * size) - leaked).max(0.0), now);
@@ -84,7 +92,7 @@ impl Shedder {
         self.shedding.is_some()
     }
 
-    /// Adapt the rate to a lag that was measured just now.
+    /// Adapts the admission rate to a scheduling lag that was just measured.
     pub(super) fn observe(&mut self, lag: Duration, now: Instant) {
         let seconds = (now - std::mem::replace(&mut self.sampled_at, now)).as_secs_f64();
         let admitted = f64::from(std::mem::take(&mut self.admitted)) / seconds.max(0.001);
@@ -97,10 +105,10 @@ impl Shedder {
         let is_falling = lag < std::mem::replace(&mut self.lag, lag);
         let Some(shedding) = &mut self.shedding else { return };
         shedding.rate = match lag > LAG_TARGET {
-            // The last reduction was enough.
+            // The lag is already falling, so the last reduction of the rate was enough.
             true if is_falling && self.stress.is_none() => shedding.rate,
             true => lowered(shedding.rate),
-            // It doubles in two seconds. A faster rise would overshoot.
+            // The rate doubles every two seconds. A faster rise would overshoot.
             false => shedding.rate * (seconds.min(1.0) / 2.0).exp2(),
         };
         if self.stress.is_some() {
@@ -115,15 +123,15 @@ impl Shedder {
         }
     }
 
-    /// Count the lag of a sample that still waits. A flood that is not shed delays the end of a
-    /// sample by many seconds, so shedding must be able to begin without it.
+    /// Records the lag of a sample that has not finished. A flood that is not shed delays the end
+    /// of a sample by many seconds, so shedding must be able to begin earlier.
     pub(super) fn observe_unfinished(&mut self, lag: Duration, now: Instant) {
         if !self.is_shedding() && lag.min(now - self.sampled_at) > LAG_MAX {
             self.observe(lag, now);
         }
     }
 
-    /// Whether a client is served. That may be one connection with one message.
+    /// Returns whether `client` is admitted. One admission covers one connection with one message.
     pub(super) fn admit(&mut self, client: IpAddr, is_known: bool, now: Instant) -> bool {
         if let Some((_, rate)) = self.stress.filter(|(since, _)| now - *since >= STRESS_FOR) {
             self.shedding.get_or_insert_with(|| Shedding::new(rate, now));
@@ -146,7 +154,8 @@ impl Shedding {
         let is_within = levels.into_iter().all(|(network, multiple)| {
             let bucket = self.networks.entry((network, is_known)).or_insert(Bucket::new(now));
             let has_room = bucket.fullness(own_rate * multiple, now) < 1.0;
-            // A stranger that keeps trying does not become modest by being turned away.
+            // Refused attempts of a stranger count too, so a network that keeps trying stays above
+            // `MODEST_RATE`.
             bucket.level += f64::from(has_room || !is_known);
             has_room
         });

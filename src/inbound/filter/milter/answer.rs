@@ -1,7 +1,7 @@
 //! Reads what a milter answers to a step: its changes, and its verdict.
 //!
-//! A message that it would drop silently or keep in a quarantine is rejected, so that its sender
-//! learns of it.
+//! A message that the milter would discard or quarantine is rejected instead, so that its sender
+//! finds out.
 
 use std::borrow::Cow;
 
@@ -16,13 +16,13 @@ use crate::filter::error::FilterError;
 use crate::filter::field::Field;
 use crate::filter::reply_text;
 
-/// Packets without content in one answer, such as reports of progress. They do not extend
-/// `filter.timeout`.
+/// The maximum number of empty packets, such as progress reports, in one answer. Such packets do
+/// not extend `filter.timeout`.
 const EMPTY_PACKETS_MAX: usize = 1000;
-/// Lines of a reply to the client, as in libmilter (`MAXREPLIES`).
+/// The maximum number of lines in a milter's reply to the client, as in libmilter (`MAXREPLIES`).
 const REPLY_LINES_MAX: usize = 32;
 
-/// The dialog continues.
+/// How the dialog with a milter continues after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     Continue,
@@ -30,12 +30,12 @@ pub(super) enum Next {
     Skip,
 }
 
-/// Why the dialog does not continue.
+/// Why the dialog with a milter ends early.
 #[derive(Debug)]
 pub(super) enum Stop {
     /// The milter accepts the message, and needs no further steps.
     Accept,
-    /// It rejects or defers the message, or the recipient of this step.
+    /// The milter rejects or defers the message, or the recipient of this step.
     Refuse(Reply),
     Error(FilterError),
 }
@@ -54,8 +54,8 @@ pub(in crate::filter) struct Ending {
     pub(in crate::filter) body_bytes_max: u64,
 }
 
-/// Read the answer to a step. Changes are valid only with an `ending`. `keeps_spaces`: the values
-/// of fields include the space after the colon.
+/// Reads a milter's answer to a step. Changes to the message are allowed only if `ending` is given.
+/// `keeps_spaces` means that header values include the space after the colon.
 pub(super) async fn read(
     from: &mut (impl AsyncRead + Unpin),
     mut ending: Option<&mut Ending>,
@@ -69,14 +69,15 @@ pub(super) async fn read(
         if command == b'd' || (is_accepted && is_quarantined) {
             return Err(refuse(550, Enhanced(5, 7, 1), "the message is not accepted"));
         }
-        // A part of a body may consist of what is dropped from it.
+        // A body part of only CRs and NULs counts as empty, because those bytes are dropped.
         empty += usize::from(command == b'q' || data.iter().all(|b| matches!(b, b'\r' | 0)));
         match (command, &mut ending) {
             (b'c', _) => return Ok(Next::Continue),
             (b's', _) => return Ok(Next::Skip),
             (b'a', _) => return Err(Stop::Accept),
             (b'r', _) => return Err(refuse(550, Enhanced(5, 7, 1), "rejected by a filter")),
-            // With the last two, the milter wants the SMTP connection to end.
+            // With `4` and `f`, the milter asks to end the SMTP connection. The client is deferred
+            // instead.
             (b't' | b'4' | b'f', _) => {
                 return Err(refuse(
                     451,
@@ -90,7 +91,8 @@ pub(super) async fn read(
             (b'b', Some(ending)) => {
                 ending.body.push(&data)?;
                 if ending.body.bytes() > ending.body_bytes_max {
-                    // The old body may contain what the milter removes, so it is not accepted.
+                    // The original body is no fallback, because it may contain what the milter
+                    // wanted to remove.
                     let why = "the message is too long after it was filtered";
                     return Err(refuse(552, Enhanced(5, 3, 4), why));
                 }
@@ -147,11 +149,11 @@ fn text<'a>(data: &mut &'a [u8]) -> Result<Cow<'a, str>, FilterError> {
         .ok_or_else(|| FilterError::invalid("a NUL is missing"))
 }
 
-/// A reply such as `550 5.7.1 text`, in which `%` is doubled.
+/// Parses a milter's SMTP reply, such as `550 5.7.1 text`, in which `%` is doubled.
 fn reply(text: &str) -> Result<Reply, FilterError> {
     let code = text.get(..3).and_then(|code| code.parse().ok());
     let (code, class) = match code {
-        // This would announce that we close the connection.
+        // The code 421 would announce that we close the connection, so it becomes 451.
         Some(421) => (451, 4),
         Some(code @ 400..500) => (code, 4),
         Some(code @ 500..600) => (code, 5),

@@ -14,22 +14,23 @@ use crate::filter::error::FilterError;
 use crate::filter::header::Header;
 use crate::filter::text::Text;
 
-/// Any connection to a milter.
+/// A TCP or Unix socket to a milter.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// A dialog with a milter.
+/// A connection to a milter, with its negotiated options.
 pub(super) struct Dialog {
     stream: BufReader<Box<dyn Stream>>,
     /// Packets that are not sent yet, or not completely.
     out: Vec<u8>,
     negotiated: Negotiated,
-    /// The kind of step of which the milter needs no more.
+    /// The kind of event that the milter has asked to skip from now on.
     skipped: Option<MilterEvent>,
 }
 
 impl Dialog {
-    /// Connect to `host:port`, `inet:host:port` or `unix:/path`, and negotiate.
+    /// Connects to `host:port`, `inet:host:port` or `unix:/path`, and negotiates the protocol
+    /// options.
     pub(super) async fn open(address: &str) -> Result<Self, FilterError> {
         let stream: Box<dyn Stream> = match address.strip_prefix("unix:") {
             Some(path) => Box::new(UnixStream::connect(path).await?),
@@ -50,12 +51,13 @@ impl Dialog {
         Ok(dialog)
     }
 
-    /// Whether the milter still waits for the next step. It may have closed an idle connection.
+    /// Returns whether the milter still waits for the next step. A milter may close an idle
+    /// connection.
     pub(super) fn is_waiting(&mut self) -> bool {
         self.stream.fill_buf().now_or_never().is_none()
     }
 
-    /// Report the client, its EHLO and its MAIL.
+    /// Sends the client's address, its EHLO and its MAIL command to the milter.
     pub(super) async fn begin(&mut self, opening: &Opening) -> Result<(), Stop> {
         let context = Context { opening, recipient: None, id: None };
         let client = packet::client(opening.link.client, opening.client_name.as_deref());
@@ -74,7 +76,7 @@ impl Dialog {
         Ok(self.flush().await?)
     }
 
-    /// Send the message, and read the changes into `ending`.
+    /// Sends the message to the milter, and reads the milter's changes into `ending`.
     pub(super) async fn message(
         &mut self,
         context: Context<'_>,
@@ -102,7 +104,8 @@ impl Dialog {
                 _ => &value,
             };
             let data = [field.name(), b"\0", value, b"\0"].concat();
-            // If it were cut, the customer would get what the milter has not seen.
+            // Truncating an oversized field would let the customer receive text that the milter has
+            // not seen.
             if data.len() > DATA_BYTES_MAX {
                 let why = "a header field is longer than the 64 KiB that a filter can check";
                 return Err(Stop::Refuse(Reply::new(552, Enhanced(5, 3, 4), why)));
@@ -135,7 +138,7 @@ impl Dialog {
         if chunk.is_empty() { Ok(()) } else { self.step(context, packet::BODY, &chunk).await }
     }
 
-    /// Send a step, and read the answer if there is one.
+    /// Sends one event to the milter, and reads the answer if the milter answers such events.
     async fn step(
         &mut self,
         context: Context<'_>,
@@ -152,7 +155,8 @@ impl Dialog {
         Ok(())
     }
 
-    /// Returns whether the milter wants the step. It gets the macros in any case.
+    /// Buffers the macros of an event, and the event itself if the milter wants it. Returns whether
+    /// the event was buffered.
     fn queue(&mut self, context: Context<'_>, step: MilterEvent, data: &[u8]) -> bool {
         if !self.negotiated.knows(step) {
             return false;
@@ -179,7 +183,7 @@ impl Dialog {
 }
 
 impl Drop for Dialog {
-    /// Without `QUIT`, libmilter logs an error. It does no other harm, so nobody waits for it.
+    /// Sends `QUIT` without waiting. A missing `QUIT` only makes libmilter log an error.
     fn drop(&mut self) {
         if self.out.is_empty() {
             packet::write(&mut self.out, b'Q', &[]);

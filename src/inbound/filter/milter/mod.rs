@@ -30,12 +30,12 @@ use super::envelope;
 use super::error::FilterError;
 use super::text::Text;
 
-/// One milter in one SMTP transaction.
+/// The state of one milter during one SMTP transaction.
 pub(super) struct Session {
     milter: Arc<Milter>,
-    /// The dialog so far, which has had all recipients.
+    /// The handle of the idle milter connection that has seen all recipients so far.
     ticket: Option<Ticket>,
-    /// Whether a recipient was accepted. A new dialog would not know it.
+    /// Whether a recipient has been accepted, which a new milter connection would not know about.
     has_recipients: bool,
     /// What the milter has decided about the whole transaction.
     verdict: Option<Verdict>,
@@ -43,33 +43,33 @@ pub(super) struct Session {
     is_reached: bool,
 }
 
-/// A final decision.
+/// A milter's final decision about a recipient or a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Accept,
-    /// Reject or defer.
+    /// The milter rejects or defers with this reply.
     Refuse(Reply),
 }
 
-/// A complete message.
+/// A complete message with everything that a milter needs to check it.
 pub(super) struct Request<'a, 't> {
     pub(super) view: &'a State,
     pub(super) opening: &'a Opening,
-    /// The queue ID.
+    /// The message's queue ID, which the milter gets as the macro `i`.
     pub(super) id: &'a str,
     /// The recipients that were accepted at RCPT.
     pub(super) recipients: &'a [Recipient],
     pub(super) text: &'a mut Text<'t>,
-    /// Receives the changes.
+    /// Receives the changes that the milter makes to the message.
     pub(super) ending: &'a mut Ending,
 }
 
-/// Whether the milter at `address` answers.
+/// Checks that the milter at `address` accepts a connection and negotiates.
 pub(super) async fn test(address: &str) -> Result<(), FilterError> {
     Dialog::open(address).await.map(drop)
 }
 
-/// Read the last answer of a milter from memory.
+/// Parses a milter's end-of-message answer from bytes in memory, for fuzzing.
 pub(super) fn read_answer(mut packets: &[u8], ending: &mut Ending) -> Option<Verdict> {
     verdict(answer::read(&mut packets, Some(ending), false).now_or_never()?.map(drop)).ok()
 }
@@ -79,7 +79,8 @@ impl Session {
         Self { milter, ticket: None, has_recipients: false, verdict: None, is_reached: false }
     }
 
-    /// Ask about a recipient. A verdict about the client or the sender applies to each of them.
+    /// Asks the milter about a recipient. A verdict about the client or the sender applies to every
+    /// recipient.
     pub(super) async fn recipient(
         &mut self,
         opening: &Opening,
@@ -98,7 +99,7 @@ impl Session {
         self.judge(result)
     }
 
-    /// Ask about the message.
+    /// Asks the milter about the complete message, unless it has already decided the transaction.
     pub(super) async fn message(
         &mut self,
         request: Request<'_, '_>,
@@ -118,12 +119,14 @@ impl Session {
         self.judge(result)
     }
 
-    /// Ask about a sample of our own, which is not counted, and even if the milter is suspended.
+    /// Asks the milter about a test message, even if the milter is suspended. The result is not
+    /// counted.
     pub(super) async fn sample(mut self, request: Request<'_, '_>) -> Result<Verdict, FilterError> {
         self.ask_message(request).await
     }
 
-    /// Count a refusal. A milter that goes down with the sender's data may have crashed on it.
+    /// Counts a refusal in the metrics. If the milter went down after the request reached it,
+    /// blames the message, which may have crashed the milter.
     fn judge(&mut self, result: Result<Verdict, Failure>) -> Result<Verdict, Failure> {
         if let Ok(Verdict::Refuse(reply)) = &result {
             let result =
@@ -153,7 +156,8 @@ impl Session {
             return Ok(self.verdict.insert(Verdict::Accept).clone());
         }
         let verdict = verdict(answer)?;
-        // Repeating the earlier recipients at each RCPT would take quadratic time.
+        // A new connection that missed earlier recipients is not kept. Replaying them at each RCPT
+        // would take quadratic time.
         if !(is_new && self.has_recipients) {
             self.ticket = Some(milter.keep(dialog));
         }
@@ -177,7 +181,8 @@ impl Session {
         Ok(verdict)
     }
 
-    /// The dialog, and whether it is a new one.
+    /// Returns the connection that `ticket` has kept, or opens one. The flag is `true` for a new
+    /// connection.
     async fn connect(&mut self, ticket: Option<Ticket>) -> Result<(Dialog, bool), FilterError> {
         let found = match ticket.and_then(Ticket::redeem) {
             Some(dialog) => (dialog, false),
@@ -188,7 +193,7 @@ impl Session {
     }
 }
 
-/// Repeat the commands of a transaction whose recipients are accepted already.
+/// Replays a transaction whose recipients are already accepted on a new milter connection.
 async fn repeat(
     dialog: &mut Dialog,
     opening: &Opening,
@@ -197,7 +202,8 @@ async fn repeat(
     dialog.begin(opening).await?;
     for to in recipients {
         dialog.recipient(opening, to).await.map_err(|stop| match stop {
-            // One reply must serve all recipients. At the next attempt each gets its own.
+            // The message is deferred, because one reply must serve all recipients. At the next
+            // attempt, each recipient gets its own reply.
             Stop::Refuse(_) if recipients.len() > 1 => {
                 let why = "a filter no longer accepts one of the recipients, try again later";
                 Stop::Refuse(Reply::new(451, Enhanced(4, 7, 1), why))

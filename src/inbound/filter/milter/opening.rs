@@ -1,4 +1,4 @@
-//! What milters learn about the SMTP session: the arguments of commands, and macros. Pure.
+//! What milters learn about the SMTP session: the arguments of commands, and macros. Does no I/O.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use mxfleet_base::smtp::{Address, BodyType, Notify, Recipient, Ret};
 
 use super::packet::{self, MilterEvent, Negotiated};
 
-/// The macros of each stage, as by default in Postfix (`milter_connect_macros` and the others).
-/// Those about SASL and client certificates are absent, because this relay asks for neither.
+/// The default macros of each stage, as in Postfix (`milter_connect_macros` and the others). Macros
+/// for SASL and client certificates are absent, because this relay asks for neither.
 const DEFAULT_MACROS: [&str; 7] = [
     "j {daemon_name} {daemon_addr} v _",
     "{tls_version} {cipher} {cipher_bits}",
@@ -19,24 +19,24 @@ const DEFAULT_MACROS: [&str; 7] = [
     "i",
     "i",
 ];
-/// The macros of one stage that a milter can ask for. There are fewer than 20.
+/// The maximum number of macros that a milter may request for one stage. Fewer than 20 exist.
 const MACROS_MAX: usize = 50;
 
-/// The connection of an SMTP client.
+/// The addresses and TLS parameters of an SMTP client's connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Link {
-    /// The client's end.
+    /// The address and port of the SMTP client.
     pub client: SocketAddr,
-    /// Our end.
+    /// The address and port that the client connected to.
     pub server: SocketAddr,
     /// The version of TLS, such as `TLSv1.3`, and the name of the cipher suite in rustls.
     pub tls: Option<(&'static str, &'static str)>,
 }
 
-/// The session up to MAIL.
+/// What a milter learns about an SMTP session up to and including MAIL.
 #[derive(Debug)]
 pub(in crate::filter) struct Opening {
-    /// The name of this host.
+    /// The name of this host, for the macros `j` and `{daemon_name}`.
     pub(in crate::filter) hostname: Arc<str>,
     pub(in crate::filter) link: Link,
     /// The name of the client, according to DNS.
@@ -45,18 +45,18 @@ pub(in crate::filter) struct Opening {
     pub(in crate::filter) mail: Mail,
 }
 
-/// What the macros of a step describe.
+/// The values from which the macros of a milter event are filled in.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Context<'a> {
     pub(super) opening: &'a Opening,
-    /// The recipient of this step.
+    /// The recipient, if the event is RCPT.
     pub(super) recipient: Option<&'a Address>,
-    /// The queue ID. As in Postfix, there is none yet at MAIL and the first RCPT.
+    /// The queue ID. As in Postfix, a message has no ID yet at MAIL and the first RCPT.
     pub(super) id: Option<&'a str>,
 }
 
 impl Context<'_> {
-    /// The data of the packet with the macros of a step; `None` if it has none.
+    /// Returns the payload of the macro packet for `step`, or `None` if that event has no macros.
     pub(super) fn macros(self, step: MilterEvent, negotiated: &Negotiated) -> Option<Vec<u8>> {
         let stage = step.stage?;
         let names = negotiated.macros[stage].as_deref().unwrap_or(DEFAULT_MACROS[stage]);
@@ -97,7 +97,7 @@ impl Context<'_> {
     }
 }
 
-/// The data of the packet `MAIL`: the sender and the parameters.
+/// Encodes the payload of the `MAIL` packet: the sender and the parameters.
 pub(super) fn mail(Mail { from, parameters }: &Mail) -> Vec<u8> {
     let arguments = [
         Some(format!("<{}>", from.as_ref().map_or("", Address::as_str))),
@@ -116,7 +116,7 @@ pub(super) fn mail(Mail { from, parameters }: &Mail) -> Vec<u8> {
     packet::strings(arguments.into_iter().flatten())
 }
 
-/// The data of the packet `RCPT`: the recipient and the parameters.
+/// Encodes the payload of the `RCPT` packet: the recipient and the parameters.
 pub(super) fn rcpt(to: &Recipient) -> Vec<u8> {
     let (address, Recipient { notify, orcpt, .. }) = (to.given(), to);
     let notify = notify.map(|Notify { success, failure, delay }| {

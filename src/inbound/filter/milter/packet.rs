@@ -1,4 +1,4 @@
-//! The packets of the milter protocol, version 6: a length, a letter and data.
+//! The packets of the milter protocol, version 6: a length, a command letter and a payload.
 //!
 //! Source: `mfdef.h` and the documentation of libmilter.
 
@@ -8,29 +8,32 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::filter::error::FilterError;
 
-/// The data of the largest packet that libmilter accepts.
+/// The largest packet payload that libmilter accepts.
 pub(super) const DATA_BYTES_MAX: usize = 65_535;
-/// The largest packet that is read. libmilter does not limit a new header field.
+/// The maximum size of a packet from a milter. libmilter does not limit the size of a new header
+/// field.
 const PACKET_BYTES_MAX: usize = 256 * 1024;
 const VERSION: u32 = 6;
-/// Every change that a filter can ask for, and its own lists of macros.
+/// The `SMFIF_*` flags that are offered: a milter may make every kind of change, and choose its own
+/// macros.
 const ACTIONS: u32 = 0x1ff;
-/// Steps that a filter can leave out (`SMFIP_NO*`), those that it does not answer (`SMFIP_NR_*`),
-/// `SMFIP_SKIP` and `SMFIP_HDR_LEADSPC`.
+/// The protocol flags that are offered: events that a milter can omit (`SMFIP_NO*`) or leave
+/// unanswered (`SMFIP_NR_*`), `SMFIP_SKIP` and `SMFIP_HDR_LEADSPC`.
 const STEPS: u32 = 0x1f_f7ff;
 /// `SMFIP_HDR_LEADSPC`: header values keep their leading spaces.
 const LEADING_SPACE: u32 = 0x10_0000;
-/// The number of steps that have macros.
+/// The number of milter events that have macros.
 const STAGES: usize = 7;
 
-/// A step of the dialog.
+/// An event that is sent to a milter, with its command letter and negotiation flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MilterEvent {
     pub(super) command: u8,
-    /// Its flags in the negotiation: the filter does not want it, or does not answer it.
+    /// The negotiation flag by which a milter declines this event. With the flag `unanswered`, it
+    /// takes the event but sends no answer.
     unwanted: u32,
     unanswered: u32,
-    /// Its number in the negotiation of macros (`SMFIM_*`).
+    /// The event's number in the negotiation of macros (`SMFIM_*`), or `None` if it has no macros.
     pub(super) stage: Option<usize>,
 }
 
@@ -48,7 +51,7 @@ pub(super) const HEADER_END: MilterEvent = step(b'N', 0x40, 0x4_0000, Some(6));
 pub(super) const BODY: MilterEvent = step(b'B', 0x10, 0x8_0000, None);
 pub(super) const END: MilterEvent = step(b'E', 0, 0, Some(5));
 
-/// What both sides support.
+/// The protocol options that this host and a milter have agreed on.
 #[derive(Debug, Default)]
 pub(super) struct Negotiated {
     version: u32,
@@ -58,12 +61,12 @@ pub(super) struct Negotiated {
 }
 
 impl Negotiated {
-    /// The data of our first packet.
+    /// Returns the payload of the negotiation packet that opens a milter connection.
     pub(super) fn offer() -> Vec<u8> {
         [VERSION, ACTIONS, STEPS].map(u32::to_be_bytes).concat()
     }
 
-    /// Read the answer to it.
+    /// Parses the milter's answer to the negotiation packet.
     pub(super) fn parse(command: u8, data: &[u8]) -> Result<Self, FilterError> {
         let mut rest = data;
         let numbers = (number(&mut rest), number(&mut rest), number(&mut rest));
@@ -79,35 +82,35 @@ impl Negotiated {
         Ok(negotiated)
     }
 
-    /// Whether the filter's version of the protocol has this step.
+    /// Returns whether the milter's protocol version has this event.
     pub(super) fn knows(&self, step: MilterEvent) -> bool {
         step != DATA || self.version >= 4
     }
 
-    /// Whether the filter wants it.
+    /// Returns whether the milter wants to receive this event.
     pub(super) fn wants(&self, step: MilterEvent) -> bool {
         self.steps & step.unwanted == 0
     }
 
-    /// Whether the filter answers it.
+    /// Returns whether the milter sends an answer to this event.
     pub(super) fn answers(&self, step: MilterEvent) -> bool {
         self.steps & step.unanswered == 0
     }
 
-    /// Whether header values have their leading spaces, in both directions.
+    /// Returns whether header values keep their leading spaces, in both directions.
     pub(super) fn keeps_spaces(&self) -> bool {
         self.steps & LEADING_SPACE != 0
     }
 }
 
-/// Append a packet. `data` is far below 4 GiB, because commands and headers have limits.
+/// Appends a packet to `out`. `data` is far below 4 GiB, because commands and headers have limits.
 pub(super) fn write(out: &mut Vec<u8>, command: u8, data: &[u8]) {
     out.extend_from_slice(&u32::try_from(data.len() + 1).unwrap_or(u32::MAX).to_be_bytes());
     out.push(command);
     out.extend_from_slice(data);
 }
 
-/// Read the letter and the data of a packet.
+/// Reads one packet, and returns its command letter and payload.
 pub(super) async fn read(
     from: &mut (impl AsyncRead + Unpin),
 ) -> Result<(u8, Vec<u8>), FilterError> {
@@ -121,21 +124,21 @@ pub(super) async fn read(
     Ok((command, data))
 }
 
-/// Take a number from the data of a packet.
+/// Takes a big-endian 32-bit number from the front of `data`.
 pub(super) fn number(data: &mut &[u8]) -> Option<u32> {
     let (number, rest) = data.split_first_chunk()?;
     *data = rest;
     Some(u32::from_be_bytes(*number))
 }
 
-/// Take a string that ends in NUL.
+/// Takes a NUL-terminated string from the front of `data`.
 pub(super) fn string<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (string, rest) = data.split_at(memchr::memchr(0, data)?);
     *data = &rest[1..];
     Some(string)
 }
 
-/// Strings that end in NUL.
+/// Encodes `texts` as consecutive NUL-terminated strings.
 pub(super) fn strings(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u8> {
     let mut data = Vec::new();
     for text in texts {
@@ -145,7 +148,8 @@ pub(super) fn strings(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<u
     data
 }
 
-/// The client in the packet `CONNECT`. Without a name in DNS, it is the address.
+/// Encodes the payload of the `CONNECT` packet. A client without a name in DNS is named by its
+/// address in brackets.
 pub(super) fn client(client: SocketAddr, name: Option<&str>) -> Vec<u8> {
     let ip = client.ip().to_canonical();
     let mut data = strings([name.unwrap_or(&format!("[{ip}]"))]);
@@ -155,7 +159,7 @@ pub(super) fn client(client: SocketAddr, name: Option<&str>) -> Vec<u8> {
     data
 }
 
-/// An address as in an address literal (RFC 5321 section 4.1.3).
+/// Formats `ip` as in an SMTP address literal, without the brackets (RFC 5321 section 4.1.3).
 pub(super) fn literal(ip: IpAddr) -> String {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.to_string(),

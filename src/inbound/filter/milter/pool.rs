@@ -1,8 +1,9 @@
 //! The connections of this host to one milter.
 //!
-//! A milter needs a thread for each connection, so clients must not decide how many there are.
-//! Those that work have a limit, and a timeout. Those that wait for an SMTP client have another
-//! limit: the oldest is closed, and its transaction is repeated to the milter if it ever continues.
+//! A milter needs a thread for each connection, so clients must not decide how many connections
+//! there are. Active connections have a limit and a timeout. Idle connections, which wait for an
+//! SMTP client, have a separate limit: the oldest is closed, and its transaction is replayed to the
+//! milter if the client ever continues.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,17 +19,18 @@ use super::dialog::Dialog;
 use crate::filter::breaker::Breaker;
 use crate::filter::error::FilterError;
 
-/// A milter that needs longer for a new connection may have no room for it.
+/// How long a new connection may take before idle ones are closed, because the milter may have
+/// reached its connection limit.
 const OPEN_WAIT: Duration = Duration::from_secs(1);
 /// The time for a milter to notice that connections were closed.
 const CLOSE_WAIT: Duration = Duration::from_millis(200);
 
-/// A milter, which all transactions share.
+/// The connection pool and circuit breaker of one milter, shared by all transactions.
 pub(in crate::filter) struct Milter {
     address: String,
     pub(in crate::filter) breaker: Breaker,
     turns: Semaphore,
-    /// Dialogs that wait for their clients, by ticket.
+    /// The milter connections that are waiting for their SMTP clients, by ticket number.
     idle: Mutex<Idle>,
     idle_max: usize,
 }
@@ -39,7 +41,7 @@ struct Idle {
     last_number: u64,
 }
 
-/// The claim to an idle dialog, which is closed with it.
+/// A handle to an idle milter connection in the pool. Dropping the handle closes the connection.
 pub(super) struct Ticket {
     milter: Arc<Milter>,
     number: u64,
@@ -56,12 +58,14 @@ impl Milter {
         }
     }
 
-    /// Wait for the permission to use a connection.
+    /// Waits until fewer than `milter_sessions_max` connections are active, and returns a permit
+    /// for one.
     pub(super) async fn turn(&self) -> Result<SemaphorePermit<'_>, FilterError> {
         self.turns.acquire().await.map_err(|closed| FilterError::Connection(closed.to_string()))
     }
 
-    /// Begin a dialog. The milter's own limit may be lower than ours, so idle dialogs make room.
+    /// Opens a connection to the milter. If that fails or is slow, idle connections are closed,
+    /// because the milter's own limit may be lower than ours.
     pub(super) async fn open(&self) -> Result<Dialog, FilterError> {
         let mut opening = pin!(Dialog::open(&self.address));
         match timeout(OPEN_WAIT, &mut opening).await {
@@ -77,25 +81,26 @@ impl Milter {
         }
     }
 
-    /// The health test.
+    /// Tests the milter's health by opening a connection and negotiating.
     pub(in crate::filter) async fn test(&self) -> Result<(), FilterError> {
         self.open().await.map(drop)
     }
 
-    /// Returns whether there were any.
+    /// Closes all idle connections to the milter. Returns whether there were any.
     fn close_idle(&self) -> bool {
         let dialogs = std::mem::take(&mut self.idle.lock().dialogs);
         !dialogs.is_empty()
     }
 
-    /// Keep a dialog until its client continues, if there is room for that long.
+    /// Keeps a milter connection until its SMTP client continues. If too many are idle, the oldest
+    /// is closed.
     pub(super) fn keep(self: &Arc<Self>, dialog: Dialog) -> Ticket {
         let mut idle = self.idle.lock();
         idle.last_number += 1;
         let number = idle.last_number;
         idle.dialogs.insert(number, dialog);
         let oldest = (idle.dialogs.len() > self.idle_max).then(|| idle.dialogs.pop_first());
-        // Closing it is a system call, for which others need not wait.
+        // Release the lock before closing the evicted connection, which takes a system call.
         drop(idle);
         drop(oldest);
         Ticket { milter: Arc::clone(self), number }
@@ -103,7 +108,7 @@ impl Milter {
 }
 
 impl Ticket {
-    /// The dialog, unless one side has closed it.
+    /// Takes the milter connection back from the pool, unless either side has closed it.
     pub(super) fn redeem(self) -> Option<Dialog> {
         let mut dialog = self.take()?;
         dialog.is_waiting().then_some(dialog)

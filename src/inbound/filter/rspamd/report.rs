@@ -1,4 +1,4 @@
-//! Reads the answer of Rspamd, with the meaning that Rspamd's own milter gives it. Pure.
+//! Parses the answer of Rspamd, and interprets it as Rspamd's own milter does.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -19,14 +19,15 @@ pub(in crate::filter) enum Action {
     Reject,
 }
 
-/// The result for a message.
+/// Rspamd's verdict on a message, with the changes that it requests.
 #[derive(Debug)]
 pub(in crate::filter) struct Report {
     pub(in crate::filter) action: Action,
     pub(in crate::filter) score: f64,
-    /// The reply to the client.
+    /// The text that Rspamd suggests for the SMTP reply, if any.
     pub(in crate::filter) text: Option<String>,
-    /// An error here must not cancel a rejection, because the sender may have caused it.
+    /// The changes that Rspamd requests. An invalid change must not cancel a rejection, because the
+    /// sender may have caused it.
     pub(in crate::filter) changes: Result<Changes, FilterError>,
 }
 
@@ -34,17 +35,17 @@ pub(in crate::filter) struct Report {
 struct ScanResult {
     action: String,
     score: Option<f64>,
-    /// The score from which on Rspamd rejects.
+    /// The score at or above which Rspamd rejects.
     required_score: Option<f64>,
     subject: Option<String>,
     #[serde(default)]
     messages: Value,
-    /// Changes in the form that a milter would make.
+    /// The requested header and envelope changes, in the form that a milter would make them.
     #[serde(default)]
     milter: Value,
 }
 
-/// Read the JSON of `/checkv2`.
+/// Parses the JSON answer of Rspamd's `/checkv2`.
 pub(in crate::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
     let answer: ScanResult =
         serde_json::from_slice(json).map_err(|error| FilterError::invalid(error.to_string()))?;
@@ -58,7 +59,8 @@ pub(in crate::filter) fn read(json: &[u8]) -> Result<Report, FilterError> {
         "reject" | "discard" | "quarantine" => Some(Action::Reject),
         _ => None,
     };
-    // Operators define actions of their own. Then the score decides, and a field has the name.
+    // For a custom action that an operator has defined, the score decides, and `X-Rspamd-Action`
+    // records the action's name.
     let is_high = answer.required_score.is_some_and(|limit| limit > 0.0 && score >= limit);
     let action = known.unwrap_or(if is_high { Action::Reject } else { Action::Accept });
     let changes = changes(&answer.milter).and_then(|mut changes| {
@@ -86,7 +88,7 @@ fn changes(milter: &Value) -> Result<Changes, FilterError> {
     for (name, values) in entries("add_headers") {
         for value in each(values) {
             let field = Field::text(name, text(value.get("value").unwrap_or(value))?)?;
-            // A negative position means the end.
+            // A negative or missing position appends the field to the header.
             let index = value["order"].as_u64().or(value["index"].as_u64());
             let index = index.and_then(|index| index.try_into().ok()).unwrap_or(usize::MAX);
             changes.edit_header(Edit::Insert { index, field })?;
@@ -104,7 +106,8 @@ fn changes(milter: &Value) -> Result<Changes, FilterError> {
     Ok(changes)
 }
 
-/// Rspamd writes one value without an array, and an empty Lua table as an empty object.
+/// Returns `value` as a list. Rspamd writes a single value without an array, and an empty Lua table
+/// as an empty object.
 fn each(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],

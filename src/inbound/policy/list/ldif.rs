@@ -4,11 +4,12 @@ use data_encoding::BASE64;
 
 use super::{Omission, Reader, mail_address};
 
-/// The attributes with which such a file starts. `search` begins the result of a search without
-/// entries.
+/// The attributes with which an LDIF file can start. `search:` begins the result of a search
+/// without entries.
 const FIRST: [&str; 4] = ["dn:", "version:", "ref:", "search:"];
 
-/// Whether the first line that is not empty or a comment is one of LDIF.
+/// Returns whether the file looks like LDIF, judged by its first line that is neither empty nor a
+/// comment.
 pub(super) fn is_ldif(lines: &[String]) -> bool {
     let mut content = unfolded(lines).map(|(_, line)| line.to_ascii_lowercase());
     content.next().is_some_and(|line| FIRST.iter().any(|name| line.starts_with(name)))
@@ -47,21 +48,23 @@ pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
     }
 }
 
-/// Each schema has its own name for aliases: `mailAlternateAddress`, `mailLocalAddress`,
-/// `zimbraMailAlias`. Taking one too many does no harm, because the server still decides.
+/// Returns whether the attribute `name` may hold mail addresses. Each schema has its own name for
+/// aliases: `mailAlternateAddress`, `mailLocalAddress`, `zimbraMailAlias`. A false match does no
+/// harm, because the customer's server still decides.
 fn has_addresses(name: &str) -> bool {
     name.contains("mail") || name.starts_with("proxyaddresses")
 }
 
-/// The value after the first colon. It is in base64 after a second one.
+/// Decodes the text after an attribute's colon. A second colon marks the value as base64.
 fn decoded(value: &str) -> Option<String> {
     let Some(encoded) = value.strip_prefix(':') else { return Some(value.to_owned()) };
     let bytes = BASE64.decode(encoded.trim().as_bytes()).ok()?;
-    // Some attributes, such as `msExchMailboxGuid`, are no text.
+    // Binary attributes, such as `msExchMailboxGuid`, are treated as empty.
     Some(String::from_utf8(bytes).unwrap_or_default())
 }
 
-/// The lines with their numbers, without comments. One that starts with a space continues the last.
+/// Returns the logical lines with their numbers, without comments. A line that starts with a space
+/// continues the previous line.
 fn unfolded(lines: &[String]) -> impl Iterator<Item = (usize, String)> {
     let mut lines = (1..).zip(lines.iter().map(|line| line.trim_end_matches('\r'))).peekable();
     let joined = std::iter::from_fn(move || {

@@ -1,7 +1,7 @@
 //! Refuses a new recipient list that lacks too much of the old one.
 //!
-//! An export that ended early looks like any other list, and mail for the missing recipients would
-//! bounce. So what counts is what the new list no longer accepts, however much it adds.
+//! A truncated export looks like any other list, and mail for the missing recipients would bounce.
+//! So the check counts the entries that the new list no longer accepts, however many it adds.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,34 +10,37 @@ use mxfleet_cluster::{RecipientList, State, UnixTime, settings};
 
 use super::{accepts, fold};
 
-/// The part of its entries that a list may lose at once, in percent.
+/// The percentage of its entries that a recipient list may lose in one update.
 const DROPPED_PERCENT_MAX: usize = 10;
-/// Entries that any list may lose, so that a small company can have people leave.
+/// The number of entries that a list of any size may lose, so that people can leave a small
+/// company.
 const DROPPED_FEW: usize = 4;
-/// Recipients that an error names.
+/// The maximum number of dropped recipients that an error message names.
 const NAMED_MAX: usize = 20;
 
-/// What a new list would lose. Its text does not name the option that forces the change.
+/// The recipients that a new list would drop. The `Display` text does not name the option that
+/// forces the change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Loss {
-    /// The domain.
+    /// The domain whose recipient list would be replaced.
     pub domain: String,
     /// The number of entries in the old list.
     pub before: usize,
-    /// The number of those that the new list does not cover.
+    /// The number of old entries that the new list does not cover.
     pub dropped: usize,
-    /// The patterns among them that matched recipients in `active`.
+    /// The dropped patterns that matched recipients in `active`.
     pub patterns: Vec<String>,
-    /// The local parts that only the old list accepts, and that received mail recently, in order.
+    /// The sorted local parts that only the old list accepts, and that received mail recently.
     pub active: Vec<String>,
 }
 
-/// Check that `entries`, as [`super::parse`] returns them, may replace the list of a domain without
-/// force.
+/// Checks that `entries`, as [`super::parse`] returns them, may replace the list of a domain
+/// without force.
 ///
 /// # Errors
-/// If more than 10% of the old entries, and at least 5, are dropped. Or if a pattern is dropped
-/// through which mail was received, because it stands for any number of recipients.
+///
+/// Fails if more than 10% of the old entries, and at least 5, are dropped. Also fails if a dropped
+/// pattern has received mail, because a pattern stands for any number of recipients.
 pub fn check_loss(
     state: &State,
     domain: &str,
@@ -49,7 +52,8 @@ pub fn check_loss(
     let new = RecipientList::new(entries);
     let delimiters = state.settings().get(settings::recipient::DELIMITER);
     let stays = |local: &str| accepts(&new, local, delimiters);
-    // A pattern that matches the text of another one matches all of its recipients.
+    // A new pattern that matches the text of an old pattern covers all of the old pattern's
+    // recipients.
     let (patterns, exact): (Vec<&str>, Vec<&str>) =
         old.iter().filter(|entry| !stays(entry)).partition(|entry| entry.contains('*'));
     let (before, dropped) = (old.exact_len() + old.patterns_len(), patterns.len() + exact.len());

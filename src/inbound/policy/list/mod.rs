@@ -7,9 +7,10 @@
 //! sales-*
 //! ```
 //!
-//! A line is a local part or an address, and `*` matches any text. Tables of Postfix, spreadsheets
-//! and Exchange ([`table`]) and LDIF ([`ldif`]) are recognized by their content. What concerns the
-//! domain is taken, and the rest is reported. A file that shows that it is incomplete is an error.
+//! A line is a local part or an address, and `*` matches any text. Postfix tables, exports of
+//! spreadsheets and Exchange ([`table`]) and LDIF ([`ldif`]) are recognized by their content.
+//! Entries of the domain are imported, and the rest is reported. A file that is visibly incomplete
+//! is an error.
 
 mod ldif;
 mod loss;
@@ -26,25 +27,26 @@ use mxfleet_base::smtp::{Address, extension};
 use mxfleet_cluster::RecipientList;
 use unicode_normalization::UnicodeNormalization as _;
 
-/// The most wrong lines in one error.
+/// The maximum number of invalid lines that one error lists.
 const ERRORS_MAX: usize = 20;
-/// Characters of a line that are quoted in a message.
+/// The maximum number of characters of a line that an error message quotes.
 const QUOTED_CHARS_MAX: usize = 80;
 
-/// What a file has for one domain.
+/// The recipients that a file lists for one domain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Parsed {
     /// Local parts and patterns, in NFC and case-folded. Some may be repeated.
     pub entries: Vec<String>,
-    /// What was not taken.
+    /// A summary of the lines and addresses that were skipped.
     pub left_out: LeftOut,
 }
 
-/// What a file has besides the recipients of the domain: the count and first line of each kind.
+/// The skipped content of a recipient file: for each reason, the count and the first line's number
+/// and text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeftOut(BTreeMap<Omission, (usize, usize, String)>);
 
-/// Why something is left out.
+/// Why a line or address of a recipient file is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Omission {
     OtherDomain,
@@ -53,37 +55,37 @@ enum Omission {
     NoAddress,
 }
 
-/// Why a file is no recipient list.
+/// Why a file cannot be used as a recipient list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
-    /// The first lines that are wrong, each with its number and the reason.
+    /// Some lines are invalid. The first of them are listed, each with its number and the reason.
     #[error("invalid recipients in the list:\n{}", .0.join("\n"))]
     Lines(Vec<String>),
-    /// It is not empty, but has no recipient of the domain.
+    /// The file is not empty, but has no recipient of the domain.
     #[error("the list has no recipient of {domain}; {left_out}")]
     Foreign {
-        /// The domain.
+        /// The domain for which the list was meant.
         domain: String,
-        /// What it has instead.
+        /// A summary of what the file contains instead of the domain's recipients.
         left_out: LeftOut,
     },
 }
 
-/// Why a text is no entry.
+/// Why a text cannot be an entry of the domain's recipient list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NoEntry {
     OtherDomain,
     Invalid(String),
 }
 
-/// The local part in the form in which lists are compared: NFC and case-folded, so that `ß` equals
-/// `ss`. Look-alikes of a recipient on the list are accepted too, and the customer's server decides
-/// about them.
+/// Returns the local part in the form in which lists are compared: NFC and case-folded, so that `ß`
+/// equals `ss`. Look-alikes of a recipient on the list are thus accepted too, and the customer's
+/// server decides about them.
 pub(super) fn folded(address: &Address) -> String {
     fold(&address.plain_local_part())
 }
 
-/// Whether a list has a [`folded`] local part, with or without its extension.
+/// Returns whether `list` has the normalized local part `local`, with or without its extension.
 pub(super) fn accepts(list: &RecipientList, local: &str, delimiters: &str) -> bool {
     list.has(local) || extension::split(local, delimiters).is_some_and(|(name, _)| list.has(name))
 }
@@ -92,15 +94,18 @@ fn fold(local: &str) -> String {
     if local.is_ascii() {
         return local.to_ascii_lowercase();
     }
-    // For addresses, upper case and back is the same as full case folding.
+    // For addresses, converting to uppercase and then to lowercase equals full Unicode case
+    // folding.
     local.nfc().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfc().collect()
 }
 
-/// The entries that the lines of a file have for a domain. There are none only if the file has
-/// nothing but comments and headings.
+/// Parses the lines of a file into the list entries for `domain`. The result is empty only if the
+/// file has nothing but comments and headings.
 ///
 /// # Errors
-/// If a line cannot be read, the export is incomplete, or all recipients are left out.
+///
+/// Returns [`ListError::Lines`] if a line is invalid or the export is incomplete, and
+/// [`ListError::Foreign`] if all recipients are left out.
 pub fn parse(domain: &str, lines: &[String]) -> Result<Parsed, ListError> {
     let mut reader = Reader { domain, line: 0, parsed: Parsed::default(), errors: Vec::new() };
     match ldif::is_ldif(lines) {
@@ -117,14 +122,23 @@ pub fn parse(domain: &str, lines: &[String]) -> Result<Parsed, ListError> {
     Ok(parsed)
 }
 
-/// Parse a single local part, address or pattern into an entry. `None` if the text is empty or a
-/// comment.
+/// Parses a single local part, address or pattern into a list entry. Returns `None` if the text is
+/// empty or a comment.
+///
+/// # Errors
+///
+/// Returns a message for the user if the text is malformed or belongs to another domain.
 pub fn entry(domain: &str, text: &str) -> Option<Result<String, String>> {
     let text = Some(text.trim()).filter(|text| !text.is_empty() && !text.starts_with('#'))?;
     Some(exact(domain, text))
 }
 
-/// The same for a text that is certainly an entry, even if it begins with `#`.
+/// Parses a local part, address or pattern into a list entry. A leading `#` does not start a
+/// comment.
+///
+/// # Errors
+///
+/// Returns a message that quotes the text if it is malformed or is not in `domain`.
 pub fn exact(domain: &str, text: &str) -> Result<String, String> {
     // A quoted local part may contain `@`.
     let found =
@@ -135,7 +149,8 @@ pub fn exact(domain: &str, text: &str) -> Result<String, String> {
     })
 }
 
-/// `@domain` is the pattern of Postfix for all recipients.
+/// Converts a text to the normalized list entry for `domain`. As in Postfix, `@domain` matches all
+/// recipients.
 fn read(domain: &str, text: &str) -> Result<String, NoEntry> {
     let invalid = |why: &dyn fmt::Display| NoEntry::Invalid(why.to_string());
     let local = match text.rsplit_once('@') {
@@ -145,7 +160,8 @@ fn read(domain: &str, text: &str) -> Result<String, NoEntry> {
             let of = domain_to_ascii(of).map_err(|why| invalid(&why))?;
             let is_below = |suffix| of.ends_with(suffix);
             if *of != *domain && !domain.strip_prefix('*').is_some_and(is_below) {
-                // Several columns are no address of the last one's domain.
+                // Check the syntax first, so that a row of several columns is not mistaken for an
+                // address in another domain.
                 Address::parse(&format!("{}@{of}", or_all(local)), true)
                     .map_err(|e| invalid(&e))?;
                 return Err(NoEntry::OtherDomain);
@@ -161,8 +177,8 @@ fn or_all(local: &str) -> &str {
     if local.is_empty() { "*" } else { local }
 }
 
-/// The mail address in a value such as `SMTP:jane@acme.test`. Exchange keeps addresses of other
-/// kinds in the same attribute, such as `sip:` and `X500:`.
+/// Extracts the mail address from a value such as `SMTP:jane@acme.test`. Returns `None` for the
+/// other kinds that Exchange keeps in the same attribute, such as `sip:` and `X500:`.
 fn mail_address(value: &str) -> Option<&str> {
     let address = match value.split_once(':').filter(|(kind, _)| !kind.contains(['@', '"'])) {
         Some((kind, address)) => {
@@ -171,7 +187,7 @@ fn mail_address(value: &str) -> Option<&str> {
         }
         None => value,
     };
-    // The rest of an X.500 name after a space.
+    // A value that starts with `/` is the rest of an X.500 name that was split at a space.
     (address.contains('@') && !address.starts_with('/')).then_some(address)
 }
 
@@ -181,7 +197,7 @@ fn quoted(text: &str) -> String {
     format!("{}{cut}", start.replace(char::is_control, " "))
 }
 
-/// Collects what a format finds.
+/// Collects the entries, omissions and errors that the parser of a file format finds.
 struct Reader<'a> {
     domain: &'a str,
     /// The number of the current line.
@@ -191,7 +207,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Take an address if it is valid and of the domain.
+    /// Adds an address if it is valid and in the domain, and otherwise records it as skipped.
     fn address(&mut self, text: &str) {
         match read(self.domain, text) {
             Ok(entry) => self.parsed.entries.push(entry),
@@ -213,7 +229,7 @@ impl Reader<'_> {
 }
 
 impl LeftOut {
-    /// Whether everything was taken.
+    /// Returns whether nothing in the file was skipped.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,20 +1,22 @@
-//! Lists with one row in each line: plain lists, tables of Postfix, and exports of spreadsheets and
-//! PowerShell. All addresses in a row count, in any column.
+//! Parses recipient lists with one row per line: plain lists, Postfix tables, and exports of
+//! spreadsheets and PowerShell. All addresses in a row count, in any column.
 
 use super::{NoEntry, Omission, Reader, mail_address};
 
-/// What the names of columns with addresses contain, without spaces and hyphens.
+/// The substrings that identify the heading of an address column, in lowercase and without spaces
+/// or hyphens.
 const HEADINGS: [&str; 5] =
     ["smtpaddress", "mailaddress", "mailadresse", "proxyaddresses", "principalname"];
-/// What separates the columns of CSV files.
+/// The characters that separate the columns of CSV files.
 const DELIMITERS: [char; 3] = [',', ';', '\t'];
-/// Actions of access(5) with which a recipient gets no mail.
+/// The actions in a Postfix access(5) table with which a recipient gets no mail.
 const REJECTIONS: [&str; 5] = ["reject", "defer", "defer_if_permit", "defer_if_reject", "discard"];
-/// What `Export-Csv` writes in place of an attribute with several values.
+/// The type names that PowerShell's `Export-Csv` writes in place of an attribute with several
+/// values.
 const COLLECTIONS: [&str; 3] = ["ADPropertyValueCollection", "System.Object[]", "System.String[]"];
 
 pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
-    // Below the names of several columns, a single word is no local part.
+    // After a heading with several columns, a word without `@` is not taken as a local part.
     let (mut has_columns, mut is_first) = (false, true);
     let mut lines = (1..).zip(lines).peekable();
     while let Some((number, line)) = lines.next() {
@@ -35,7 +37,7 @@ pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
                 reader.leave_out(Omission::NoAddress, row);
             }
         } else {
-            // In a table of Postfix, a line that starts with white space continues the last one.
+            // In a Postfix table, a line that starts with whitespace continues the previous line.
             let continued = lines.next_if(|(_, next)| {
                 let value = next.trim();
                 next.starts_with([' ', '\t']) && (is_ok(value) || is_rejection(value))
@@ -46,7 +48,7 @@ pub(super) fn read(reader: &mut Reader<'_>, lines: &[String]) {
     }
 }
 
-/// A row of a file without named columns.
+/// Parses one row of a file that has no column headings.
 fn single(reader: &mut Reader<'_>, row: &str) {
     let (key, value) = row.split_once(char::is_whitespace).unwrap_or((row, ""));
     let is_key = !key.contains(DELIMITERS);
@@ -73,19 +75,19 @@ fn single(reader: &mut Reader<'_>, row: &str) {
     }
 }
 
-/// Take the addresses of a row; whether it has any.
+/// Adds all addresses in a row to the list. Returns whether the row has any.
 fn addresses(reader: &mut Reader<'_>, row: &str) -> bool {
     columns(row).map(|address| reader.address(address)).count() > 0
 }
 
-/// The mail addresses among the columns of a row, and among the values in a column.
+/// Returns the mail addresses in all columns of a row, including columns with several values.
 fn columns(row: &str) -> impl Iterator<Item = &str> {
     let words = row.split(|c: char| c.is_whitespace() || ";,\"<>()[]{}|".contains(c));
     let addresses = words.filter_map(|word| mail_address(word.trim_matches(':')));
     addresses.filter(|address| !address.starts_with('@') && !address.ends_with('@'))
 }
 
-/// Whether the row has the names of columns, or the hyphens that PowerShell writes below them.
+/// Returns whether the row holds column names, or the hyphens that PowerShell writes below them.
 fn is_heading(row: &str, is_first: bool) -> bool {
     if row.contains('@') {
         return false;
@@ -99,7 +101,7 @@ fn is_heading(row: &str, is_first: bool) -> bool {
         || is_first && (row == "sep=" || has_columns && letters.contains("mail"))
 }
 
-/// Why a row lacks addresses that its recipient has.
+/// Returns advice if the row shows that PowerShell has left out addresses of its recipient.
 fn incomplete(row: &str) -> Option<&'static str> {
     if COLLECTIONS.iter().any(|name| row.contains(name)) {
         return Some(
@@ -118,7 +120,7 @@ fn is_ok(value: &str) -> bool {
     value.eq_ignore_ascii_case("ok")
 }
 
-/// Whether the right-hand side of a table of Postfix rejects mail: see access(5) and error(8).
+/// Returns whether the right-hand side of a Postfix table rejects mail: see access(5) and error(8).
 fn is_rejection(value: &str) -> bool {
     let (action, text) = value.split_once(' ').unwrap_or((value, ""));
     let action = action.to_ascii_lowercase();
@@ -128,7 +130,8 @@ fn is_rejection(value: &str) -> bool {
         || action.starts_with("error:")
 }
 
-/// A local part may contain `#`, but not after white space. Between quotes it is text.
+/// Strips a trailing comment from `row`. A `#` starts a comment only after whitespace and outside
+/// quotes, since local parts may contain it.
 fn without_comment(row: &str) -> &str {
     let (mut is_quoted, mut previous) = (false, 'x');
     let start = row.find(|c: char| {
@@ -138,7 +141,7 @@ fn without_comment(row: &str) -> &str {
     row.get(..start.unwrap_or(row.len())).unwrap_or(row).trim_end()
 }
 
-/// The text of a single column of a CSV file.
+/// Strips the quotes from a row that consists of a single quoted CSV column.
 fn unquoted(row: &str) -> &str {
     let inside = row.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     inside.filter(|inside| !inside.contains('"')).map_or(row, str::trim)

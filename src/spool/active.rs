@@ -13,31 +13,31 @@ use super::fs::SpoolFile;
 use super::segments::Segment;
 use super::shared::Shared;
 
-/// Memory of the buffer that is kept between rounds.
+/// The capacity that the write buffer keeps between writes.
 const BUFFER_KEPT_BYTES: usize = 1024 * 1024;
 
-/// An open segment with a buffer of records.
+/// The segment file that is being appended to, with a buffer of unwritten records.
 pub(super) struct Active {
     pub(super) segment: u32,
     salt: u64,
     file: Arc<dyn SpoolFile>,
     capacity: u64,
-    /// End of the written part.
+    /// The offset up to which the segment file has been written.
     written: u32,
-    /// End of the synced part.
+    /// The offset up to which the segment file is on stable storage.
     synced: u32,
     buffer: Vec<u8>,
 }
 
 impl Active {
-    /// Create a new segment, sync it with its name, and add it to the index.
+    /// Creates a segment file, syncs the file and its directory, and adds the segment to the index.
     pub(super) fn create(shared: &Shared, header: &SegmentHeader) -> io::Result<Self> {
         let path = shared.segment_path(header.segment);
         let file = shared.fs.create(&path)?;
         let capacity = u64::from(shared.segment_bytes());
         let made = (|| {
             match file.preallocate(capacity) {
-                // Preallocation is only faster. A full disk raises its own alert.
+                // Preallocation is only an optimization, and a full disk raises its own alert.
                 Err(error) if is_optional(&error) => {}
                 other => other?,
             }
@@ -46,7 +46,7 @@ impl Active {
             shared.fs.sync_dir(&shared.dir)
         })();
         if let Err(error) = made {
-            // If this fails as well, recovery removes the empty segment.
+            // If the removal fails as well, recovery removes the empty segment.
             let _ = shared.fs.remove(&path);
             return Err(error);
         }
@@ -69,17 +69,17 @@ impl Active {
         })
     }
 
-    /// The header of a new segment.
+    /// Returns the header for a new segment, with a random salt.
     pub(super) fn header(segment: u32, node: HostId, id_floor: u64) -> SegmentHeader {
         SegmentHeader { segment, node, salt: random_u64(), id_floor, cuts: Vec::new() }
     }
 
-    /// Where the next record goes.
+    /// Returns the location that the next record will have.
     pub(super) fn next(&self) -> Location {
         Location { segment: self.segment, offset: self.end() }
     }
 
-    /// The end of all records, including those in the buffer.
+    /// Returns the offset after the last record, including buffered records.
     pub(super) fn end(&self) -> u32 {
         self.written + super::codec::count(self.buffer.len())
     }
@@ -88,17 +88,17 @@ impl Active {
         self.synced
     }
 
-    /// Bytes in the buffer.
+    /// Returns the number of buffered bytes that are not written yet.
     pub(super) fn buffered(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Whether a record of `bytes` fits. An empty segment accepts a record of any size.
+    /// Returns whether a record of `bytes` fits. An empty segment accepts a record of any size.
     pub(super) fn has_room(&self, bytes: u64) -> bool {
         u64::from(self.end()) + bytes <= self.capacity || self.end() == SEGMENT_HEADER_BYTES
     }
 
-    /// Add a record to the buffer.
+    /// Appends a record to the buffer, and returns its location.
     pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: &[u8]) -> Location {
         let at = self.next();
         header.encode(self.salt, at.offset, &mut self.buffer);
@@ -107,7 +107,7 @@ impl Active {
         at
     }
 
-    /// Write the buffer. After an error the segment must be abandoned.
+    /// Writes the buffer to the file. After an error the segment must be abandoned.
     pub(super) fn write(&mut self) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -119,7 +119,7 @@ impl Active {
         Ok(())
     }
 
-    /// Sync the written part. After an error the segment must be abandoned.
+    /// Syncs what has been written. After an error the segment must be abandoned.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if self.synced == self.written {
             return Ok(());
@@ -131,9 +131,10 @@ impl Active {
         Ok(())
     }
 
-    /// Close the segment for writing. The unsynced part is cut off.
+    /// Closes the segment for writing, and cuts off its unsynced part. `suspect` means that a sync
+    /// has failed.
     pub(super) fn seal(self, shared: &Shared, suspect: bool) {
-        // This only releases space; recovery stops at the same place anyway.
+        // Truncating only frees disk space; recovery stops at the same offset anyway.
         let _ = self.file.truncate(u64::from(self.synced));
         if let Some(segment) = shared.index.lock().segments.get_mut(self.segment) {
             segment.end = self.synced;

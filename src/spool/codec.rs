@@ -1,6 +1,7 @@
 //! Reads numbers and byte strings from untrusted bytes, in little endian.
 
-/// The unread bytes. All methods return `None` if too few are left.
+/// A cursor over the bytes that remain to be decoded. All methods return `None` if too few are
+/// left.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
@@ -33,21 +34,22 @@ impl<'a> Input<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Bytes with their length in front.
+    /// Reads a byte string that is prefixed with its 32-bit length.
     pub(super) fn counted(&mut self) -> Option<&'a [u8]> {
         let size = self.u32()?;
         self.bytes(usize::try_from(size).ok()?)
     }
 }
 
-/// Append bytes with their length in front, for [`Input::counted`].
+/// Appends `bytes` prefixed with their length, for [`Input::counted`].
 pub(super) fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&count(bytes.len()).to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
-/// A length as stored. All our data is far below 4 GiB (see `SpoolError::TooLarge`). A larger
-/// length would be read back as too long for its record, never as a shorter one.
+/// Converts a length to its stored 32-bit form. All spool data is far below 4 GiB (see
+/// `SpoolError::TooLarge`). A larger length saturates, so it is read back as too long for its
+/// record, never as shorter.
 pub(super) fn count(size: usize) -> u32 {
     u32::try_from(size).unwrap_or(u32::MAX)
 }

@@ -17,12 +17,12 @@ use super::scan::{Depth, Scan, ScannedPart};
 use super::shared::Shared;
 use super::{EntryId, quarantine};
 
-/// Bytes sent to the writer before waiting for its replies.
+/// The number of bytes that compaction sends to the writer before it waits for the replies.
 const WINDOW_BYTES: u64 = 1024 * 1024;
-/// Minimum size that is counted for a record.
+/// The minimum size that a record counts as when compaction is throttled.
 const RECORD_BYTES: u64 = 256;
 
-/// Copy all needed records out of segment `number`. Returns whether it can be removed.
+/// Copies all live records out of segment `number`. Returns whether the segment can be removed.
 pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
     let found = shared.index.lock().segments.get(number).cloned();
     let Some(segment) = found else { return Ok(true) };
@@ -35,8 +35,8 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
         }
         match found {
             ScannedPart::Record { at, header, meta } => run.record(at, &header, meta)?,
-            // With its header it is either an entry, which can be set aside by its id, or an
-            // update, whose content memory still has. Without, nobody knows what it was.
+            // A valid header identifies a damaged record, so that an entry can be quarantined by
+            // its ID. Without a header the record is unknown, and the segment must stay.
             ScannedPart::Bad(bad) => match bad.header {
                 Some(header) => {
                     run.damaged(Location { segment: number, offset: bad.at }, &header)?
@@ -56,16 +56,16 @@ pub(super) fn compact(shared: &Arc<Shared>, number: u32) -> io::Result<bool> {
     Ok(segment.live == 0)
 }
 
-/// One pass over a segment.
+/// The state of one compaction pass over a segment.
 struct Run<'a> {
     shared: &'a Arc<Shared>,
     number: u32,
-    /// Pending replies of the writer, and the size of their records.
+    /// The writer's pending replies. `window` is the total size of their records.
     waiting: Vec<mpsc::Receiver<bool>>,
     window: u64,
     start: Instant,
     bytes: u64,
-    /// A record could not be copied.
+    /// Whether any record could not be copied, so that the segment must stay.
     failed: bool,
 }
 
@@ -115,7 +115,8 @@ impl<'a> Run<'a> {
                 let home = super::codec::Input(&meta).u32().unwrap_or_default();
                 let exists = self.shared.index.lock().segments.get(home).is_some();
                 if exists && home != self.number {
-                    // The writer rejects it while a newer copy with the same ID is in the queue.
+                    // The writer refuses this end record while a newer entry with the same ID is in
+                    // the spool.
                     self.send(CopyOf::Ending { kind: header.kind, id, meta, home }, RECORD_BYTES);
                 }
             }
@@ -123,7 +124,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Handle a record with a valid header and a damaged body.
+    /// Handles a record with a valid header and a damaged body.
     fn damaged(&mut self, here: Location, header: &RecordHeader) -> io::Result<()> {
         let is_home =
             self.shared.index.lock().get(header.id).is_some_and(|entry| entry.home == here);
@@ -135,9 +136,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Copy an entry with its updates folded in. Of a large one only the chunks in this segment:
-    /// with the others, a message over two segments would be moved for ever, its ends ever in new
-    /// ones.
+    /// Copies an entry with its updates folded in. Of a large message, only the chunks in this
+    /// segment are copied. Moving all chunks would leave a message that spans two segments in new
+    /// sparse segments each time, so it would be moved forever.
     fn entry(&mut self, id: EntryId) -> io::Result<()> {
         let Some(snapshot) = Snapshot::of(self.shared, id) else { return Ok(()) };
         let mut reader = Reader::new(self.shared);
@@ -168,7 +169,8 @@ impl<'a> Run<'a> {
                 let CopyOf::IndexEntry { text, parts, .. } = &copy else { return Ok(()) };
                 let (bytes, large) = (text.len() as u64, !parts.is_empty());
                 self.send(copy, bytes + RECORD_BYTES);
-                // Afterwards the scan finds that its other chunks here are no longer needed.
+                // Wait until the copy is indexed, so that the scan skips the message's other chunks
+                // in this segment.
                 if large {
                     self.settle();
                 }
@@ -178,7 +180,8 @@ impl<'a> Run<'a> {
                 self.shared.queue.push(Request::GiveUp(id));
                 match fault {
                     Fault::Io(error) => Err(error),
-                    // The entry has just ended, or another segment of it is lost.
+                    // The entry has just ended, or another segment with a part of the entry is
+                    // lost.
                     Fault::Gone => {
                         self.failed = true;
                         Ok(())
@@ -198,7 +201,8 @@ impl<'a> Run<'a> {
             answer,
             room: None,
         });
-        // If this fails, the copy of the entry fails because of the missing chunk.
+        // An error can be ignored here: the copy of the entry then fails because of the missing
+        // chunk.
         let _ = answered.blocking_recv();
     }
 
@@ -213,7 +217,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Wait for all pending replies.
+    /// Waits for all pending replies of the writer, and notes any failure.
     fn settle(&mut self) {
         for answered in self.waiting.drain(..) {
             if answered.recv() != Ok(true) {
@@ -223,7 +227,7 @@ impl<'a> Run<'a> {
         self.window = 0;
     }
 
-    /// Wait as long as needed to observe `compact_bytes_per_second`.
+    /// Sleeps as long as needed to stay within `compact_bytes_per_second`.
     fn throttle(&mut self, bytes: u64) {
         self.bytes += bytes;
         let rate = self.shared.limits.compact_bytes_per_second.max(1);

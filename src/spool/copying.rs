@@ -1,8 +1,8 @@
 //! Writes the records that compaction copies, and updates the index.
 //!
-//! **Invariant:** the index keeps the old place until the new one is synced, and the new record
-//! comes in the log after every update that is folded into it. So at any moment a crash leaves the
-//! entry once or twice, never half, and of two the newer one is as good.
+//! **Invariant:** the index keeps the old location until the new record is synced, and the new
+//! record comes in the log after every update that is folded into it. So a crash at any moment
+//! leaves one or two complete records of the entry, and recovery can use the newer one.
 
 use super::EntryId;
 use super::codec;
@@ -12,13 +12,13 @@ use super::queue::{Copy, CopyOf};
 use super::record::{self, EntryMeta, Part};
 use super::writer::{Unsynced, Writer, entry_bytes, entry_kind, release_draft};
 
-/// A record to append.
+/// A record that compaction has encoded and is ready to append.
 struct Ready {
     header: RecordHeader,
     meta: Vec<u8>,
-    /// Chunks that were copied.
+    /// The new locations of the chunks that compaction has copied.
     moved: Vec<Part>,
-    /// All chunks of the entry.
+    /// The locations of all chunks of the entry, whether moved or not.
     parts: Vec<Part>,
 }
 
@@ -32,11 +32,11 @@ enum Skipped {
 }
 
 impl Writer {
-    /// Copy a record for compaction, unless its entry has changed.
+    /// Copies a record for compaction, unless its entry has changed.
     pub(super) fn copy(&mut self, copy: Copy) {
         let Copy { what, answer } = copy;
         let id = what.id();
-        // Make room first: it can make a segment fail, which changes the index.
+        // Make room first, because doing so can make a segment fail, which changes the index.
         if self.place(bytes_of(&what)).is_err() {
             self.give_up(id);
             let _ = answer.send(false);
@@ -98,8 +98,8 @@ impl Writer {
                 let header = record::header(Kind::Update, *id, &meta, &[]);
                 Ok(Ready { header, meta, moved: Vec::new(), parts: Vec::new() })
             }
-            // The entry may have been transferred back since. After its new record this one would
-            // end it, so the segment with the old record must be removed first.
+            // The entry may have been transferred back since it ended. A copy of the old end record
+            // would end the new entry, so the segment with the old entry must be removed first.
             CopyOf::Ending { id, .. } if self.has(*id) => Err(Skipped::Changed),
             CopyOf::Ending { kind, id, meta, .. } => {
                 let header = RecordHeader { ends: true, ..record::header(*kind, *id, meta, &[]) };
@@ -108,14 +108,14 @@ impl Writer {
         }
     }
 
-    /// Whether an entry with this ID is in the queue, or will be after the next sync.
+    /// Returns whether an entry with this ID is in the index, or will be after the next sync.
     fn has(&self, id: EntryId) -> bool {
         let coming =
             |record: &Unsynced| matches!(record, Unsynced::Commit { id: of, .. } if *of == id);
         self.shared.index.lock().get(id).is_some() || self.unsynced.iter().any(coming)
     }
 
-    /// Update the index after a copy was synced.
+    /// Points the index to a record that compaction has copied, once the copy is synced.
     pub(super) fn copied(&mut self, copy: CopyOf, moved: &[Part], parts: &[Part], at: Location) {
         let mut index = self.shared.index.lock();
         match copy {
@@ -148,7 +148,7 @@ impl CopyOf {
     }
 }
 
-/// An upper bound of the record's size.
+/// Returns an upper bound for the size of the copied record.
 fn bytes_of(what: &CopyOf) -> u64 {
     match what {
         CopyOf::IndexEntry { updates, envelope, text, parts, .. } => {

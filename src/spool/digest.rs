@@ -1,4 +1,5 @@
-//! Digests of the records that two hosts share, by which they find differences. Pure.
+//! Digests of the message records that two hosts share, which anti-entropy compares to find
+//! differences.
 
 use std::collections::BTreeMap;
 
@@ -6,36 +7,37 @@ use serde::{Deserialize, Serialize};
 
 use super::{EntryId, Ownership};
 
-/// Messages are grouped by the minute of the hour in which they arrived. So a digest is small,
-/// and new mail changes only one part of it.
+/// The number of buckets in a digest: messages are grouped by the minute of the hour in which they
+/// arrived. So a digest is small, and new mail changes only one bucket.
 const BUCKETS: u64 = 60;
 const MINUTE_US: u64 = 60_000_000;
 
-/// For each bucket, the sum of the checksums of its records. Sums of 0 are left out.
+/// A summary of message records: for each bucket, the sum of their checksums. Sums of 0 are left
+/// out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest(BTreeMap<u64, u32>);
 
 impl Digest {
-    /// The digest of the records that only one of two hosts has.
+    /// Subtracts `other`, leaving the digest of the records that only one of the two hosts has.
     #[must_use]
     pub fn difference(mut self, other: &Self) -> Self {
         other.0.iter().for_each(|(bucket, sum)| self.add(*bucket, sum.wrapping_neg()));
         self
     }
 
-    /// The buckets that are the same in both digests.
+    /// Keeps only the buckets that have the same sum in both digests.
     #[must_use]
     pub fn intersection(mut self, other: &Self) -> Self {
         self.0.retain(|bucket, sum| other.0.get(bucket) == Some(sum));
         self
     }
 
-    /// Whether there is no record.
+    /// Returns whether the digest covers no record.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether there is a record in the bucket of this message.
+    /// Returns whether the digest has any record in the bucket of message `id`.
     pub fn may_contain(&self, id: EntryId) -> bool {
         self.0.contains_key(&bucket(id))
     }
@@ -52,7 +54,8 @@ pub(super) fn bucket(id: EntryId) -> u64 {
     id.micros() / MINUTE_US % BUCKETS
 }
 
-/// The checksum of a record. `is_open`: for each recipient, whether it has no outcome.
+/// Returns the checksum of a message record. `is_open` yields, for each recipient, whether it still
+/// lacks an outcome.
 pub(super) fn checksum(
     id: EntryId,
     ownership: Ownership,

@@ -1,4 +1,4 @@
-//! A message being written.
+//! Writes one incoming message to the spool.
 //!
 //! Most messages stay in memory until they are complete, and wake the writer once. A very large one,
 //! or any beyond a chunk while memory is short, is sent to the writer in steps: one is written while
@@ -24,36 +24,39 @@ use super::shared::Shared;
 use super::state::{MessageCopy, Queued, RecipientState, updates_for};
 use super::{EntryId, Ownership};
 
-/// Nearly all messages are stored before the first check.
+/// How often a waiting draft checks whether the disk has stalled. Nearly all messages are stored
+/// before the first check.
 const STALL_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Smaller chunks would be mostly headers.
+/// The minimum chunk size. Smaller chunks would consist mostly of record headers.
 const CHUNK_BYTES_MIN: usize = 4 * 1024;
-/// Size of an envelope as JSON. A thousand recipients of the greatest length need far less.
+/// The maximum size of an envelope as JSON. A thousand recipients of the greatest length need far
+/// less.
 const ENVELOPE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A message being written. Dropping it without [`Draft::commit`] discards it.
 pub struct Draft {
     shared: Arc<Shared>,
-    /// Lets the writer wait for this message, so that others share its sync.
+    /// Announces the coming commit to the writer, which may wait for it so that several messages
+    /// share one sync.
     expected: Option<Expected>,
     id: EntryId,
     /// The text that the writer has not received yet.
     buffer: Vec<u8>,
-    /// The memory of a buffer that is larger than each session may have.
+    /// The shared memory that is reserved while `buffer` is larger than a session's own allowance.
     reservation: Option<Reservation>,
     bytes: u64,
     /// The number of chunks that the writer has received.
     chunks: usize,
     /// Copies the message to another host.
     replica: Option<Arc<dyn Replica>>,
-    /// Sends the text of a large message while it arrives.
+    /// Sends the text of a large message to the holder of its copy while the text arrives.
     stream: Option<TextStream>,
-    /// Whether the next chunk may be sent that way.
+    /// Whether the next chunk may be streamed to the host that will hold the copy.
     streams: bool,
     in_flight: Option<oneshot::Receiver<Result<(), SpoolError>>>,
-    /// A call failed or was cancelled, so text is missing.
+    /// Whether a call on the draft failed or was canceled, so that text is missing.
     broken: bool,
-    /// The commit was sent to the writer.
+    /// Whether the commit has been sent to the writer.
     ended: bool,
 }
 
@@ -80,13 +83,13 @@ impl Draft {
         }
     }
 
-    /// The queue ID of the message.
+    /// Returns the queue ID that the message will have.
     pub fn id(&self) -> EntryId {
         self.id
     }
 
-    /// Completes when the disk has stalled. Calls on this draft wait for as long as the disk does,
-    /// so a caller that owes a client a reply cancels them then.
+    /// Returns a future that completes when the disk has stalled. Calls on the draft wait as long
+    /// as the disk does, so a caller that owes a client a reply should cancel them at that point.
     pub fn stall(&self) -> impl Future<Output = ()> + use<> {
         let shared = Arc::clone(&self.shared);
         async move {
@@ -96,8 +99,14 @@ impl Draft {
         }
     }
 
-    /// Add text as sent by the client: dot-stuffed, with CRLF, without the final dot. Waits if the
-    /// disk is slower than the client.
+    /// Appends text as the client sent it: dot-stuffed, with CRLF, without the final dot. Waits if
+    /// the disk is slower than the client.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpoolError::TooLarge`] if the text would reach 4 GiB. Also fails if the disk is
+    /// full or failing, or the spool is closed; after that, or after a canceled call, the draft
+    /// only returns [`SpoolError::Incomplete`].
     pub async fn push(&mut self, mut text: &[u8]) -> Result<(), SpoolError> {
         if self.broken {
             return Err(SpoolError::Incomplete);
@@ -123,7 +132,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Make room for another chunk in the buffer, if the limits allow that.
+    /// Makes room for another chunk in the buffer. Returns `false` if the memory limits do not
+    /// allow that.
     fn grow(&mut self) -> bool {
         let (limits, length) = (&self.shared.limits, self.buffer.len());
         if self.chunks == 0 && length < limits.inline_message_bytes_max {
@@ -144,7 +154,13 @@ impl Draft {
         self.shared.limits.inline_message_bytes_max.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES)
     }
 
-    /// The text so far, which can be read several times.
+    /// Returns a reader of the text written so far. The text can be read several times.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpoolError::Incomplete`] if an earlier failure has lost text. For a message that
+    /// is partly on disk, also fails if its chunks cannot be written or opened, or the spool is
+    /// closed.
     pub async fn text(&mut self) -> Result<TextReader, SpoolError> {
         if self.broken {
             return Err(SpoolError::Incomplete);
@@ -154,7 +170,7 @@ impl Draft {
             return Ok(TextReader::in_memory(&self.shared, self.id, text));
         }
         if !self.buffer.is_empty() {
-            // If this future is cancelled while it waits, the rest is lost.
+            // If this future is canceled while it waits, the buffered text is lost.
             self.broken = true;
             self.send_buffer().await?;
             self.broken = false;
@@ -172,20 +188,27 @@ impl Draft {
         opened.map_err(|error| SpoolError::Disk(error.to_string()))
     }
 
-    /// Discard the text, and begin again with the same ID.
+    /// Discards the text, and begins again with the same queue ID.
     pub fn restart(self) -> Self {
         let (shared, id) = (Arc::clone(&self.shared), self.id);
         let replica = self.replica.clone();
         drop(self);
-        // Another host may still have the first text, so the new one is sent when it is complete.
+        // Another host may still have the first text, so the new text is not streamed, but sent
+        // when it is complete.
         let mut draft = Self::new(&shared, id, replica);
         draft.streams = false;
         draft
     }
 
-    /// Store the complete message, here and with the [`Replica`]. After `Ok`, message and envelope
-    /// are on stable storage. After an error, or if this future is cancelled, this host will never
-    /// deliver the message.
+    /// Stores the complete message, on this host and through the [`Replica`]. After `Ok`, message
+    /// and envelope are on stable storage.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is full or failing, the spool is closed, the envelope is too large, or
+    /// text or recipients are missing. Returns [`SpoolError::NotCopied`] if no host can store a
+    /// required copy. After an error, or if this future is canceled, this host never delivers the
+    /// message.
     pub async fn commit(mut self, mut envelope: Envelope) -> Result<Queued, SpoolError> {
         self.correct_date(&mut envelope.origin.received_at_us);
         let states = vec![RecipientState::default(); envelope.recipients.len()];
@@ -214,16 +237,22 @@ impl Draft {
         Ok(queued)
     }
 
-    /// Store a message that is transferred from another host. At least one recipient must still be
-    /// undelivered.
+    /// Stores a message that another host has copied or transferred to this one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpoolError::Incomplete`] if text is missing, the states do not match the
+    /// recipients, or every recipient has an outcome. Also fails if the disk is full or failing,
+    /// the spool is closed, or the envelope is too large.
     pub async fn commit_copy(mut self, copied: MessageCopy) -> Result<Queued, SpoolError> {
         let (queued, stored) = self.store(copied).await?;
         stored.await?.claim();
         Ok(queued)
     }
 
-    /// Replace the time of arrival if the wall clock is wrong, or has been. The trace files a message
-    /// whose ID is ahead by this time, so it must be as unique as the ID.
+    /// Replaces the time of arrival if the wall clock is or has been wrong. If a message's ID is
+    /// ahead of the clock, the trace files the message under this time, so the time must be as
+    /// unique as the ID.
     fn correct_date(&self, received_at_us: &mut u64) {
         let Some(clock) = self.shared.clock.get() else { return };
         let date_us = clock.date_us(self.id.time());
@@ -233,7 +262,8 @@ impl Draft {
         }
     }
 
-    /// Begin to store the message here. It is deleted again unless the receipt is claimed.
+    /// Sends the commit to this host's writer. The message is deleted again unless the caller
+    /// claims the receipt that the returned future yields.
     async fn store(
         &mut self,
         copied: MessageCopy,
@@ -287,7 +317,7 @@ impl Draft {
         Ok((queued, stored))
     }
 
-    /// The content of the buffer, and whether it may stay in memory.
+    /// Takes the buffered text, and returns with it whether the cache limit lets it stay in memory.
     fn take_buffer(&mut self) -> (Bytes, bool) {
         self.reservation = None;
         self.shared.fresh.wrap(std::mem::take(&mut self.buffer))
@@ -298,7 +328,7 @@ impl Draft {
         self.send_chunks(text).await
     }
 
-    /// Let the writer append a part of the text.
+    /// Sends a part of the text to the writer, which appends it as chunks.
     pub(super) async fn send_chunks(&mut self, text: Bytes) -> Result<(), SpoolError> {
         if self.chunks == 0 && self.streams {
             self.stream = self.replica.as_ref().and_then(|replica| replica.stream(self.id));
@@ -312,7 +342,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Cut the next part of the text into chunks, and send it to the host that has the earlier ones.
+    /// Cuts the next part of the text into chunks, and streams it to the host that has received the
+    /// earlier parts.
     async fn next_chunks(&mut self, text: Bytes) -> Result<Vec<Bytes>, SpoolError> {
         self.chunks_written().await?;
         self.shared.space.check(self.bytes)?;
@@ -322,7 +353,7 @@ impl Draft {
         Ok(text.chunks(self.chunk_bytes()).map(|chunk| text.slice_ref(chunk)).collect())
     }
 
-    /// Wait until the last chunks are written.
+    /// Waits until the writer has written the chunks that were sent last.
     pub(super) async fn chunks_written(&mut self) -> Result<(), SpoolError> {
         match self.in_flight.take() {
             Some(answered) => answered.await.map_err(|_| SpoolError::Closed)?,

@@ -1,4 +1,5 @@
-//! One entry of the index: its position, its record, and the state of its recipients. Pure.
+//! One entry of the in-memory index: the location of a message, its ownership, and the state of its
+//! recipients.
 
 use mxfleet_cluster::HostId;
 
@@ -9,12 +10,13 @@ use super::{Hold, MessageRecord, Ownership};
 
 const SECOND_US: u64 = 1_000_000;
 
-/// The state of one recipient.
+/// The delivery state of one recipient, as the index keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Slot {
-    /// The record of its latest update; none if the entry's own record has the current state.
+    /// The location of the recipient's latest update, or `Location::NONE` if the entry's own record
+    /// has the current state.
     pub(super) update: Location,
-    /// In seconds since 1970, which is sufficient until 2106.
+    /// The time of the next attempt in Unix seconds, for which 32 bits suffice until 2106.
     due_s: u32,
     attempts: u16,
     pub(super) outcome: Option<Outcome>,
@@ -30,7 +32,8 @@ impl Slot {
         u32::from(self.attempts)
     }
 
-    /// The first outcome stands. The only later change is the release of kept mail.
+    /// Returns whether `update` may change this recipient. The first outcome is final, except that
+    /// kept mail can be released.
     pub(super) fn accepts(self, update: UpdateItem) -> bool {
         let is_release = matches!(update, UpdateItem::Final { outcome: Outcome::Suppressed, .. });
         self.outcome.is_none() || (self.is_kept() && is_release)
@@ -56,7 +59,7 @@ impl Slot {
     }
 }
 
-/// The recipients of an entry. Nearly always there is one.
+/// The recipient states of an entry, stored inline in the usual case of a single recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Slots {
     One(Slot),
@@ -65,9 +68,10 @@ enum Slots {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct IndexEntry {
-    /// The position of its `Message` or `Commit` record.
+    /// The location of the entry's `Message` or `Commit` record.
     pub(super) home: Location,
-    /// Size of its text. Larger messages are not accepted.
+    /// The size of the message text. The spool accepts no message whose size needs more than 32
+    /// bits.
     bytes: u32,
     ownership: Ownership,
     pub(super) large: bool,
@@ -75,7 +79,7 @@ pub(super) struct IndexEntry {
 }
 
 impl IndexEntry {
-    /// An entry whose record is at `home`.
+    /// Creates an entry whose record is at `home`, with all recipients undelivered.
     pub(super) fn new(home: Location, bytes: u64, recipients: usize) -> Self {
         let slots = match recipients {
             1 => Slots::One(Slot::default()),
@@ -89,7 +93,8 @@ impl IndexEntry {
         u64::from(self.bytes)
     }
 
-    /// Why the host `node` does not deliver the entry. Kept mail belongs to the host with its disk.
+    /// Returns what keeps the host `node` from delivering the entry, if anything. Kept mail always
+    /// belongs to the host that stores it.
     pub(super) fn hold(&self, node: HostId) -> Hold {
         self.ownership.hold_on(if self.is_open() { node } else { self.ownership.owner() })
     }
@@ -120,7 +125,8 @@ impl IndexEntry {
         }
     }
 
-    /// Size of the text in the entry's own record.
+    /// Returns the size of the text inside the entry's own record, which is 0 for a chunked
+    /// message.
     pub(super) fn inline_bytes(&self) -> u64 {
         if self.large { 0 } else { self.bytes() }
     }
@@ -129,7 +135,7 @@ impl IndexEntry {
         self.slots_mut().get_mut(usize::try_from(recipient).ok()?)
     }
 
-    /// Apply the state in the entry's own record.
+    /// Applies the ownership and the updates that are stored in the entry's own record.
     pub(super) fn fold(&mut self, ownership: Ownership, updates: &[UpdateItem]) {
         self.ownership = ownership;
         for update in updates {
@@ -139,7 +145,8 @@ impl IndexEntry {
         }
     }
 
-    /// Whether a recipient has no outcome yet. Other entries exist only as kept mail.
+    /// Returns whether any recipient still lacks an outcome. An entry without such a recipient is
+    /// kept mail.
     pub(super) fn is_open(&self) -> bool {
         self.slots().iter().any(|slot| slot.outcome.is_none())
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// Why the spool cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process uses it.
+    /// Another process holds the lock on this spool directory.
     #[error("the spool {0} is in use by another process")]
     InUse(PathBuf),
     /// A segment has a format that this version cannot read.
@@ -14,27 +14,27 @@ pub enum OpenError {
         "{path} was written by another version (format {version}); let that version empty the queue, and then delete the spool"
     )]
     Version {
-        /// The file.
+        /// The segment file with the unknown format.
         path: PathBuf,
-        /// Its format version.
+        /// The format version in the segment's header.
         version: u16,
     },
     /// A file system operation failed.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// The operation.
+        /// The failed operation as a verb, such as `read` or `sync`.
         action: &'static str,
-        /// The file or directory.
+        /// The file or directory on which the operation failed.
         path: PathBuf,
-        /// The cause.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// A thread cannot be started.
+    /// The writer or housekeeping thread cannot be started.
     #[error("cannot start a thread of the spool: {0}")]
     Thread(io::Error),
 }
 
-/// The disk has no room for a message: 452 4.3.1.
+/// The disk has no room for a message. SMTP clients get `452 4.3.1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("no disk space for another message")]
 pub struct Full;
@@ -42,10 +42,10 @@ pub struct Full;
 /// Why the spool takes no messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DiskFault {
-    /// Only the reserve is free.
+    /// The disk has no free space beyond its reserve.
     #[error("the spool's disk is full")]
     Full,
-    /// No segment can be created.
+    /// The spool cannot create a segment file to write to.
     #[error("the spool's disk is failing")]
     Failing,
     /// A write or a sync has not finished within [`STALL_AFTER`](crate::STALL_AFTER).
@@ -53,25 +53,26 @@ pub enum DiskFault {
     Stalled,
 }
 
-/// Why a message was not stored. It will not be delivered, not even after a restart.
+/// Why a message was not stored. The message will not be delivered, not even after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpoolError {
-    /// The disk has no room: 452 4.3.1.
+    /// The disk has no room for the message.
     #[error("no disk space for another message")]
     Full,
-    /// A write or sync failed: 451 4.3.0.
+    /// A write or sync failed, for the given reason.
     #[error("disk error: {0}")]
     Disk(String),
-    /// The message or its envelope is too large: 552 5.3.4.
+    /// The message or its envelope is too large for the spool's format.
     #[error("the message is too large")]
     TooLarge,
-    /// The node is stopping: 421 4.3.2.
+    /// The spool is closed because the node is stopping.
     #[error("the spool is closed")]
     Closed,
-    /// It has to be copied to another host, and no host can store it: 451 4.3.0.
+    /// The message must be copied to another host, and no host can store it.
     #[error("no other host can store a copy")]
     NotCopied,
-    /// An earlier call on this draft failed or was cancelled: 451 4.3.0.
+    /// The message lacks text because an earlier call on its draft failed or was canceled, or it
+    /// has no undelivered recipient.
     #[error("the message is incomplete")]
     Incomplete,
 }
@@ -89,7 +90,7 @@ pub enum ReadError {
     #[error("cannot read entry {id}: {source}")]
     Io {
         id: super::EntryId,
-        /// The cause.
+        /// The I/O error that the read returned.
         source: io::Error,
     },
     /// A checksum is wrong. The entry was moved to the quarantine.

@@ -19,7 +19,8 @@ use super::record::{self, EntryChange};
 use super::writer::{RETRY_AFTER, Redo, Unsynced, Writer, discard_draft};
 
 impl Writer {
-    /// The active segment failed.
+    /// Abandons the active segment after a disk error, tries to open a new one, and fails all
+    /// unsynced requests. `in_sync` means that a sync failed rather than a write.
     pub(super) fn fail(&mut self, error: &io::Error, in_sync: bool) {
         let Some(active) = self.active.take() else { return };
         let cut = Cut { segment: active.segment, end: active.synced_end() };
@@ -47,7 +48,8 @@ impl Writer {
         }
     }
 
-    /// Everything unsynced; changes go to those that are written again.
+    /// Takes all unsynced records. Status changes are queued to be written again, and the other
+    /// records are returned.
     fn take_back(&mut self) -> Vec<Unsynced> {
         let mut waiting = Vec::new();
         for record in std::mem::take(&mut self.unsynced) {
@@ -65,7 +67,7 @@ impl Writer {
         waiting
     }
 
-    /// Drafts lose their chunks beyond the cut, and so can never be committed.
+    /// Discards the drafts that have chunks beyond `cut`, because they can never be committed.
     fn drop_cut_drafts(&mut self, cut: Cut) {
         let beyond = |segment: u32, offset: u32| segment == cut.segment && offset >= cut.end;
         let lost: Vec<_> = self
@@ -77,7 +79,7 @@ impl Writer {
         lost.into_iter().for_each(|id| self.give_up(id));
     }
 
-    /// Make a new segment unless that failed a moment ago.
+    /// Creates a segment if none is active, unless an attempt failed a moment ago.
     pub(super) fn open_if_due(&mut self) -> Result<(), SpoolError> {
         if self.retry_at.is_none_or(|at| Instant::now() >= at) {
             self.reopen();
@@ -85,8 +87,8 @@ impl Writer {
         if self.active.is_some() { Ok(()) } else { Err(self.failure.clone()) }
     }
 
-    /// Make a new segment, which takes over from those that failed, and write again what they
-    /// should have kept.
+    /// Creates a segment if none is active, and rewrites the status changes that failed segments
+    /// have lost.
     pub(super) fn reopen(&mut self) {
         if self.active.is_some() {
             return;
@@ -103,7 +105,8 @@ impl Writer {
                 self.write_again();
             }
             Err(error) => {
-                // Logged once, because it is retried twice a second.
+                // The error is logged only once, because creating a segment is retried twice a
+                // second.
                 if self.retry_at.is_none() {
                     tracing::error!(%error,
                         "cannot create a segment of the spool; rejecting mail until this works");
@@ -120,7 +123,7 @@ impl Writer {
             return Err(io::Error::other("too many segments have failed in a row"));
         }
         let segment = self.next_segment;
-        // A number is used once, even if the file came to nothing and could not be removed.
+        // A segment number is never reused, because a failed attempt may have left a file behind.
         self.next_segment = segment
             .checked_add(1)
             .ok_or_else(|| io::Error::other("the segment numbers are used up"))?;
@@ -137,7 +140,8 @@ impl Writer {
                     record::change_bytes(change)
                 }
             };
-            // Making room may fail this segment as well, and then queues what it held before us.
+            // Making room may fail this segment as well, which queues its changes ahead of the
+            // remaining ones.
             match (self.place(bytes), redo) {
                 (Err(_), redo) => {
                     self.redo.push(redo);
@@ -161,7 +165,7 @@ impl Writer {
     }
 }
 
-/// The error for waiting clients.
+/// Converts a disk error to the error that waiting callers receive.
 fn refusal(error: &io::Error) -> SpoolError {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => SpoolError::Full,

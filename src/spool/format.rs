@@ -1,4 +1,4 @@
-//! The file format: segment headers and record headers. Pure.
+//! The spool's file format: segment headers and record headers.
 //!
 //! A segment has a 4 KiB header, followed by records. A record has a 40-byte header, *meta* (the
 //! data of the spool) and *text* (a part of the message as sent by the client). Header, meta and
@@ -19,14 +19,15 @@ pub(super) const CHUNK_BYTES: usize = 64 * 1024;
 pub(super) const SEGMENT_HEADER_BYTES: u32 = 4096;
 /// Size of a record header.
 pub(super) const RECORD_HEADER_BYTES: u32 = 40;
-/// Size of one of the two copies in a segment header, which protect against a bad sector.
+/// The size of one copy of the segment header. Two copies are stored, to survive a bad sector.
 const COPY_BYTES: usize = 2048;
-/// Maximum number of cuts in a segment header.
+/// The maximum number of older segments whose valid end (`Cut`) one segment header records.
 pub(super) const CUTS_MAX: usize = 200;
 
 const SEGMENT_MAGIC: &[u8; 8] = b"mxfspool";
 const VERSION: u16 = 2;
-/// The start of each record. After damage, recovery searches for it.
+/// The bytes with which each record starts. After damage, recovery searches for them to find the
+/// next record.
 pub(super) const RECORD_MAGIC: &[u8; 4] = b"\x8dMR\n";
 const FLAG_ENDS: u8 = 1;
 
@@ -41,8 +42,8 @@ impl Location {
     pub(super) const NONE: Self = Self { segment: 0, offset: 0 };
 }
 
-/// Limits an older segment to `end`: a sync failed there, and later records were not acknowledged.
-/// It is written to the header of the next segment.
+/// Marks an older segment as valid only up to `end`: a write or sync failed there, and later
+/// records were not acknowledged. The mark is stored in the header of the next segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cut {
     pub(super) segment: u32,
@@ -54,7 +55,7 @@ pub(super) struct SegmentHeader {
     pub(super) segment: u32,
     pub(super) node: HostId,
     pub(super) salt: u64,
-    /// The latest ID that was assigned before the segment was created.
+    /// The timestamp of the latest queue ID that was assigned before the segment was created.
     pub(super) id_floor: u64,
     pub(super) cuts: Vec<Cut>,
 }
@@ -125,25 +126,26 @@ impl SegmentHeader {
     }
 }
 
-/// The kind of a record.
+/// The kind of a record in a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A small message with its envelope.
+    /// The record holds a small message with its envelope.
     Message = 1,
-    /// A part of the text of a large message; not valid before its `Commit`.
+    /// The record holds a part of a large message's text, and counts only once its `Commit`
+    /// follows.
     Chunk = 2,
-    /// The envelope of a large message and the positions of its chunks.
+    /// The record holds the envelope of a large message and the locations of its chunks.
     Commit = 3,
-    /// The result of one recipient, or a change of the hold.
+    /// The record holds the result for one recipient, or a change of the ownership or hold.
     Update = 4,
-    /// The entry was removed.
+    /// The record removes an entry from the spool.
     Removal = 5,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordHeader {
     pub(super) kind: Kind,
-    /// The record ends the entry.
+    /// Whether this record ends its entry, which then leaves the spool.
     pub(super) ends: bool,
     pub(super) id: EntryId,
     pub(super) meta_bytes: u32,
@@ -153,12 +155,12 @@ pub(super) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Size of the record with its header.
+    /// Returns the size of the whole record, including this header.
     pub(super) fn record_bytes(&self) -> u64 {
         u64::from(RECORD_HEADER_BYTES) + u64::from(self.meta_bytes) + u64::from(self.text_bytes)
     }
 
-    /// Append the header for a record at `offset` of the segment with `salt`.
+    /// Appends to `out` the header for a record at `offset` of the segment with `salt`.
     pub(super) fn encode(&self, salt: u64, offset: u32, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(RECORD_MAGIC);
@@ -174,7 +176,8 @@ impl RecordHeader {
         out.extend_from_slice(&crc.to_le_bytes());
     }
 
-    /// Read the header of a record at `offset`; `None` if there is none.
+    /// Decodes the header of the record at `offset`. Returns `None` if `bytes` hold no valid
+    /// header.
     pub(super) fn decode(bytes: &[u8], salt: u64, offset: u32) -> Option<Self> {
         let mut input = Input(bytes);
         if input.bytes(RECORD_MAGIC.len())? != RECORD_MAGIC {

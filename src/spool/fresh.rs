@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// Counts the memory of these texts.
+/// Counts the memory used by the texts of new messages, against a limit.
 #[derive(Debug)]
 pub(super) struct FreshCache {
     bytes: AtomicUsize,
@@ -17,14 +17,14 @@ impl FreshCache {
         Arc::new(Self { bytes: AtomicUsize::new(0), bytes_max })
     }
 
-    /// Count `bytes` until the result is dropped; `None` if they exceed the limit.
+    /// Reserves `bytes` until the result is dropped. Returns `None` if the limit would be exceeded.
     pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         let (reservation, fits) = self.count(bytes);
         fits.then_some(reservation)
     }
 
-    /// The text as shared bytes, and whether the limit allows to keep it. Its memory is counted
-    /// until the last copy is dropped.
+    /// Returns `text` as shared bytes, and whether the limit allows keeping it. Its memory is
+    /// counted until the last clone is dropped.
     pub(super) fn wrap(self: &Arc<Self>, text: Vec<u8>) -> (Bytes, bool) {
         let (_reservation, kept) = self.count(text.capacity());
         (Bytes::from_owner(Fresh { _reservation, text }), kept)
@@ -41,7 +41,7 @@ impl FreshCache {
     }
 }
 
-/// A part of the limit, released on drop.
+/// Memory that is reserved in the cache of new texts, and released on drop.
 pub(super) struct Reservation {
     cache: Arc<FreshCache>,
     bytes: usize,

@@ -9,48 +9,123 @@ use std::sync::Arc;
 
 use rustix::fs::{FallocateFlags, FlockOperation};
 
-/// An open file.
+/// An open file of the spool, which is read and written at explicit offsets.
 pub trait SpoolFile: Send + Sync {
-    /// Write all of `bytes` at `offset`. After an error any part of them may have been written.
+    /// Writes all of `bytes` at `offset`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is full or faulty. Any part of `bytes` may then have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Read at `offset` into `buffer`. Returns fewer bytes only at the end of the file.
+    /// Reads at `offset` into `buffer`, and returns the count. The read is short only at the end of
+    /// the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error of the disk. Reading beyond the end of the file is no error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Sync written data and the length to stable storage. After an error the state is unknown, and
-    /// a later success proves nothing.
+    /// Syncs the written data and the file's length to stable storage.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk cannot store the data. The file's content is then unknown, and a later
+    /// successful sync proves nothing.
     fn sync_data(&self) -> io::Result<()>;
-    /// Set the length.
+    /// Sets the length of the file to `size`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is not open for writing, or the disk is faulty.
     fn truncate(&self, size: u64) -> io::Result<()>;
-    /// Reserve space up to `bytes`, which then reads as zeros and counts as length.
+    /// Allocates disk space up to `size`. The new space reads as zeros and counts toward the file's
+    /// length.
+    ///
+    /// # Errors
+    ///
+    /// Returns `StorageFull` if the disk lacks the space, and `Unsupported` if the file system
+    /// cannot preallocate.
     fn preallocate(&self, size: u64) -> io::Result<()>;
-    /// The length.
+    /// Returns the length of the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file's metadata cannot be read.
     fn bytes(&self) -> io::Result<u64>;
 }
 
-/// A file system.
+/// The file system that holds a spool: the operating system's, or a simulated one in tests.
 pub trait SpoolFs: Send + Sync {
-    /// Create a directory with its parents, unless it exists.
+    /// Creates a directory with its parents, unless it exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a part of `path` is not a directory or not writable, or the disk is full.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// Lock a file until the returned value is dropped. `WouldBlock` if another process has the
-    /// lock.
+    /// Locks a file exclusively until the returned value is dropped, creating the file if needed.
+    ///
+    /// # Errors
+    ///
+    /// Returns `WouldBlock` if another process holds the lock. Also fails if the file cannot be
+    /// opened.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
-    /// Create a file for reading and writing. Fails if it exists.
+    /// Creates a new file for reading and writing.
+    ///
+    /// # Errors
+    ///
+    /// Returns `AlreadyExists` if the file exists. Also fails if its directory is missing or not
+    /// writable, or the disk is full.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn SpoolFile>>;
-    /// Open a file for reading.
+    /// Opens a file for reading.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if the file does not exist, which readers take to mean that a segment was
+    /// removed.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn SpoolFile>>;
-    /// Open a file for reading and writing.
+    /// Opens an existing file for reading and writing.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file does not exist or is not writable.
     fn open_write(&self, path: &Path) -> io::Result<Arc<dyn SpoolFile>>;
-    /// Rename a file, replacing an existing one.
+    /// Renames a file, replacing any file at `to`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `from` does not exist, or either directory is not writable.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Remove a file.
+    /// Removes a file. Open handles can still read it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if the file does not exist. Also fails if its directory is not writable.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// The names in a directory, in any order.
+    /// Returns the names in a directory, in any order.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if the directory does not exist. Also fails if it cannot be read.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// Sync the names in a directory to stable storage.
+    /// Syncs the names in a directory to stable storage.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be opened or synced. A crash may then undo recent changes of
+    /// its names.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Free disk space.
+    /// Returns the space that unprivileged users can still use on the disk that holds `dir`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` is missing or inaccessible.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 
-    /// Free and total inodes of the disk with `dir`; both 0 if there is no limit.
+    /// Returns the free and total inodes of the disk that holds `dir`. Both are 0 if there is no
+    /// limit.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` is missing or inaccessible.
     fn inodes(&self, dir: &Path) -> io::Result<(u64, u64)>;
 }
 
@@ -90,7 +165,7 @@ impl SpoolFs for OsFs {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        // Our names are UTF-8.
+        // The spool gives its files UTF-8 names, so a file with any other name is skipped.
         let name = |entry: io::Result<std::fs::DirEntry>| {
             entry.map(|entry| entry.file_name().into_string().ok()).transpose()
         };
@@ -112,7 +187,8 @@ impl SpoolFs for OsFs {
     }
 }
 
-/// Only our user may read mail.
+/// Returns read-write options that create files with mode 0600, so that only our user can read
+/// mail.
 fn new_file() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o600);

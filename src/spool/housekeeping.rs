@@ -16,10 +16,10 @@ use super::scan::{Depth, Scan, ScannedPart};
 use super::shared::Shared;
 use super::sidecar::Sidecar;
 
-/// Interval between two runs without a request.
+/// How often housekeeping runs if nothing wakes it earlier.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Run until the spool is closed.
+/// Runs housekeeping until the spool is closed.
 pub(super) fn run(shared: &Arc<Shared>) {
     while shared.housekeeping.wait(TICK) {
         publish(shared);
@@ -27,7 +27,7 @@ pub(super) fn run(shared: &Arc<Shared>) {
             match step(shared) {
                 Ok(true) => {}
                 Ok(false) => break,
-                // The next run tries again.
+                // The next housekeeping run retries the failed task.
                 Err(error) => {
                     tracing::warn!(%error, "housekeeping of the spool failed");
                     break;
@@ -37,13 +37,13 @@ pub(super) fn run(shared: &Arc<Shared>) {
     }
 }
 
-/// Do one task. Returns `false` if there is none.
+/// Does one housekeeping task. Returns `false` if there is none, or if it must wait.
 pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
     let done = shared.index.lock().segments.done();
     if let Some(number) = done {
         let is_newest = || shared.index.lock().segments.newest() == Some(number);
-        // The newest segment keeps the latest ID. Without a successor, the next start would take
-        // the spool for a new one.
+        // The newest segment records the latest queue ID. If it were removed without a successor,
+        // the next start would mistake the spool for a new one.
         if is_newest() {
             seal(shared, number);
         }
@@ -77,7 +77,7 @@ pub(super) fn step(shared: &Arc<Shared>) -> io::Result<bool> {
     compacted
 }
 
-/// Make the writer start a new segment, so that this one can be compacted. Returns `false` if the
+/// Makes the writer start a new segment, so that `segment` can be compacted. Returns `false` if the
 /// writer has ended.
 fn seal(shared: &Shared, segment: u32) -> bool {
     let (answer, answered) = mpsc::channel();
@@ -85,7 +85,8 @@ fn seal(shared: &Shared, segment: u32) -> bool {
     answered.recv().is_ok()
 }
 
-/// Remove a segment. Other segments may depend on its absence, so the directory is synced first.
+/// Deletes a segment's files. The directory is synced before the index forgets the segment, because
+/// other segments may depend on its absence.
 fn remove(shared: &Shared, number: u32) -> io::Result<()> {
     let removed = shared.fs.remove(&shared.segment_path(number));
     ignore_missing(removed)?;
@@ -103,13 +104,14 @@ fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Write the sidecar of a sealed segment. A damaged segment gets none, so that the next start scans
-/// the segment itself.
+/// Writes the sidecar (index file) of a sealed segment. A damaged segment gets no sidecar, so that
+/// the next start scans the segment itself.
 fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
     let (salt, end) = {
         let mut index = shared.index.lock();
         let Some(segment) = index.segments.get_mut(number) else { return Ok(()) };
-        // It is tried once. Without a sidecar, the next start only takes longer.
+        // Writing the sidecar is tried only once. Without a sidecar, the next start merely takes
+        // longer.
         segment.has_sidecar = true;
         (segment.salt, segment.end)
     };
@@ -131,7 +133,7 @@ fn write_sidecar(shared: &Shared, number: u32) -> io::Result<()> {
     shared.write_file(&shared.sidecar_path(number), &sidecar.encode())
 }
 
-/// Update the metrics.
+/// Updates the metrics of the spool's messages and disk space.
 pub(super) fn publish(shared: &Shared) {
     let stats = shared.index.lock().stats();
     let quarantined = shared.quarantined.load(Ordering::Relaxed);

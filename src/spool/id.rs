@@ -1,7 +1,7 @@
 //! Queue IDs: the time at which a message began, in microseconds, and the number of the host.
 //!
-//! They look like long queue IDs of Postfix, with 52 digits that are not vowels, so that no ID is a
-//! word. The length is fixed, so alphabetical order is time order.
+//! The IDs look like the long queue IDs of Postfix. They use 52 digits and consonants, so that no
+//! ID spells a word. The length is fixed, so alphabetical order is time order.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,28 +27,30 @@ pub struct EntryId {
     node: HostId,
 }
 
-/// The text is not a queue ID.
+/// The error for a text that is not a valid queue ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a queue ID has 13 digits and consonants")]
 pub struct IdError;
 
 impl EntryId {
-    /// The ID of a message that began `micros` after 1970 at `node`; `None` after the year 6550.
+    /// Creates the ID of a message that began on `node` at the Unix time `micros`. Returns `None`
+    /// after the year 6550.
     pub fn new(micros: u64, node: HostId) -> Option<Self> {
         (micros <= MICROS_MAX).then_some(Self { micros, node })
     }
 
-    /// Microseconds since 1970, UTC. IDs strictly increase, so this can be ahead of the clock.
+    /// Returns the ID's timestamp in Unix microseconds. IDs strictly increase, so the timestamp can
+    /// be ahead of the clock.
     pub fn micros(self) -> u64 {
         self.micros
     }
 
-    /// When the message was accepted, to measure its age.
+    /// Returns when the message was accepted, for measuring its age.
     pub fn time(self) -> QueueTime {
         QueueTime { us: self.micros }
     }
 
-    /// The number of the host that accepted the message.
+    /// Returns the ID of the host that accepted the message.
     pub fn node(self) -> HostId {
         self.node
     }
@@ -110,12 +112,13 @@ pub(super) struct IdSource {
 }
 
 impl IdSource {
-    /// A source of IDs later than `floor_micros`.
+    /// Creates a source of IDs whose timestamps are later than `floor_micros`.
     pub(super) fn new(node: HostId, floor_micros: u64) -> Self {
         Self { last_micros: AtomicU64::new(floor_micros.min(MICROS_MAX)), node }
     }
 
-    /// The next ID at the wall time `wall_us`.
+    /// Assigns the next ID. Its timestamp is `wall_us`, or just after the previous ID if that is
+    /// later.
     pub(super) fn next(&self, wall_us: u64) -> EntryId {
         let later = |last: u64| wall_us.max(last.saturating_add(1)).min(MICROS_MAX);
         let last = self
@@ -125,12 +128,12 @@ impl IdSource {
         EntryId { micros: later(last), node: self.node }
     }
 
-    /// Assign only IDs later than this from now on.
+    /// Ensures that all further IDs have timestamps later than `micros`.
     pub(super) fn skip_to(&self, micros: u64) {
         self.last_micros.fetch_max(micros.min(MICROS_MAX), Ordering::Relaxed);
     }
 
-    /// The latest assigned ID.
+    /// Returns the timestamp of the latest assigned ID, which all further IDs exceed.
     pub(super) fn floor(&self) -> u64 {
         self.last_micros.load(Ordering::Relaxed)
     }

@@ -18,16 +18,16 @@ use super::state::{Stats, StatusUpdate};
 use super::totals::Totals;
 use super::{EntryId, Ownership};
 
-/// The effect of an update.
+/// The effect that an update has had on an entry of the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Applied {
-    /// The segment of the entry's record.
+    /// The number of the segment that holds the entry's own record.
     pub(super) home: u32,
-    /// The update ended the entry, which is no longer in the index.
+    /// Whether the update ended the entry, which is then no longer in the index.
     pub(super) ends: bool,
 }
 
-/// All entries and segments.
+/// The in-memory index of all entries and segments of the spool.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     /// The ID of this host.
@@ -35,16 +35,18 @@ pub(super) struct Index {
     /// The end of the log on stable storage.
     pub(super) synced: Location,
     entries: BTreeMap<EntryId, IndexEntry>,
-    /// The chunks of large messages.
+    /// The locations of the chunks of each large message.
     parts: HashMap<EntryId, Box<[Part]>>,
-    /// The latest change of the ownership, for entries with one since their record was written.
+    /// The location of the latest ownership update, for entries whose ownership has changed since
+    /// their own record was written.
     ownership_updates: HashMap<EntryId, Location>,
     pub(super) segments: Segments,
     pub(super) totals: Totals,
     /// The oldest entry that this host has to deliver.
     oldest: Option<EntryId>,
     pub(super) changes: Changes,
-    /// See [`super::Spool::take_kept_changes`].
+    /// The entries whose kept recipients may have changed since the last
+    /// [`super::Spool::take_kept_changes`].
     pub(super) kept_changes: BTreeSet<EntryId>,
 }
 
@@ -69,13 +71,13 @@ impl Index {
         self.entries.iter().filter(|(_, entry)| entry.is_open()).map(|(id, _)| *id).collect()
     }
 
-    /// The messages and copies that have not ended, oldest first.
+    /// Returns the ownership of each message and copy that has not ended, oldest first.
     pub(super) fn ownerships(&self) -> impl Iterator<Item = (EntryId, Ownership)> {
         let open = self.entries.iter().filter(|(_, entry)| entry.is_open());
         open.map(|(id, entry)| (*id, entry.ownership()))
     }
 
-    /// Merge a version into the ownership of an entry.
+    /// Merges `ownership` into the ownership of entry `id`, if the entry exists.
     pub(super) fn merge(&mut self, id: EntryId, ownership: Ownership) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         self.totals.count(self.node, id, entry, -1);
@@ -87,7 +89,7 @@ impl Index {
         }
     }
 
-    /// The entries whose record is in a segment.
+    /// Returns the IDs of the entries in `segment` that have not ended.
     pub(super) fn ids_in(&self, segment: u32) -> Vec<EntryId> {
         let inside = self
             .entries
@@ -96,7 +98,7 @@ impl Index {
         inside.map(|(id, _)| *id).collect()
     }
 
-    /// Add an entry. It replaces an older copy with the same ID.
+    /// Adds an entry, replacing any older entry with the same ID.
     pub(super) fn insert(&mut self, id: EntryId, mut entry: IndexEntry, parts: &[Part]) {
         let new = entry.home.segment;
         if let Some(old) = self.remove(id) {
@@ -115,8 +117,8 @@ impl Index {
         self.entries.insert(id, entry);
     }
 
-    /// Apply an update whose record is at `at`. `None` if it has no effect: the entry or recipient
-    /// has ended or never existed.
+    /// Applies an update whose record is at `at`. Returns `None` if the update has no effect,
+    /// because the entry or recipient has ended or never existed.
     pub(super) fn apply(
         &mut self,
         id: EntryId,
@@ -158,10 +160,10 @@ impl Index {
         Some(Applied { home, ends })
     }
 
-    /// Apply a new change whose record is at `at`. `None` if it has no effect.
+    /// Applies a new change whose record is at `at`. Returns `None` if the change has no effect.
     ///
-    /// Kept mail is no business of other hosts: it has no copy, and no transfer changes it. Recovery
-    /// cannot apply these rules, because compaction changes the order of updates and outcomes.
+    /// Kept mail is local to its host: it has no copy, and no transfer changes it. Recovery cannot
+    /// apply these rules, because compaction changes the order of updates and outcomes.
     pub(super) fn change(
         &mut self,
         id: EntryId,
@@ -189,14 +191,16 @@ impl Index {
         self.finish(id, at.segment).map(|home| Applied { home, ends: true })
     }
 
-    /// End an entry because of a record in segment `at`. Returns the segment of the entry.
+    /// Removes an entry that a record in segment `at` has ended. Returns the segment that held the
+    /// entry.
     pub(super) fn finish(&mut self, id: EntryId, at: u32) -> Option<u32> {
         let home = self.remove(id)?.home.segment;
         self.segments.ended(at, home);
         Some(home)
     }
 
-    /// An entry was copied to `home` in the state of `snapshot`. Later updates still apply.
+    /// Points an entry to `home`, where compaction has copied it in the state of `snapshot`. Later
+    /// updates still apply. Returns `false` if the entry has ended or moved meanwhile.
     pub(super) fn rehome(
         &mut self,
         id: EntryId,
@@ -226,7 +230,8 @@ impl Index {
         true
     }
 
-    /// The latest ownership of an entry is now part of its own record.
+    /// Releases the ownership update at `then`, which compaction has folded into the entry's own
+    /// record, unless a newer update exists.
     pub(super) fn ownership_folded(&mut self, id: EntryId, then: Option<Location>) {
         if then.is_some() && self.ownership_updates.get(&id).copied() == then {
             self.ownership_updates.remove(&id);
@@ -234,7 +239,8 @@ impl Index {
         }
     }
 
-    /// The record of an update was copied from `from` to `to`.
+    /// Records that an update was copied from `from` to `to`. Returns `false` if the update has
+    /// been superseded.
     pub(super) fn move_update(
         &mut self,
         id: EntryId,
@@ -257,7 +263,8 @@ impl Index {
         true
     }
 
-    /// Whether the record of an update at `at` is the latest one of its recipient.
+    /// Returns whether the update at `at` is still the latest for its recipient, or for the entry's
+    /// ownership.
     pub(super) fn needs_update(&self, id: EntryId, update: UpdateItem, at: Location) -> bool {
         match recipient(update).map(usize::try_from) {
             Some(Ok(index)) => {
@@ -269,7 +276,7 @@ impl Index {
         }
     }
 
-    /// The statistics, except for the quarantine.
+    /// Returns the spool's statistics, with the quarantine count left at 0.
     pub(super) fn stats(&self) -> Stats {
         let copies = self.totals.copies.values().sum();
         Stats {
@@ -288,7 +295,7 @@ impl Index {
 
     fn leave_queue(&mut self, id: EntryId) {
         if self.oldest == Some(id) {
-            // Entries mostly end in order, so this is close.
+            // Entries mostly end in order, so the search for the next oldest is short.
             let mut later = self.entries.range(id..);
             self.oldest = later.find(|(_, entry)| entry.is_queued(self.node)).map(|(id, _)| *id);
         }
@@ -327,7 +334,7 @@ impl Index {
     }
 }
 
-/// Live bytes of the entry's own record. Chunks are counted in their segments.
+/// Returns the live bytes of the entry's own record. Chunks are counted in their segments.
 fn record_bytes(entry: &IndexEntry) -> u64 {
     ENTRY_BYTES + entry.inline_bytes()
 }

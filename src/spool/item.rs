@@ -1,4 +1,4 @@
-//! The part of a record that recovery needs, and its format in a sidecar. Pure.
+//! The part of a record that recovery needs, and its encoding in a segment's index file (sidecar).
 
 use std::collections::HashSet;
 
@@ -10,11 +10,11 @@ use super::record::{self, EntryMeta, Part};
 use super::state::{Outcome, StatusUpdate};
 use super::{EntryId, Ownership};
 
-/// A record without its text.
+/// The summary of a spool record that recovery needs, without text or envelope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) id: EntryId,
-    /// Offset of the record.
+    /// The offset of the record in its segment.
     pub(super) at: u32,
     pub(super) what: What,
 }
@@ -22,7 +22,8 @@ pub(super) struct Item {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum What {
     IndexEntry(EntryItem),
-    /// An update of an entry that was in segment `home`. `ends`: it ended the entry.
+    /// The record updates an entry that was in segment `home`. `ends` is set if the update ended
+    /// the entry.
     Update {
         home: u32,
         ends: bool,
@@ -33,7 +34,7 @@ pub(super) enum What {
     },
 }
 
-/// An update without the reply.
+/// A status update as the index needs it, without the server's reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UpdateItem {
     Final { recipient: u32, outcome: Outcome },
@@ -53,32 +54,34 @@ impl From<&StatusUpdate> for UpdateItem {
     }
 }
 
-/// An entry without its envelope.
+/// A message as recovery needs it, without its text and full envelope.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct EntryItem {
     pub(super) size: u64,
     pub(super) ownership: Ownership,
-    /// The updates up to the time when the record was written.
+    /// The recipients' status updates from before the entry's record was written.
     pub(super) updates: Vec<UpdateItem>,
     pub(super) parts: Vec<Part>,
-    /// Recipients by destination.
+    /// The indexes of the recipients in the envelope, grouped by destination.
     pub(super) destinations: Vec<(Destination, Vec<u32>)>,
-    /// Set on mail that the relay wrote in response to another message.
+    /// The details of mail that the relay wrote in response to another message, or `None` for other
+    /// mail.
     pub(super) generated: Option<Generated>,
-    /// As in the envelope. Generated mail is never kept, so at most one of the two is set.
+    /// The queue ID and recipient indexes of the kept message that this one was requeued from.
+    /// Generated mail is never kept, so this field and `generated` are never both set.
     pub(super) requeued_from: Option<Box<(String, Vec<u32>)>>,
 }
 
 impl EntryItem {
-    /// Number of recipients.
+    /// Returns the number of recipients at all destinations together.
     pub(super) fn recipients(&self) -> usize {
         self.destinations.iter().map(|(_, recipients)| recipients.len()).sum()
     }
 }
 
 impl Item {
-    /// Whether all chunks of an entry in its own segment are in `chunks`. Some can be missing after
-    /// an unfinished sync.
+    /// Returns whether `chunks` has the offsets of all the entry's chunks in `segment`. Chunks can
+    /// be missing after an unfinished sync.
     pub(super) fn is_complete(&self, segment: u32, chunks: &HashSet<u32>) -> bool {
         let What::IndexEntry(entry) = &self.what else { return true };
         let mut here = entry.parts.iter().filter(|part| part.segment == segment);
@@ -86,7 +89,7 @@ impl Item {
     }
 }
 
-/// Parse the record at `at`; `Ok(None)` for a chunk.
+/// Parses the record at offset `at` into an item. Returns `Ok(None)` for a chunk.
 pub(super) fn read(at: u32, header: &RecordHeader, meta: &[u8]) -> Result<Option<Item>, Invalid> {
     let what = match header.kind {
         Kind::Chunk => return Ok(None),
@@ -100,7 +103,7 @@ pub(super) fn read(at: u32, header: &RecordHeader, meta: &[u8]) -> Result<Option
     Ok(Some(Item { id: header.id, at, what }))
 }
 
-/// The checksum is correct, but the content is invalid.
+/// The error for a record whose checksum is correct, but whose content cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Invalid;
 
@@ -125,9 +128,9 @@ fn read_entry(header: &RecordHeader, meta: &[u8]) -> Option<EntryItem> {
 const TAG_ENTRY: u8 = 1;
 const TAG_UPDATE: u8 = 2;
 const TAG_REMOVAL: u8 = 3;
-/// An entry with [`Generated`].
+/// The sidecar tag of an entry that is followed by its [`Generated`] value.
 const TAG_GENERATED: u8 = 4;
-/// An entry with `requeued_from`.
+/// The sidecar tag of an entry that is followed by its `requeued_from` value.
 const TAG_REQUEUED: u8 = 5;
 
 impl Item {

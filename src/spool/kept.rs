@@ -1,7 +1,8 @@
-//! Kept mail: entries that stay where they are after a recipient has failed without a bounce.
+//! Kept mail: entries that stay in the spool after a recipient has failed without a bounce.
 //!
-//! [`Outcome::Kept`] is a final outcome, so keeping takes no record of its own. When no recipient
-//! is open, the message has ended, and only the functions in this file still find it.
+//! [`Outcome::Kept`] is a final outcome, so keeping a message needs no extra record. Once every
+//! recipient has an outcome, the message has ended, and only the functions in this file still find
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,28 +13,34 @@ use super::{EntryId, Message, Outcome, ReadError, Spool, StatusUpdate, message};
 
 const RELEASED: &str = "no longer kept under this ID; the trace has its history";
 
-/// The messages that were queued again, each with `requeued_from` of its envelope.
+/// Maps each requeued message to the queue ID and recipient indexes of its kept original.
 pub(super) type Requeued = BTreeMap<EntryId, (String, Vec<u32>)>;
 
 impl Spool {
-    /// Like [`Spool::load`], but a message that has ended and is kept is found too.
+    /// Reads an entry like [`Spool::load`], but also finds a message that has ended and is kept.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Quarantined`] if the entry is damaged, and [`ReadError::Io`] if a read
+    /// fails, which may be temporary.
     pub fn load_any(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         message::load(&self.handle.shared, id)
     }
 
-    /// The entries whose kept recipients may have changed since the last call. The first call
-    /// returns all entries with such recipients.
+    /// Returns the entries whose kept recipients may have changed since the last call. The first
+    /// call returns all entries with kept recipients.
     pub fn take_kept_changes(&self) -> BTreeSet<EntryId> {
         std::mem::take(&mut self.handle.shared.index.lock().kept_changes)
     }
 
-    /// Whether [`Spool::take_kept_changes`] has something to return.
+    /// Returns whether [`Spool::take_kept_changes`] has something to return.
     pub fn has_kept_changes(&self) -> bool {
         !self.handle.shared.index.lock().kept_changes.is_empty()
     }
 
-    /// Complete what a crash has interrupted after a kept message was stored under its new ID.
-    /// Otherwise it could be queued a second time. A new message that was abandoned does not count.
+    /// Releases the kept originals of requeued messages, in case a crash interrupted the requeue.
+    /// An original could otherwise be queued a second time. The original stays if the new message
+    /// was abandoned.
     pub(super) fn release_originals(&self, requeued: Requeued) {
         for (id, (original, recipients)) in requeued {
             if let (Some(_), Ok(original)) = (self.hold_of(id), original.parse()) {
@@ -42,8 +49,8 @@ impl Spool {
         }
     }
 
-    /// Stop keeping a message for a recipient. A recipient in any other state is left as it is.
-    /// Durable after [`Spool::flush`].
+    /// Stops keeping a message for a recipient, and ignores a recipient in any other state. The
+    /// change is durable after [`Spool::flush`].
     pub fn release_kept(&self, id: EntryId, recipient: u32) {
         let index = self.handle.shared.index.lock();
         let slot = index.get(id).and_then(|entry| entry.slots().get(recipient as usize).copied());

@@ -1,4 +1,4 @@
-//! The durable queue of one host.
+//! The spool: the durable mail queue of one host.
 //!
 //! One writer thread appends messages to segment files and syncs once for all waiting messages
 //! (group commit). Changes of state are appended as well and are covered by the next sync. Memory
@@ -97,22 +97,22 @@ use self::record::EntryChange;
 use self::shared::Shared;
 use self::writer::Writer;
 
-/// A disk that takes this long for a write or a sync is regarded as failing. Network storage needs
-/// less to change its path, and senders should try another host long before their timeout.
+/// How long a write or sync may take before the disk counts as stalled. Network storage fails over
+/// in less time, and senders should try another host long before their own timeout.
 pub const STALL_AFTER: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// Directory and limits of a spool.
+/// The directory, host ID and limits with which a spool is opened.
 #[derive(Debug, Clone)]
 pub struct SpoolConfig {
-    /// Its directory, which is created if missing.
+    /// The spool's directory, which is created if missing.
     pub dir: PathBuf,
-    /// The number of the node, which is part of each queue ID.
+    /// The ID of this host, which is part of each queue ID.
     pub node_id: HostId,
-    /// Limits of the node.
+    /// The node's limits, including the segment size and the disk reserve.
     pub limits: Arc<Limits>,
 }
 
-/// A spool. Clones are handles to the same one.
+/// The durable store of accepted messages on this host. Clones are handles to the same spool.
 #[derive(Clone)]
 pub struct Spool {
     handle: Arc<Handle>,
@@ -124,8 +124,14 @@ struct Handle {
 }
 
 impl Spool {
-    /// Open the spool in `config.dir` and recover its entries. Blocks for some seconds if there are
-    /// very many.
+    /// Opens the spool in `config.dir` and recovers its entries. Blocks for some seconds if there
+    /// are very many.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::InUse`] if another process holds the lock, and [`OpenError::Version`]
+    /// if a segment has an unknown format. Also fails if the files cannot be accessed or a thread
+    /// cannot start. Damaged records are quarantined instead.
     pub fn open(config: SpoolConfig, fs: Arc<dyn SpoolFs>) -> Result<(Self, Recovered), OpenError> {
         let (spool, recovered) = Self::open_quiet(config, fs)?;
         let shared = Arc::clone(&spool.handle.shared);
@@ -133,7 +139,7 @@ impl Spool {
         Ok((spool, recovered))
     }
 
-    /// Open without the housekeeping thread, so that tests control housekeeping.
+    /// Opens the spool without the housekeeping thread, so that tests can control housekeeping.
     fn open_quiet(
         config: SpoolConfig,
         fs: Arc<dyn SpoolFs>,
@@ -143,7 +149,7 @@ impl Spool {
         Ok((spool, recovered))
     }
 
-    /// Open without any thread.
+    /// Opens the spool without starting any thread, and returns the writer for the caller to run.
     fn open_stopped(
         config: SpoolConfig,
         fs: Arc<dyn SpoolFs>,
@@ -166,7 +172,8 @@ impl Spool {
         let shared = Arc::new(Shared::new(config, fs, lock, recovered));
         let entries = Recovered::new(&shared, report, found.writers);
         let mut writer = Writer::new(Arc::clone(&shared), found.next_segment, found.cuts);
-        // This fails on a full disk, where the queue must still be delivered.
+        // On a full disk no segment can be created, but the spool must still open to deliver its
+        // queue.
         writer.reopen();
         let handle = Handle { shared, threads: Mutex::default() };
         let spool = Self { handle: Arc::new(handle) };
@@ -182,7 +189,12 @@ impl Spool {
         Ok(())
     }
 
-    /// Begin a message. `declared_bytes` is the SIZE parameter, 0 if missing.
+    /// Begins a message. `declared_bytes` is the SIZE parameter, or 0 if the client gave none.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Full`] if the disk lacks room for the declared size beyond its reserve, and also
+    /// if the disk is failing or stalled.
     pub fn begin(&self, declared_bytes: u64) -> Result<Draft, Full> {
         let shared = &self.handle.shared;
         if !shared.is_writable() {
@@ -192,30 +204,38 @@ impl Spool {
         Ok(Draft::new(shared, shared.next_id(), self.replica()))
     }
 
-    /// Take the IDs and dates of new messages from this clock.
+    /// Makes the spool take the IDs and dates of new messages from `clock`. Only the first call
+    /// sets the clock.
     pub fn use_clock(&self, clock: Arc<QueueClock>) {
         self.skip_ids_to(self.handle.shared.clock.get_or_init(|| clock).now());
     }
 
-    /// Give new messages IDs later than this time.
+    /// Ensures that new messages get IDs later than `time`.
     pub fn skip_ids_to(&self, time: QueueTime) {
         self.handle.shared.ids.skip_to(time.us);
     }
 
-    /// The time in the newest ID.
+    /// Returns the timestamp in the newest queue ID.
     pub fn newest_id_time(&self) -> QueueTime {
         QueueTime { us: self.handle.shared.ids.floor() }
     }
 
-    /// Read an entry; `None` if there is none with this ID. Blocks for one or two disk reads.
+    /// Reads the entry `id`, or returns `None` if it does not exist or has ended. Blocks for one or
+    /// two disk reads.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Quarantined`] if the entry is damaged, which removes it from the queue.
+    /// After [`ReadError::Io`] the entry remains, and a retry may succeed.
     pub fn load(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         let is_open =
             |message: &Message| message.states.iter().any(|state| state.outcome.is_none());
         Ok(self.load_any(id)?.filter(is_open))
     }
 
-    /// Record results of an entry's recipients. The entry is removed when all are final, unless
-    /// one is kept. Does not wait: updates are synced with the next message, or after a second.
+    /// Records results for an entry's recipients. The entry is removed when all recipients are
+    /// final, unless one is kept. Does not wait: updates are synced with the next message, or after
+    /// a second.
     pub fn record(&self, id: EntryId, updates: Vec<StatusUpdate>) {
         for update in updates {
             self.handle
@@ -225,34 +245,40 @@ impl Spool {
         }
     }
 
-    /// The file system that it is on.
+    /// Returns the file system that holds the spool.
     pub fn fs(&self) -> Arc<dyn SpoolFs> {
         Arc::clone(&self.handle.shared.fs)
     }
 
-    /// Statistics of the spool.
+    /// Returns the current counts and sizes of the spool's messages and segments.
     pub fn stats(&self) -> Stats {
         let shared = &self.handle.shared;
         let quarantined = shared.quarantined.load(std::sync::atomic::Ordering::Relaxed);
         Stats { quarantined, ..shared.index.lock().stats() }
     }
 
-    /// All entries, oldest first.
+    /// Returns the IDs of all messages and copies that have not ended, oldest first.
     pub fn ids(&self) -> Vec<EntryId> {
         self.handle.shared.index.lock().ids()
     }
 
-    /// Wait until everything recorded so far is on stable storage.
+    /// Waits until everything recorded so far is on stable storage.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpoolError::Full`] or [`SpoolError::Disk`] if the updates cannot be written or
+    /// synced; they are written again once the disk works. Returns [`SpoolError::Closed`] if the
+    /// spool is closed.
     pub async fn flush(&self) -> Result<(), SpoolError> {
         self.ask(Request::Flush).await
     }
 
-    /// Whether a message can be stored now.
+    /// Returns whether a message can be stored now.
     pub fn is_writable(&self) -> bool {
         self.fault().is_none()
     }
 
-    /// Why no message can be stored now.
+    /// Returns why no message can be stored now, or `None` if the spool is writable.
     pub fn fault(&self) -> Option<DiskFault> {
         let shared = &self.handle.shared;
         if shared.is_stalled() {
@@ -264,22 +290,29 @@ impl Spool {
         }
     }
 
-    /// How long the present write and its sync have taken so far; zero if the spool is idle.
+    /// Returns how long the current write and its sync have taken so far, or zero if the spool is
+    /// idle.
     pub fn busy_for(&self) -> std::time::Duration {
         self.handle.shared.busy_for()
     }
 
-    /// The number of writes and syncs that have failed since the start.
+    /// Returns the number of writes and syncs that have failed since the spool was opened.
     pub fn disk_errors(&self) -> u64 {
         self.handle.shared.errors.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Disk space available for messages.
+    /// Returns the disk space that is available for messages, excluding the reserve.
     pub fn room_bytes(&self) -> u64 {
         self.handle.shared.space.room_bytes()
     }
 
-    /// Sync, stop the threads and release the directory. Incoming messages fail.
+    /// Syncs the spool, stops its threads and unlocks its directory. Messages that are still
+    /// arriving fail.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the last updates cannot be made durable, or with [`SpoolError::Closed`] if the
+    /// spool was already closed. The directory is unlocked in either case.
     pub async fn close(&self) -> Result<(), SpoolError> {
         let closed = self.ask(Request::Close).await;
         let shared = &self.handle.shared;
@@ -302,7 +335,8 @@ impl Spool {
     }
 }
 
-/// Create a directory and sync its parent, since a crash could otherwise lose it with all mail.
+/// Creates a directory and syncs its parent, since a crash could otherwise lose the directory with
+/// all its mail.
 fn make_dir(fs: &dyn SpoolFs, dir: &Path) -> Result<(), OpenError> {
     match fs.list(dir) {
         Ok(_) => return Ok(()),

@@ -1,4 +1,4 @@
-//! The replicated record of a message, and the one function that changes it. Pure.
+//! The replicated record of a message, and the merge function that is the only way to change it.
 //!
 //! The record is a state-based CRDT: [`MessageRecord::merge`] is commutative, associative and
 //! idempotent. Hosts that have seen the same records therefore agree, in whatever order and however
@@ -17,18 +17,18 @@ pub enum MessageRecord {
     /// The message is queued. The outcomes are in the order of the envelope, and at least one is
     /// missing.
     Open(Ownership, Vec<Option<Outcome>>),
-    /// Each recipient has an outcome, or the client received no 250.
+    /// The message has ended: each recipient has an outcome, or the client received no 250.
     Ended,
 }
 
 impl MessageRecord {
-    /// The record of a message with these outcomes.
+    /// Creates the record of a message, which has ended if every recipient has an outcome.
     pub fn new(ownership: Ownership, outcomes: Vec<Option<Outcome>>) -> Self {
         if outcomes.contains(&None) { Self::Open(ownership, outcomes) } else { Self::Ended }
     }
 
-    /// Combine two records of the same message: the higher version wins, outcomes add up, and an
-    /// end beats everything.
+    /// Combines two records of the same message: the higher version wins, outcomes are united, and
+    /// `Ended` overrides everything.
     #[must_use]
     pub fn merge(&self, other: &Self) -> Self {
         match (self, other) {
@@ -41,14 +41,14 @@ impl MessageRecord {
         }
     }
 
-    /// Whether a host with this record would learn nothing from `other`. It does not matter which
-    /// outcome a recipient has, because a spool keeps the first one.
+    /// Returns whether a host with this record would learn nothing from `other`. Different outcomes
+    /// for the same recipient do not count, because a spool keeps the first one.
     pub fn includes(&self, other: &Self) -> bool {
         let merged = self.merge(other);
         merged.ownership() == self.ownership() && merged.open().eq(self.open())
     }
 
-    /// `None` if the message has ended.
+    /// Returns the message's ownership, or `None` if the message has ended.
     pub fn ownership(&self) -> Option<Ownership> {
         match self {
             Self::Open(ownership, _) => Some(*ownership),
@@ -56,22 +56,23 @@ impl MessageRecord {
         }
     }
 
-    /// Whether `host` has to deliver the message.
+    /// Returns whether `host` has to deliver the message.
     pub fn is_owned_by(&self, host: HostId) -> bool {
         self.ownership().is_some_and(|ownership| ownership.owner() == host)
     }
 
-    /// Whether any recipient has an outcome.
+    /// Returns whether any recipient has an outcome.
     pub fn has_outcome(&self) -> bool {
         *self == Self::Ended || self.outcomes().iter().any(Option::is_some)
     }
 
-    /// The recipients without an outcome, as indexes into the envelope.
+    /// Returns the indexes in the envelope of the recipients that have no outcome yet.
     pub(super) fn open(&self) -> impl Iterator<Item = u32> {
         (0..).zip(self.outcomes()).filter_map(|(at, outcome)| outcome.is_none().then_some(at))
     }
 
-    /// Empty if the message has ended.
+    /// Returns each recipient's outcome in envelope order, or an empty slice if the message has
+    /// ended.
     pub fn outcomes(&self) -> &[Option<Outcome>] {
         match self {
             Self::Open(_, outcomes) => outcomes,

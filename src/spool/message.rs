@@ -1,4 +1,4 @@
-//! Reads an entry for delivery.
+//! Reads a message from the spool for delivery.
 
 use std::io;
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use super::shared::Shared;
 use super::state::{RecipientState, RecoveredDestination, RecoveredEntry};
 use super::{EntryId, Hold, Ownership, quarantine};
 
-/// Compaction can move an entry while it is read. Then it is read again.
+/// How often reading an entry is attempted, since compaction can move the entry during a read.
 const TRIES: usize = 4;
 
-/// A message in the spool.
+/// A message that has been loaded from the spool, with the state of its delivery.
 #[derive(Clone)]
 pub struct Message {
-    /// Its queue ID.
+    /// The message's queue ID.
     pub id: EntryId,
     pub envelope: Arc<Envelope>,
-    /// The state of each recipient.
+    /// The delivery state of each recipient, in envelope order.
     pub states: Vec<RecipientState>,
-    /// Size of its text.
+    /// The size of the message text.
     pub bytes: u64,
-    /// When the end of its text arrived: microseconds since 1970, UTC.
+    /// When the end of the message text arrived, in Unix microseconds.
     pub received_at_us: u64,
-    /// Why it is not delivered at the moment.
+    /// What keeps this host from delivering the message, if anything.
     pub hold: Hold,
-    /// Its owner and its holder.
+    /// Which host delivers the message, and which host holds its copy.
     pub ownership: Ownership,
     body: Body,
     shared: Arc<Shared>,
@@ -45,7 +45,8 @@ enum Body {
 }
 
 impl Message {
-    /// The recipients without a final outcome, as [`Recovered`](super::Recovered) returns them.
+    /// Returns the recipients without a final outcome, in the form that
+    /// [`Recovered`](super::Recovered) yields.
     pub fn pending(&self) -> RecoveredEntry {
         let state = |index: &u32| self.states.get(*index as usize);
         let is_pending = |index| state(&index).is_some_and(|state| state.outcome.is_none());
@@ -63,7 +64,7 @@ impl Message {
         }
     }
 
-    /// A reader that starts at the beginning of the text.
+    /// Returns a reader that starts at the beginning of the message text.
     pub fn text(&self) -> TextReader {
         TextReader {
             id: self.id,
@@ -83,12 +84,12 @@ pub struct TextReader {
 }
 
 impl TextReader {
-    /// A text in memory.
+    /// Creates a reader for a text that is already in memory.
     pub(super) fn in_memory(shared: &Arc<Shared>, id: EntryId, text: Bytes) -> Self {
         Self { id, body: Body::Whole(text), next_part: 0, shared: Arc::clone(shared) }
     }
 
-    /// A text in these chunks. Opens their segments.
+    /// Creates a reader for the chunks `parts`, and opens their segments.
     pub(super) fn in_parts(
         shared: &Arc<Shared>,
         id: EntryId,
@@ -101,7 +102,7 @@ impl TextReader {
         Ok(Self { id, body, next_part: 0, shared: Arc::clone(shared) })
     }
 
-    /// Leave out this number of pieces without reading them.
+    /// Skips the next `pieces` pieces of the text without reading them.
     pub fn skip(&mut self, pieces: usize) {
         match &mut self.body {
             Body::Whole(text) => {
@@ -111,8 +112,12 @@ impl TextReader {
         }
     }
 
-    /// The next piece; `None` at the end. After an error the text is incomplete, and the delivery
-    /// must be aborted.
+    /// Returns the next piece of the text, or `None` at the end.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Quarantined`] if a chunk is damaged, and [`ReadError::Io`] if it cannot
+    /// be read. The text is then incomplete, and the delivery must be aborted.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, ReadError> {
         let (segment, part) = match &mut self.body {
             Body::Whole(text) if text.is_empty() => return Ok(None),
@@ -133,7 +138,7 @@ impl TextReader {
     }
 }
 
-/// Read an entry; `None` if there is none with this ID.
+/// Reads the entry `id`, or returns `None` if the index has no such entry.
 pub(super) fn load(shared: &Arc<Shared>, id: EntryId) -> Result<Option<Message>, ReadError> {
     for _ in 0..TRIES {
         let Some(snapshot) = Snapshot::of(shared, id) else { return Ok(None) };
@@ -150,8 +155,8 @@ pub(super) fn load(shared: &Arc<Shared>, id: EntryId) -> Result<Option<Message>,
     Err(ReadError::Io { id, source: io::ErrorKind::ResourceBusy.into() })
 }
 
-/// Whether anything of it is elsewhere by now: its record, or an update that a newer one replaced
-/// and whose segment may be gone.
+/// Returns whether the entry has changed since `snapshot`: its record has moved, or an update was
+/// superseded, whose segment may be gone.
 fn moved(shared: &Shared, snapshot: &Snapshot) -> bool {
     Snapshot::of(shared, snapshot.id).is_none_or(|now| now != *snapshot)
 }
@@ -183,8 +188,8 @@ fn assemble(
     })
 }
 
-/// The error for the caller. A damaged entry is moved to the quarantine, so that it is not retried
-/// forever.
+/// Converts a read fault to the caller's error. A damaged entry is moved to the quarantine, so that
+/// it is not retried forever.
 fn report(shared: &Shared, id: EntryId, fault: Fault) -> ReadError {
     let source = match fault {
         Fault::Io(source) => source,

@@ -14,10 +14,10 @@ use super::queue::Request;
 use super::record::{EntryChange, RemovalReason};
 use super::shared::{Shared, write_file};
 
-/// Bytes that are kept of a damaged record of unknown size.
+/// The maximum number of bytes that are quarantined of a damaged record of unknown size.
 pub(super) const PLACE_BYTES_MAX: u32 = 1024 * 1024;
 
-/// Copy the remains of a damaged entry to the quarantine and remove it from the queue.
+/// Copies the remains of a damaged entry to the quarantine, and removes the entry from the queue.
 pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     let (home, size, parts) = {
         let index = shared.index.lock();
@@ -45,11 +45,12 @@ pub(super) fn set_aside(shared: &Shared, id: EntryId) -> io::Result<()> {
     Ok(())
 }
 
-/// The bytes of a record; `guess` bytes if its header is damaged.
+/// Reads a record without verifying its body. If the header is damaged, the body is assumed to have
+/// `guess` bytes.
 fn raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
     let salt = shared.index.lock().segments.get(at.segment).map_or(0, |segment| segment.salt);
     let file = match shared.open_segment(at.segment) {
-        // The missing file is the damage.
+        // If the segment file itself is missing, there is nothing to save.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         opened => opened?,
     };
@@ -65,12 +66,12 @@ fn raw(shared: &Shared, at: Location, guess: u32) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Write a file to the quarantine and sync it.
+/// Writes a file to the quarantine and syncs it.
 pub(super) fn keep(fs: &dyn SpoolFs, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     write_file(fs, &dir.join(format!("{name}.rec")), bytes)
 }
 
-/// The names of the records in the quarantine. Those of messages are their IDs.
+/// Returns the names of the records in the quarantine. A message is named by its queue ID.
 pub(super) fn names(fs: &dyn SpoolFs, dir: &Path) -> io::Result<Vec<String>> {
     let names = fs.list(dir)?.into_iter();
     Ok(names.filter_map(|name| name.strip_suffix(".rec").map(str::to_owned)).collect())

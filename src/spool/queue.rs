@@ -1,4 +1,4 @@
-//! Requests to the writer thread.
+//! The queue of requests to the spool's writer thread, and the batching for group commit.
 //!
 //! At low load a request wakes the writer at once. Under load many commits should share one sync,
 //! so the writer waits a moment, but only while commits arrive fast and more messages are being
@@ -20,63 +20,63 @@ use super::record::{EntryChange, Part, RemovalReason};
 use super::state::StatusUpdate;
 use super::{EntryId, Ownership};
 
-/// The writer stops waiting after this number of commits.
+/// The batch size at which the writer stops waiting for more commits.
 const COMMITS_ENOUGH: usize = 32;
-/// It stops waiting if no commit arrives in this time.
+/// The writer stops filling a batch if no commit arrives within this time.
 const GAP: Duration = Duration::from_millis(1);
-/// It never waits longer.
+/// The longest time that the writer waits to fill a batch of commits.
 const LINGER_MAX: Duration = Duration::from_millis(5);
-/// It waits only if the average time between commits is shorter.
+/// The writer waits to fill a batch only if the average time between commits is shorter than this.
 const FAST: Duration = Duration::from_millis(1);
-/// With this number of commits per round there are many clients. Then the writer waits even if no
-/// message is being received, because one will probably begin.
+/// The average batch size that indicates many clients. From this size on, the writer waits even if
+/// no message is being received, because one will probably begin.
 const MANY: usize = 4;
-/// How long it waits for a message to begin.
+/// How long the writer waits for another message to begin, when there are many clients.
 const GRACE: Duration = Duration::from_micros(400);
 
-/// A request to the writer.
+/// A request to the spool's writer thread.
 pub(super) enum Request {
-    /// Append parts of a large message.
+    /// Appends chunks of a large message.
     Chunks {
         id: EntryId,
         texts: Vec<Bytes>,
         answer: oneshot::Sender<Result<(), SpoolError>>,
         room: Room,
     },
-    /// Append a small message, or the end of a large one.
+    /// Appends a small message, or the end of a large one.
     Commit(Box<Commit>),
-    /// Where the chunks of a message are that is not committed yet.
+    /// Asks for the locations of the chunks of an uncommitted message.
     Parts { id: EntryId, answer: oneshot::Sender<Vec<Part>> },
-    /// Discard the chunks of a message that was not committed.
+    /// Discards the chunks of a message that was not committed.
     GiveUp(EntryId),
-    /// Append a change of an entry.
+    /// Appends a status update or the removal of an entry.
     Change { id: EntryId, change: EntryChange },
-    /// Copy a record for compaction.
+    /// Copies a record for compaction.
     Copy(Box<Copy>),
-    /// Seal this segment if it is the active one.
+    /// Seals `segment` if it is the active segment.
     Seal { segment: u32, answer: mpsc::Sender<()> },
-    /// Sync all earlier requests.
+    /// Makes all earlier requests durable.
     Flush(oneshot::Sender<Result<(), SpoolError>>),
-    /// Sync, then end the thread.
+    /// Makes all earlier requests durable, then ends the writer thread.
     Close(oneshot::Sender<Result<(), SpoolError>>),
 }
 
-/// A part of the queue's memory limit, released on drop.
+/// A reservation within the memory limit of the writer's queue, released on drop.
 pub(super) type Room = Option<OwnedSemaphorePermit>;
 
-/// A message to store.
+/// A request to the writer to store a complete message.
 pub(super) struct Commit {
     pub(super) id: EntryId,
     pub(super) envelope: Vec<u8>,
     pub(super) recipients: usize,
-    /// The text of a small message.
+    /// The text of a small message, which is empty if the message is stored in chunks.
     pub(super) text: Bytes,
     pub(super) text_crc: u32,
-    /// The end of the text of a large message.
+    /// The chunks of a large message that the writer has not received yet.
     pub(super) last_chunks: Vec<Bytes>,
-    /// The number of all its chunks.
+    /// The total number of the message's chunks, including `last_chunks`.
     pub(super) chunks: usize,
-    /// Updates from another host.
+    /// The recipients' earlier results, if the message comes from another host.
     pub(super) updates: Vec<StatusUpdate>,
     pub(super) ownership: Ownership,
     pub(super) answer: oneshot::Sender<Result<Receipt, SpoolError>>,
@@ -108,17 +108,17 @@ impl Drop for Receipt {
     }
 }
 
-/// A record to copy for compaction.
+/// A request from compaction to append a copy of a live record.
 pub(super) struct Copy {
     pub(super) what: CopyOf,
     /// Receives whether the copy is on stable storage.
     pub(super) answer: mpsc::Sender<bool>,
 }
 
-/// The record of a [`Copy`].
+/// The record that compaction asks the writer to copy.
 pub(super) enum CopyOf {
-    /// An entry in the state of `snapshot`, with its updates. Its `parts` in segment `from` were
-    /// sent before as chunks with the same ID.
+    /// The record is an entry in the state of `snapshot`, with its updates. The entry's `parts` in
+    /// segment `from` were sent before as chunks with the same ID.
     IndexEntry {
         id: EntryId,
         snapshot: IndexEntry,
@@ -129,23 +129,24 @@ pub(super) enum CopyOf {
         parts: Vec<Part>,
         from: u32,
     },
-    /// An update that is still needed.
+    /// The record is a status update that no later update has superseded.
     Update { id: EntryId, update: StatusUpdate, from: Location },
-    /// A record that ended an entry whose own record still exists in segment `home`.
+    /// The record ended an entry whose own record still exists in segment `home`.
     Ending { kind: Kind, id: EntryId, meta: Vec<u8>, home: u32 },
 }
 
-/// The queue of requests.
+/// The queue of requests to the spool's writer thread.
 pub(super) struct Queue {
     state: Mutex<State>,
     wake: Condvar,
     /// Wakes a simulated writer.
     #[cfg(feature = "testing")]
     pub(super) pushed: tokio::sync::Notify,
-    /// Messages being received.
+    /// The number of messages that are being received, whose commits the writer expects.
     drafts: AtomicUsize,
     room: Arc<Semaphore>,
-    /// All permits. A larger request needs all of them, and does not wait forever.
+    /// The total permits of `room`, one per KiB. A larger request takes all of them instead of
+    /// waiting forever.
     room_max: u32,
 }
 
@@ -158,7 +159,7 @@ struct State {
     closed: bool,
 }
 
-/// A message whose commit is expected.
+/// A guard that counts a message as being received, so that the writer expects its commit.
 pub(super) struct Expected(Arc<Queue>);
 
 impl Drop for Expected {
@@ -168,7 +169,7 @@ impl Drop for Expected {
 }
 
 impl Queue {
-    /// A queue for at most `bytes_max` of text.
+    /// Creates a queue that holds at most `bytes_max` of message text.
     pub(super) fn new(bytes_max: usize) -> Self {
         let all = kib(bytes_max).clamp(1, Semaphore::MAX_PERMITS);
         let room_max = u32::try_from(all).unwrap_or(u32::MAX);
@@ -183,15 +184,15 @@ impl Queue {
         }
     }
 
-    /// Wait until a text of `bytes` fits into the limit.
+    /// Waits until `bytes` of text fit into the queue's memory limit, and reserves them.
     pub(super) async fn room(&self, bytes: usize) -> Result<Room, SpoolError> {
         let permits = u32::try_from(kib(bytes)).unwrap_or(u32::MAX).min(self.room_max);
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await;
         room.map(Some).map_err(|_| SpoolError::Closed)
     }
 
-    /// Send a request to the writer. After the writer has ended it is dropped, which also drops its
-    /// reply channel.
+    /// Sends a request to the writer. If the writer has ended, the request is dropped, which closes
+    /// its reply channel.
     pub(super) fn push(&self, request: Request) {
         let commit = matches!(request, Request::Commit(_));
         let urgent = matches!(request, Request::Flush(_) | Request::Close(_));
@@ -203,7 +204,8 @@ impl Queue {
         #[cfg(feature = "testing")]
         self.pushed.notify_one();
         state.commits += usize::from(commit);
-        // Any request ends a normal sleep, but only enough commits end a wait for more.
+        // Any request wakes an idle writer. A writer that is filling a batch wakes only for enough
+        // commits, a flush or a close.
         let wake = match state.wake_at {
             0 => false,
             1 => true,
@@ -216,18 +218,19 @@ impl Queue {
         }
     }
 
-    /// Count a message that is being received, until the result is dropped.
+    /// Counts a message as being received, until the returned guard is dropped.
     pub(super) fn draft_begun(self: &Arc<Self>) -> Expected {
         self.drafts.fetch_add(1, Ordering::Relaxed);
         Expected(Arc::clone(self))
     }
 
-    /// Number of messages being received.
+    /// Returns the number of messages that are being received.
     pub(super) fn drafts(&self) -> usize {
         self.drafts.load(Ordering::Relaxed)
     }
 
-    /// Wait for requests until `deadline` and take all. Swaps buffers with `taken` to reuse memory.
+    /// Waits for requests until `deadline`, and moves all of them into `taken`. The buffers are
+    /// swapped to reuse memory.
     pub(super) fn take(
         &self,
         taken: &mut Vec<Request>,
@@ -252,12 +255,12 @@ impl Queue {
         std::mem::swap(&mut state.requests, taken);
     }
 
-    /// Wait for commits that are expected soon.
+    /// Waits briefly for commits that are expected soon, so that they can share one sync.
     fn linger(&self, state: &mut MutexGuard<'_, State>, crowded: bool) {
         let start = Instant::now();
         loop {
             let before = state.commits;
-            // A draft counts until its commit is confirmed, so this includes the waiting commits.
+            // A draft counts until its commit is confirmed, so `begun` includes the queued commits.
             let begun = self.drafts.load(Ordering::Relaxed);
             let all_here = before >= begun;
             if before >= COMMITS_ENOUGH || (all_here && !crowded) || start.elapsed() >= LINGER_MAX {
@@ -283,7 +286,7 @@ impl Queue {
         state.wake_at = 0;
     }
 
-    /// Reject new requests and drop the waiting ones.
+    /// Closes the queue, dropping the waiting requests and all later ones.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -304,7 +307,7 @@ pub(super) struct CommitRate {
     last: Option<Instant>,
     /// Moving average of the time between commits.
     between: Duration,
-    /// Moving average of the commits per round, in sixteenths.
+    /// The moving average of the commits per batch, multiplied by 16.
     round: usize,
 }
 

@@ -15,15 +15,16 @@ use super::record::{self, EntryMeta, Part};
 use super::shared::Shared;
 use super::state::StatusUpdate;
 
-/// Bytes read in addition to the expected text. Nearly all envelopes are smaller.
+/// The bytes that the first read of an entry allows for its metadata, in addition to the text.
+/// Nearly all envelopes are smaller.
 const META_GUESS_BYTES: u64 = 2048;
 
 /// Why a record could not be read.
 #[derive(Debug)]
 pub(super) enum Fault {
-    /// The file was removed: the entry was moved or has ended.
+    /// The segment file was removed, because the entry was moved or has ended.
     Gone,
-    /// The record is damaged.
+    /// The record fails a checksum, is truncated, or is not the expected record.
     Damaged,
     Io(io::Error),
 }
@@ -37,7 +38,7 @@ impl From<io::Error> for Fault {
     }
 }
 
-/// An entry in the index at one moment.
+/// A copy of an index entry, which lets a reader work without holding the index lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Snapshot {
     pub(super) id: EntryId,
@@ -53,19 +54,19 @@ impl Snapshot {
     }
 }
 
-/// A record on disk.
+/// A record that was read from a segment, with verified checksums.
 pub(super) struct Record {
     pub(super) header: RecordHeader,
     pub(super) meta: Bytes,
     pub(super) text: Bytes,
 }
 
-/// An entry on disk with its later updates.
+/// An entry as read from disk, combined with its later updates.
 pub(super) struct Stored {
     /// The latest update of each recipient that has one.
     pub(super) updates: Vec<StatusUpdate>,
     pub(super) envelope: Bytes,
-    /// The text of a small message.
+    /// The text of a small message, which is empty if the message is stored in chunks.
     pub(super) text: Bytes,
     pub(super) parts: Vec<Part>,
 }
@@ -76,7 +77,7 @@ pub(super) struct Reader<'a> {
     files: HashMap<u32, OpenSegment>,
 }
 
-/// An open segment. It stays readable after the file was removed.
+/// An open segment file, which stays readable even after the file is removed.
 #[derive(Clone)]
 pub(super) struct OpenSegment {
     pub(super) file: Arc<dyn SpoolFile>,
@@ -99,7 +100,7 @@ impl<'a> Reader<'a> {
         Ok(open)
     }
 
-    /// Read the entry of `snapshot`.
+    /// Reads the entry of `snapshot` from disk, with the latest update of each recipient.
     pub(super) fn stored(&mut self, snapshot: &Snapshot, care: Care) -> Result<Stored, Fault> {
         let home = snapshot.entry.home;
         let guess = META_GUESS_BYTES + snapshot.entry.inline_bytes();
@@ -138,7 +139,8 @@ impl<'a> Reader<'a> {
         update.map(|(_, update)| update).ok_or(Fault::Damaged)
     }
 
-    /// Whether an update is lost. In the active segment it may just not be written yet.
+    /// Returns whether an unreadable update is lost for good. In the active segment, it may just
+    /// not be written yet.
     fn is_lost(&self, at: Location, fault: &Fault) -> bool {
         let index = self.shared.index.lock();
         let sealed = index.segments.get(at.segment).is_some_and(|segment| segment.sealed);
@@ -146,16 +148,18 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// How to treat an unreadable update.
+/// When an unreadable status update may be replaced with the state in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Care {
-    /// Replace it by the state in memory, without the reply.
+    /// Any unreadable update is replaced with the state in the index, which lacks the server's
+    /// reply.
     Now,
-    /// Replace it only if it is lost, because the result is stored.
+    /// An unreadable update is replaced only if it is lost for good, because compaction stores the
+    /// result.
     Exact,
 }
 
-/// The update for a state in memory.
+/// Rebuilds a recipient's status update from the index, which lacks the server's reply.
 fn without_reply(recipient: u32, slot: Slot) -> StatusUpdate {
     let (reply, at_us) = (String::new(), 0);
     match slot.outcome {
@@ -180,7 +184,7 @@ fn without_reply(recipient: u32, slot: Slot) -> StatusUpdate {
 }
 
 impl OpenSegment {
-    /// Read the record at `offset`; `guess` is its expected size.
+    /// Reads and verifies the record at `offset`. `guess` is the expected size of its body.
     pub(super) fn record(&self, offset: u32, guess: u64) -> Result<Record, Fault> {
         const HEADER: usize = RECORD_HEADER_BYTES as usize;
         let guess = usize::try_from(guess).unwrap_or(0).min(1 << 20);
@@ -207,7 +211,7 @@ impl OpenSegment {
         if good { Ok(Record { header, meta, text }) } else { Err(Fault::Damaged) }
     }
 
-    /// Read the text of one chunk.
+    /// Reads and verifies the text of one chunk of message `id`.
     pub(super) fn chunk(&self, id: EntryId, part: Part) -> Result<Bytes, Fault> {
         let record = self.record(part.offset, u64::from(part.size))?;
         let ours = record.header.id == id && record.header.kind == Kind::Chunk;

@@ -1,4 +1,4 @@
-//! The content of a record's meta. Pure.
+//! Encodes and decodes the metadata of spool records: envelopes, status updates and removals.
 //!
 //! The envelope is JSON, which operators can read and later versions can extend. The rest is
 //! binary, since there are several updates for each message.
@@ -10,15 +10,17 @@ use super::format::{Kind, RECORD_HEADER_BYTES, RecordHeader};
 use super::state::{Outcome, RecipientState, StatusUpdate};
 use super::{EntryId, Ownership, codec};
 
-/// Longest reply text in an update. Longer ones are cut.
+/// The length at which a server's reply is truncated in a status update.
 const REPLY_BYTES_MAX: usize = 4096;
 
 const TAG_FINAL: u8 = 1;
 const TAG_DEFERRED: u8 = 2;
 const TAG_OWNERSHIP: u8 = 3;
-/// Like `TAG_DEFERRED`, and the sender was notified of the delay.
+/// The tag of a deferral whose sender was notified of the delay. The fields are those of
+/// `TAG_DEFERRED`.
 const TAG_WARNED: u8 = 4;
-/// Stage and cause of a failure, followed by `TAG_DEFERRED` or `TAG_WARNED` and its fields.
+/// The tag of the stage and cause of a failure, which precede a `TAG_DEFERRED` or `TAG_WARNED`
+/// update.
 const TAG_FAILURE: u8 = 5;
 
 /// A chunk of a large message: the position of its record and the size of its text.
@@ -29,11 +31,12 @@ pub(super) struct Part {
     pub(super) size: u32,
 }
 
-/// Meta of a `Message` or `Commit` record.
+/// The metadata of a `Message` or `Commit` record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct EntryMeta<'a> {
     pub(super) ownership: Ownership,
-    /// Updates from before this record was written; only copies have them.
+    /// The status updates from before this record was written. Only entries copied by compaction or
+    /// from another host have any.
     pub(super) updates: Vec<StatusUpdate>,
     /// The chunks of a large message, in order.
     pub(super) parts: Vec<Part>,
@@ -65,7 +68,7 @@ impl<'a> EntryMeta<'a> {
     pub(super) fn decode(meta: &'a [u8]) -> Option<Self> {
         let mut input = Input(meta);
         let ownership = Ownership::decode(&mut input)?;
-        // No memory is allocated for untrusted counts.
+        // The counts are untrusted, so no capacity is reserved from them.
         let mut updates = Vec::new();
         for _ in 0..input.u32()? {
             updates.push(decode_update(input.counted()?)?);
@@ -79,10 +82,10 @@ impl<'a> EntryMeta<'a> {
     }
 }
 
-/// Meta of an `Update` record: the segment of the entry at that time, and the update.
+/// Encodes the metadata of an `Update` record: the entry's current segment `home`, and the update.
 ///
-/// If the update ends the entry, it must be kept as long as that segment exists. Otherwise the
-/// entry would reappear at the next start.
+/// An update that ends its entry must be kept as long as segment `home` exists, or the entry would
+/// reappear at the next start.
 pub(super) fn encode_update_meta(home: u32, update: &StatusUpdate) -> Vec<u8> {
     let mut out = Vec::with_capacity(96);
     out.extend_from_slice(&home.to_le_bytes());
@@ -99,39 +102,40 @@ pub(super) fn decode_update_meta(meta: &[u8]) -> Option<(u32, StatusUpdate)> {
 /// Why an entry was removed before all recipients had a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RemovalReason {
-    /// It is damaged and was moved to the quarantine.
+    /// The entry is damaged and was moved to the quarantine.
     Quarantined = 1,
     /// The client disconnected before our 250, so it will send the message again.
     Abandoned = 2,
-    /// Another host has it.
+    /// Another host has the message, so this host no longer needs it.
     Transferred = 3,
 }
 
-/// A change of an entry. Its record is written with the next ones and needs no sync of its own.
+/// A status update or removal of an entry. Its record is written with the next batch, and needs no
+/// sync of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EntryChange {
     Update(StatusUpdate),
     Removal(RemovalReason),
 }
 
-/// Meta of a `Removal` record.
+/// Encodes the metadata of a `Removal` record: the entry's segment `home`, and the reason.
 pub(super) fn encode_removal_meta(home: u32, reason: RemovalReason) -> Vec<u8> {
     let mut out = home.to_le_bytes().to_vec();
     out.push(reason as u8);
     out
 }
 
-/// The segment of the entry in the meta of a `Removal` record.
+/// Returns the removed entry's segment number from the metadata of a `Removal` record.
 pub(super) fn decode_removal_meta(meta: &[u8]) -> Option<u32> {
     Input(meta).u32()
 }
 
-/// The header of a record with this meta and text.
+/// Builds the header of a record, computing the checksums of `meta` and `text`.
 pub(super) fn header(kind: Kind, id: EntryId, meta: &[u8], text: &[u8]) -> RecordHeader {
     header_with(kind, id, meta, (codec::count(text.len()), crc32fast::hash(text)))
 }
 
-/// The header of a record whose text has this size and checksum.
+/// Builds the header of a record whose text size and checksum are already known.
 pub(super) fn header_with(
     kind: Kind,
     id: EntryId,
@@ -149,7 +153,7 @@ pub(super) fn header_with(
     }
 }
 
-/// An upper bound for the size of a change's record.
+/// Returns an upper bound for the size of a change's record.
 pub(super) fn change_bytes(change: &EntryChange) -> u64 {
     match change {
         EntryChange::Update(update) => update_size(update),
@@ -157,7 +161,7 @@ pub(super) fn change_bytes(change: &EntryChange) -> u64 {
     }
 }
 
-/// An upper bound for the size of an update's record.
+/// Returns an upper bound for the size of an update's record.
 pub(super) fn update_size(update: &StatusUpdate) -> u64 {
     let reply = match update {
         StatusUpdate::Final { reply, .. } | StatusUpdate::Deferred { reply, .. } => reply.len(),
@@ -213,7 +217,8 @@ fn decode_update(bytes: &[u8]) -> Option<StatusUpdate> {
     let mut input = Input(bytes);
     let (mut tag, mut failure) = (input.u8()?, None);
     if tag == TAG_FAILURE {
-        // A later version may know more of them.
+        // A later version may write stages or causes that this one does not know, which are
+        // ignored.
         let known = Stage::from_number(input.u8()?).zip(Cause::from_number(input.u8()?));
         (tag, failure) = (input.u8()?, known.map(|(stage, cause)| FailureKind { stage, cause }));
     }
@@ -270,7 +275,7 @@ pub(super) fn outcome_of(code: u8) -> Option<Outcome> {
     })
 }
 
-/// The states of `count` recipients after these updates.
+/// Returns the states of `count` recipients after `updates` are applied in order.
 pub(super) fn states_after(count: usize, updates: &[StatusUpdate]) -> Vec<RecipientState> {
     let mut states = vec![RecipientState::default(); count];
     for update in updates {
@@ -281,7 +286,7 @@ pub(super) fn states_after(count: usize, updates: &[StatusUpdate]) -> Vec<Recipi
     states
 }
 
-/// The index of the recipient that an update concerns.
+/// Returns the index of the recipient that an update concerns, or `None` for an ownership update.
 pub(super) fn recipient_of(update: &StatusUpdate) -> Option<usize> {
     match update {
         StatusUpdate::Final { recipient, .. } | StatusUpdate::Deferred { recipient, .. } => {

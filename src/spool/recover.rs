@@ -31,41 +31,41 @@ use super::shared::{read_file, segment_path, sidecar_path, write_file};
 use super::sidecar::Sidecar;
 use super::{EntryId, Ownership};
 
-/// The last segments, whose ends the process may not have passed on.
+/// How many of the newest segments may hold ends of messages that other hosts have not learned.
 const SEGMENTS_WITH_NEW_ENDS: usize = 2;
 
-/// Statistics of a recovery.
+/// What recovery found when the spool was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RecoveryReport {
-    /// Messages in the queue.
+    /// The number of messages in this host's queue.
     pub entries: u64,
     /// Number of segment files.
     pub segments: u64,
-    /// Segments without a sidecar, which were scanned.
+    /// The number of segments that were scanned because they lacked a valid index file (sidecar).
     pub scanned: u64,
-    /// Segments with an unfinished write at the end.
+    /// The number of segments with an unfinished write at the end.
     pub torn_tails: u64,
-    /// Damaged records moved to the quarantine.
+    /// The number of damaged records that were moved to the quarantine.
     pub quarantined: u64,
-    /// Where the log ends; see [`super::Spool::position`].
+    /// The segment and offset at which the log ends; see [`super::Spool::position`].
     pub position: (u32, u32),
 }
 
-/// The recovered spool.
+/// The state of the spool after all segments have been replayed.
 pub(super) struct Replayed {
     pub(super) index: Index,
     pub(super) report: RecoveryReport,
-    /// The latest ID on the disk.
+    /// The timestamp of the latest queue ID on the disk, which new IDs must exceed.
     pub(super) id_floor: u64,
     pub(super) next_segment: u32,
-    /// Ends of segments with an unfinished write, for the header of the next segment.
+    /// The valid ends of segments with an unfinished write, for the header of the next segment.
     pub(super) cuts: Vec<Cut>,
     /// The hosts that have written the segments.
     pub(super) writers: BTreeSet<HostId>,
     pub(super) requeued: Requeued,
 }
 
-/// Recover the spool in `dir`, which must be locked, for the host `node`.
+/// Recovers the spool in `dir`, which must be locked, for the host `node`.
 pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Replayed, OpenError> {
     let mut recovery = Recovery {
         fs,
@@ -111,7 +111,7 @@ pub(super) fn recover(fs: &dyn SpoolFs, dir: &Path, node: HostId) -> Result<Repl
         }
     }
     recovery.settle()?;
-    // It is unknown when a text died, so the creation of its segment is used.
+    // The time when a text became obsolete is unknown, so its segment's creation time is used.
     for (number, (header, _)) in &headers {
         let segment = recovery.index.segments.get_mut(*number);
         if let Some(segment) = segment.filter(|segment| segment.has_dead_text) {
@@ -149,7 +149,7 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    /// Remove temporary files of a crash. Returns the numbers of the segments in order.
+    /// Removes temporary files and orphaned sidecars. Returns the segment numbers in order.
     fn tidy_up(&self) -> Result<Vec<u32>, OpenError> {
         let names = self.fs.list(self.dir).map_err(io_error("list", self.dir))?;
         let number = |name: &str, suffix: &str| {
@@ -161,14 +161,14 @@ impl Recovery<'_> {
         for name in &names {
             let orphan = number(name, ".idx").is_some_and(|n| numbers.binary_search(&n).is_err());
             if orphan || name.ends_with(".tmp") {
-                // The file is ignored, so a failure does no harm.
+                // Recovery ignores a leftover file, so a failed removal does no harm.
                 let _ = self.fs.remove(&self.dir.join(name));
             }
         }
         Ok(numbers)
     }
 
-    /// The headers and lengths of all segments.
+    /// Reads the header and the file length of each segment.
     fn headers(
         &mut self,
         numbers: &[u32],
@@ -197,11 +197,11 @@ impl Recovery<'_> {
         Ok(headers)
     }
 
-    /// Handle a segment with a damaged header. Records are written only after the header is synced,
-    /// so an empty segment was never used and is removed. Others go to the quarantine.
+    /// Handles a segment with a damaged header. Records are written only after the header is
+    /// synced, so an empty segment was never used and is removed. Any other is quarantined.
     fn without_header(&mut self, path: &Path) -> Result<(), OpenError> {
         let file = self.fs.open(path).map_err(io_error("open", path))?;
-        // With a wrong salt, the scan only finds out whether all bytes are zero.
+        // The salt is unknown, so the scan only finds out whether all bytes are zero.
         let size = file.bytes().map_err(io_error("read", path))?;
         let mut scan = Scan::new(file, 0, size, Depth::Meta);
         let empty = match scan.next().map_err(io_error("read", path))? {
@@ -222,15 +222,15 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// All segments without a header in the quarantine.
+    /// Returns the numbers of the segments that are in the quarantine for a damaged header.
     fn headless(&self) -> Result<BTreeSet<u32>, OpenError> {
         let names = self.fs.list(&self.quarantine).map_err(io_error("list", &self.quarantine))?;
         let digits = names.iter().filter_map(|name| name.strip_suffix(".seg.rec"));
         Ok(digits.filter_map(|digits| u32::from_str_radix(digits, 16).ok()).collect())
     }
 
-    /// Whether an entry is obsolete: a segment with its chunks is gone, and segments are removed
-    /// only when they are no longer needed. The entry has ended, or a newer copy exists.
+    /// Returns whether a segment with chunks of `entry` is gone. Segments are removed only when
+    /// they are no longer needed, so such an entry has ended, or a newer copy exists.
     fn has_ended(&self, entry: &EntryItem) -> bool {
         let gone = |number: u32| {
             self.index.segments.get(number).is_none() && !self.headless.contains(&number)
@@ -238,7 +238,7 @@ impl Recovery<'_> {
         entry.parts.iter().any(|part| gone(part.segment))
     }
 
-    /// Read the sidecar of a segment, or create it.
+    /// Reads the sidecar (index file) of a segment, or rebuilds it by scanning the segment.
     fn sidecar(
         &mut self,
         header: &SegmentHeader,
@@ -292,7 +292,7 @@ impl Recovery<'_> {
                 ScannedPart::Bad(bad) => self.bad(&file, number, bad, &mut sidecar)?,
             }
         }
-        // Some chunks may belong to an incomplete message.
+        // Some chunks may belong to a message that was never committed, and must be erased.
         if !chunks.is_empty() {
             self.index.segments.text_died(number);
         }
@@ -302,13 +302,13 @@ impl Recovery<'_> {
         if u64::from(tail.end) < end
             && let Ok(file) = self.fs.open_write(&path)
         {
-            // This only releases space: the header of the next segment has the end of this one.
+            // Truncating only frees space: the next segment's header records where this one ends.
             let _ = file.truncate(u64::from(tail.end));
         }
         // After a killed process, the data may exist only in the kernel's memory. It must be
         // durable from now on, because older records are removed and the sidecar refers to it.
         match file.sync_data() {
-            // If there is no sidecar, the next start scans the segment again.
+            // A write error is harmless: without a sidecar, the next start scans the segment again.
             Ok(()) => {
                 let path = sidecar_path(self.dir, number);
                 drop(write_file(self.fs, &path, &sidecar.encode()));
@@ -318,7 +318,7 @@ impl Recovery<'_> {
         Ok(sidecar)
     }
 
-    /// Handle a damaged part before a valid record, which is not the result of a crash.
+    /// Handles damage that is followed by a valid record, and so is not an unfinished write.
     fn bad(
         &mut self,
         file: &Arc<dyn SpoolFile>,
@@ -328,16 +328,16 @@ impl Recovery<'_> {
     ) -> Result<(), OpenError> {
         tracing::error!(segment, ?bad, "damaged record in the spool");
         match bad.header {
-            // The header is valid and has all relevant data.
+            // For a record that ends an entry, the valid header has all that is needed.
             Some(header) if header.ends => {
                 let what = What::Removal { home: 0 };
                 sidecar.push(&Item { id: header.id, at: bad.at, what });
             }
-            // Later records may have ended the entry.
+            // The quarantine can wait, because later records may have ended the entry.
             Some(header) if matches!(header.kind, Kind::Message | Kind::Commit) => {
                 self.damaged.insert(header.id, (segment, bad));
             }
-            // The message goes to the quarantine when it is read.
+            // A message with a damaged chunk goes to the quarantine when it is read.
             Some(header) if header.kind == Kind::Chunk => {}
             _ => self.set_aside(file, segment, bad)?,
         }
@@ -361,8 +361,8 @@ impl Recovery<'_> {
         self.report.torn_tails += 1;
         METRICS.spool_torn_tails_total.inc();
         self.cuts.push(Cut { segment, end: tail.end });
-        // Most likely it was never acknowledged. In case it was, and the disk is damaged, the
-        // operator finds it in the quarantine.
+        // An unfinished record was most likely never acknowledged. In case it was, and the disk is
+        // damaged, the operator finds it in the quarantine.
         for bad in &tail.unfinished {
             let bytes = place(file, *bad).map_err(io_error("read", self.dir))?;
             let name = format!("{segment:08x}-{:08x}.torn", bad.at);
@@ -398,19 +398,19 @@ impl Recovery<'_> {
         }
     }
 
-    /// A record in segment `at` ended an entry in segment `home`.
+    /// Replays a record in segment `at` that ended the entry `id` of segment `home`.
     fn ended(&mut self, id: EntryId, at: u32, home: u32) {
         self.damaged.remove(&id);
-        // The segment may still exist with a damaged or older record of the entry.
+        // Segment `home` may still exist with a damaged or older record of the entry.
         if self.index.finish(id, at).is_none() {
             self.index.segments.ended(at, home);
         }
     }
 
-    /// Move damaged entries to the quarantine that no later record has ended.
+    /// Quarantines the damaged entries that no later record has ended.
     fn settle(&mut self) -> Result<(), OpenError> {
         for (id, (segment, bad)) in std::mem::take(&mut self.damaged) {
-            // It was an unfinished copy for compaction, and the original is valid.
+            // If the index has the entry, only an unfinished copy by compaction is damaged.
             if self.index.get(id).is_some() {
                 continue;
             }
@@ -451,7 +451,7 @@ impl Recovery<'_> {
     }
 }
 
-/// Read the sidecar of this segment, if it is valid.
+/// Reads the sidecar (index file) of a segment. Returns `None` if it is missing or invalid.
 pub(super) fn stored_sidecar(
     fs: &dyn SpoolFs,
     dir: &Path,
@@ -468,7 +468,7 @@ fn indexed(item: &EntryItem, home: Location) -> IndexEntry {
     entry
 }
 
-/// Read a damaged part.
+/// Reads the raw bytes of a damaged part of a segment.
 fn place(file: &Arc<dyn SpoolFile>, bad: Bad) -> io::Result<Vec<u8>> {
     let size = match bad.header {
         Some(_) => bad.size,

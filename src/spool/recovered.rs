@@ -29,7 +29,7 @@ pub struct Recovered {
     writers: BTreeSet<HostId>,
     segments: VecDeque<u32>,
     current: Option<(Sidecar, usize)>,
-    /// Entries of a segment without a sidecar.
+    /// The entries of a segment without a sidecar, which must be loaded individually.
     one_by_one: VecDeque<EntryId>,
 }
 
@@ -50,22 +50,22 @@ impl Recovered {
         }
     }
 
-    /// Statistics of the recovery.
+    /// Returns what recovery found when the spool was opened.
     pub fn report(&self) -> RecoveryReport {
         self.report
     }
 
-    /// The IDs of the hosts that have written this spool. If a host joins again with its old disk,
-    /// they include its former ID.
+    /// Returns the IDs of the hosts that have written this spool. If a host joins again with its
+    /// old disk, they include its former ID.
     pub fn writers(&self) -> &BTreeSet<HostId> {
         &self.writers
     }
 
-    /// Continue with the next segment. Returns `false` after the last one.
+    /// Advances to the next segment. Returns `false` after the last one.
     fn next_segment(&mut self) -> bool {
         let Some(number) = self.segments.pop_front() else { return false };
         let salt = self.shared.index.lock().segments.get(number).map(|segment| segment.salt);
-        // Without a salt, the segment was removed because all its entries have ended.
+        // A segment that the index lacks was removed because all its entries have ended.
         let Some(salt) = salt else { return true };
         match stored_sidecar(self.shared.fs.as_ref(), &self.shared.dir, number, salt) {
             Some(sidecar) => self.current = Some((sidecar, 0)),
@@ -74,7 +74,8 @@ impl Recovered {
         true
     }
 
-    /// The entry of an item, unless it has ended or a newer copy exists.
+    /// Converts a sidecar item to a recovered entry, unless the entry has ended or a newer copy
+    /// exists.
     fn entry(&self, segment: u32, item: Item) -> Option<RecoveredEntry> {
         let What::IndexEntry(found) = item.what else { return None };
         let index = self.shared.index.lock();
@@ -133,7 +134,7 @@ impl Drop for Recovered {
     }
 }
 
-/// The undelivered recipients by destination.
+/// Returns the undelivered recipients of each destination, with their earliest due time.
 fn destinations(
     by_destination: Vec<(Destination, Vec<u32>)>,
     slots: &[Slot],

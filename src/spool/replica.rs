@@ -16,21 +16,26 @@ use super::error::SpoolError;
 use super::state::Queued;
 use super::{EntryId, Ownership, Spool};
 
-/// How long a client waits for a slow host while it sends a message. Then the rest of the text
-/// follows when it is complete.
+/// How long a sending client is held up by a slow holder of the copy. After this timeout, the rest
+/// of the text is copied once the message is complete.
 const PIECE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Stores copies of new messages on other hosts.
 pub trait Replica: Send + Sync {
-    /// A large message begins to arrive. Its text can be sent meanwhile; `None` if it is copied
-    /// later, or not at all.
+    /// Starts streaming a large message to another host while it arrives. Returns `None` if the
+    /// message is copied later, or not at all.
     fn stream(&self, id: EntryId) -> Option<TextStream>;
 
-    /// The holder that the first record of a message names.
+    /// Chooses the host that is to hold the copy of a new message, or `None` for no copy.
     fn holder_for(&self, envelope: &Envelope, text: Option<&TextStream>) -> Option<HostId>;
 
-    /// Copy a message. If its text is in memory, it may not be on stable storage here yet. After
-    /// an error the message is deleted here, and the client sends it again.
+    /// Copies a message to another host. A message whose text is in memory may not be on this
+    /// host's stable storage yet.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpoolError::NotCopied`] if a copy is required and no host can store it. The
+    /// message is then deleted on this host, and the client sends it again.
     fn copy<'a>(
         &'a self,
         queued: &'a Queued,
@@ -42,18 +47,20 @@ pub trait Replica: Send + Sync {
 /// The text of a large message on its way to another host.
 #[derive(Debug)]
 pub struct TextStream {
-    /// The ID of the host.
+    /// The host that receives the text.
     pub to: HostId,
-    /// Receives the text in pieces.
+    /// The channel through which the pieces of the text are sent.
     pub pieces: mpsc::Sender<Bytes>,
-    /// The length of the beginning of the text that `pieces` has received.
+    /// The number of bytes, from the start of the text, that have been sent to `pieces`.
     pub sent_bytes: u64,
-    /// The call that carries the pieces. It ends when the host has them all, or with its error.
+    /// The task that carries the pieces to the other host. It ends when that host has them all, or
+    /// with an error.
     pub call: AbortOnDropHandle<io::Result<()>>,
 }
 
 impl TextStream {
-    /// Send a piece. `false` if the host is slower than the client, or has failed.
+    /// Sends a piece of the text. Returns `false` if the receiving host is slower than the client,
+    /// or has failed.
     pub(super) async fn send(&mut self, text: &Bytes) -> bool {
         let sent = self.pieces.send(text.clone());
         let is_sent = matches!(timeout(PIECE_TIMEOUT, sent).await, Ok(Ok(())));
@@ -63,8 +70,8 @@ impl TextStream {
 }
 
 impl Spool {
-    /// Copy each new message with `replica` before it is acknowledged. The caller keeps it alive.
-    /// The first one stays.
+    /// Makes the spool copy each new message with `replica` before it is acknowledged. The caller
+    /// must keep `replica` alive. Only the first call has an effect.
     pub fn replicate_with(&self, replica: Weak<dyn Replica>) {
         let _ = self.handle.shared.replica.set(replica);
     }

@@ -1,7 +1,7 @@
 //! Reads the records of a segment that may be damaged.
 //!
-//! **Invariant:** with any input there is no panic, memory is bounded by the meta of one record,
-//! and time is linear in the length. Each returned record was written as one.
+//! **Invariant:** no input causes a panic, memory is bounded by the metadata of one record, and
+//! time is linear in the segment's length. Message text is never mistaken for a record.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,9 +10,9 @@ use std::sync::Arc;
 use super::format::{RECORD_HEADER_BYTES, RECORD_MAGIC, RecordHeader, SEGMENT_HEADER_BYTES};
 use super::fs::SpoolFile;
 
-/// Minimum size of a read.
+/// The minimum size of a read while text is verified or searched.
 const WINDOW_BYTES: usize = 256 * 1024;
-/// The same for the start of a record, whose text may not be needed.
+/// The minimum size of a read at the start of a record, whose text may not be needed.
 const RECORD_WINDOW_BYTES: usize = 8 * 1024;
 
 /// Bytes that can be read at any offset: a segment file, or a slice of memory.
@@ -35,21 +35,21 @@ impl ReadAt for &[u8] {
     }
 }
 
-/// How much of a record is verified.
+/// How much of each record a scan verifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
-    /// Header and meta.
+    /// The scan verifies the checksums of the header and the metadata.
     Meta,
-    /// Header, meta and text.
+    /// The scan verifies the checksums of the header, the metadata and the text.
     Text,
 }
 
-/// A part of a segment.
+/// What a scan finds next in a segment: a valid record or damage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ScannedPart {
-    /// A valid record.
+    /// The scan found a valid record at offset `at`.
     Record { at: u32, header: RecordHeader, meta: Vec<u8> },
-    /// A damaged part.
+    /// The scan found damaged bytes that are followed by a valid record.
     Bad(Bad),
 }
 
@@ -58,24 +58,24 @@ pub(super) enum ScannedPart {
 pub(super) struct Bad {
     pub(super) at: u32,
     pub(super) size: u32,
-    /// The header of the record, if it is valid.
+    /// The header of the damaged record, if the header itself is valid.
     pub(super) header: Option<RecordHeader>,
 }
 
-/// The part after the last valid record.
+/// What follows the last valid record of a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Tail {
-    /// The end of the last valid record.
+    /// The offset at which the last valid record ends.
     pub(super) end: u32,
     /// Records with a valid header and a damaged body. At the end of a segment they come from an
     /// unfinished write.
     pub(super) unfinished: Vec<Bad>,
-    /// Whether other bytes than zeros follow.
+    /// Whether nonzero bytes follow the last recognizable record.
     pub(super) garbage: bool,
 }
 
 impl Tail {
-    /// Whether there was an unfinished write.
+    /// Returns whether the segment ends with an unfinished write.
     pub(super) fn is_torn(&self) -> bool {
         self.garbage || !self.unfinished.is_empty()
     }
@@ -88,14 +88,15 @@ pub(super) struct Scan<R> {
     depth: Depth,
     offset: u64,
     end: u64,
-    /// Damaged parts without a valid record after them so far.
+    /// The damaged parts since the last valid record, which count as an unfinished write unless a
+    /// valid record follows.
     doubtful: VecDeque<Bad>,
     ready: VecDeque<ScannedPart>,
     tail: Tail,
 }
 
 impl<R: ReadAt> Scan<R> {
-    /// Walk through the segment with `salt`, up to the offset `end`.
+    /// Creates a scan of the segment with `salt`, up to the offset `end`.
     pub(super) fn new(source: R, salt: u64, end: u64, depth: Depth) -> Self {
         Self {
             window: Window { source, start: 0, data: Vec::new(), filled: 0 },
@@ -110,7 +111,7 @@ impl<R: ReadAt> Scan<R> {
         }
     }
 
-    /// The next record or bad place; `None` at the end, when [`Scan::tail`] is known.
+    /// Returns the next record or damaged part, or `None` at the end, when [`Scan::tail`] is known.
     pub(super) fn next(&mut self) -> io::Result<Option<ScannedPart>> {
         loop {
             if let Some(found) = self.ready.pop_front() {
@@ -145,12 +146,14 @@ impl<R: ReadAt> Scan<R> {
         }
     }
 
-    /// The part after the last valid record. Call it after [`Scan::next`] has returned `None`.
+    /// Returns what follows the last valid record. The result is complete once [`Scan::next`] has
+    /// returned `None`.
     pub(super) fn tail(&self) -> &Tail {
         &self.tail
     }
 
-    /// The record header at the current offset, if it is valid and the record fits.
+    /// Returns the record header at the current offset, if it is valid and the record fits into the
+    /// segment.
     fn header_here(&mut self) -> io::Result<Option<(u32, RecordHeader)>> {
         let at = narrow(self.offset);
         let room = self.end.saturating_sub(self.offset);
@@ -159,7 +162,7 @@ impl<R: ReadAt> Scan<R> {
         Ok(header.filter(|header| header.record_bytes() <= room).map(|header| (at, header)))
     }
 
-    /// The meta of the current record, if it is valid.
+    /// Returns the metadata of the current record, or `None` if a checksum is wrong.
     fn good_meta(&mut self, header: &RecordHeader) -> io::Result<Option<Vec<u8>>> {
         let start = self.offset + u64::from(RECORD_HEADER_BYTES);
         let size = header.meta_bytes as usize;
@@ -188,7 +191,7 @@ impl<R: ReadAt> Scan<R> {
         Ok(Some(meta))
     }
 
-    /// The offset of the next valid record header after the current offset.
+    /// Searches for the next valid record header after the current offset, and returns its offset.
     fn next_header(&mut self) -> io::Result<Option<u64>> {
         let mut offset = self.offset + 1;
         while offset < self.end {
@@ -225,24 +228,24 @@ impl<R: ReadAt> Scan<R> {
             self.tail.garbage = !is_zero(piece);
             offset += piece.len() as u64;
         }
-        // Later calls finish at once.
+        // Moving to the end makes later calls to `next` return at once.
         self.offset = self.end;
         Ok(None)
     }
 }
 
-/// Whether all bytes are zero. Each byte is compared with the next one, which uses the fast
+/// Returns whether all bytes are zero. Each byte is compared with the next one, which uses the fast
 /// comparison of slices: a new segment has many megabytes of zeros.
 fn is_zero(bytes: &[u8]) -> bool {
     bytes.first().is_none_or(|first| *first == 0 && bytes[1..] == bytes[..bytes.len() - 1])
 }
 
-/// Offsets and record lengths fit in 32 bits, since `end` does.
+/// Converts an offset or record length to 32 bits, which suffice because a scan ends below 4 GiB.
 fn narrow(offset: u64) -> u32 {
     u32::try_from(offset).unwrap_or(u32::MAX)
 }
 
-/// A part of the source in memory.
+/// A read buffer that holds one contiguous range of a segment.
 struct Window<R> {
     source: R,
     start: u64,
@@ -252,19 +255,20 @@ struct Window<R> {
 }
 
 impl<R: ReadAt> Window<R> {
-    /// `size` bytes at `offset`; fewer at the end of the source.
+    /// Returns `size` bytes at `offset`, or fewer at the end of the source.
     fn get(&mut self, offset: u64, size: usize) -> io::Result<&[u8]> {
         let rest = self.from(offset, size, RECORD_WINDOW_BYTES)?;
         Ok(&rest[..size.min(rest.len())])
     }
 
-    /// Some bytes at `offset`, at least the size of a record header, except at the end of the
-    /// source.
+    /// Returns the buffered bytes from `offset` on: at least enough for a record header, except at
+    /// the end of the source.
     fn some(&mut self, offset: u64) -> io::Result<&[u8]> {
         self.from(offset, RECORD_HEADER_BYTES as usize, WINDOW_BYTES)
     }
 
-    /// All bytes in memory from `offset` on. Reads more if they are fewer than `size`.
+    /// Returns all buffered bytes from `offset` on, after refilling the buffer if it has fewer than
+    /// `size`.
     fn from(&mut self, offset: u64, size: usize, read_min: usize) -> io::Result<&[u8]> {
         let skip = offset.checked_sub(self.start).and_then(|skip| usize::try_from(skip).ok());
         let skip =

@@ -8,56 +8,57 @@ pub(super) const ENTRY_BYTES: u64 = 512;
 /// Live bytes that are counted for an update.
 pub(super) const UPDATE_BYTES: u64 = 128;
 
-/// One segment file.
+/// The bookkeeping for one segment file of the spool.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Segment {
     pub(super) salt: u64,
-    /// End of its valid records.
+    /// The offset at which the segment's valid records end.
     pub(super) end: u32,
-    /// Bytes of records that are still needed.
+    /// The estimated bytes of the segment's records that are still needed.
     pub(super) live: u64,
-    /// Chunks of messages that are not committed yet.
+    /// The number of chunks in the segment whose messages are not committed yet.
     pub(super) drafts: u32,
-    /// No more records are added.
+    /// Whether the segment is closed to new records.
     pub(super) sealed: bool,
-    /// A sync failed, so its data may not be on the disk, and is copied to another segment soon.
+    /// Whether a sync of the segment failed. Its data may not be on the disk, and is soon copied to
+    /// another segment.
     pub(super) suspect: bool,
-    /// A damaged record could not be copied to the quarantine, so the file is kept for the
-    /// operator.
+    /// Whether the file is kept for the operator, because a damaged record could not be copied to
+    /// the quarantine.
     pub(super) kept: bool,
-    /// The sync after which all changes are durable that released bytes here.
+    /// The sync count at which all changes that have released bytes of this segment are durable.
     pub(super) released: u64,
-    /// Failed compactions.
+    /// How often compaction of the segment has failed.
     pub(super) failures: u32,
-    /// It has text of a message that has left the queue.
+    /// Whether the segment holds text of a message that has left the queue.
     pub(super) has_dead_text: bool,
-    /// Since when: microseconds since 1970, UTC.
+    /// Since when the segment has held text that is no longer needed, in Unix microseconds.
     pub(super) dead_since_us: Option<u64>,
-    /// Its sidecar was written, or writing it has failed.
+    /// Whether the segment's sidecar (index file) has been written, or writing it has failed.
     pub(super) has_sidecar: bool,
-    /// Number of records in it that ended an entry.
+    /// The number of records in the segment that ended an entry.
     pub(super) endings: u32,
-    /// Segments with entries that records here have ended. These records are needed as long as the
-    /// segments exist.
+    /// The other segments with entries that records in this segment have ended. The end records are
+    /// needed as long as those segments exist.
     pub(super) ends: BTreeSet<u32>,
-    /// Segments whose entries were copied here, or whose tail is cut by the header here. They must
-    /// be removed first.
+    /// The segments that must be removed before this one, because this one has copies of their
+    /// entries, or its header records their valid end.
     pub(super) replaces: BTreeSet<u32>,
 }
 
 impl Segment {
-    /// Bytes that compaction would have to copy.
+    /// Returns the bytes that compaction would have to copy.
     pub(super) fn needed(&self) -> u64 {
         let endings = if self.ends.is_empty() { 0 } else { u64::from(self.endings) };
         self.live + endings * UPDATE_BYTES
     }
 
-    /// Whether it can be compacted.
+    /// Returns whether the segment can be compacted.
     fn can_move(&self) -> bool {
         self.sealed && !self.kept && self.drafts == 0 && self.replaces.is_empty() && !self.is_done()
     }
 
-    /// Whether it can be removed.
+    /// Returns whether nothing in the segment is needed, so that it can be removed.
     pub(super) fn is_done(&self) -> bool {
         self.sealed
             && !self.kept
@@ -97,14 +98,15 @@ impl Segments {
         self.all.len()
     }
 
-    /// Count bytes as needed.
+    /// Counts `bytes` of segment `number` as still needed.
     pub(super) fn keep(&mut self, number: u32, bytes: u64) {
         if let Some(segment) = self.all.get_mut(&number) {
             segment.live += bytes;
         }
     }
 
-    /// Count bytes as no longer needed, because of a record that the next sync makes durable.
+    /// Counts `bytes` of segment `number` as no longer needed, because of a record that the next
+    /// sync makes durable.
     pub(super) fn release(&mut self, number: u32, bytes: u64) {
         let released = self.syncs + 1;
         if let Some(segment) = self.all.get_mut(&number) {
@@ -114,7 +116,7 @@ impl Segments {
         }
     }
 
-    /// Stop counting the chunk of an uncommitted message: it was discarded or committed.
+    /// Stops counting a chunk as part of a draft, because its message was discarded or committed.
     pub(super) fn release_draft(&mut self, number: u32, bytes: u64) {
         if let Some(segment) = self.all.get_mut(&number) {
             debug_assert!(segment.live >= bytes, "released from {number} what it did not hold");
@@ -123,15 +125,15 @@ impl Segments {
         }
     }
 
-    /// A segment has text that is no longer needed.
+    /// Notes that segment `number` holds message text that is no longer needed.
     pub(super) fn text_died(&mut self, number: u32) {
         if let Some(segment) = self.all.get_mut(&number) {
             segment.has_dead_text = true;
         }
     }
 
-    /// The segment with the oldest text that has been dead for `age_us`, and whether it is sealed.
-    /// The time starts with the first call after the text has died.
+    /// Returns the segment that has held unneeded text the longest, if for at least `age_us`, and
+    /// whether it is sealed. The age counts from the first call after the text became unneeded.
     pub(super) fn overdue(&mut self, now_us: u64, age_us: u64) -> Option<(u32, bool)> {
         let dead = self.all.iter_mut().filter(|(_, segment)| segment.has_dead_text);
         let since = dead.map(|(number, segment)| {
@@ -144,7 +146,8 @@ impl Segments {
         oldest.map(|(_, number, segment)| (number, segment.sealed))
     }
 
-    /// Compaction of a segment failed: restart the time of its dead text.
+    /// Records that compacting a segment failed, and restarts the retention time of its unneeded
+    /// text.
     pub(super) fn postpone(&mut self, number: u32, now_us: u64) {
         if let Some(segment) = self.all.get_mut(&number) {
             segment.failures = segment.failures.saturating_add(1);
@@ -152,12 +155,12 @@ impl Segments {
         }
     }
 
-    /// All changes so far are on stable storage.
+    /// Records that all changes so far are on stable storage.
     pub(super) fn synced(&mut self) {
         self.syncs += 1;
     }
 
-    /// A record in segment `at` ended an entry in segment `home`.
+    /// Notes that a record in segment `at` ended an entry in segment `home`.
     pub(super) fn ended(&mut self, at: u32, home: u32) {
         let exists = home != at && self.all.contains_key(&home);
         if let Some(segment) = self.all.get_mut(&at) {
@@ -168,7 +171,8 @@ impl Segments {
         }
     }
 
-    /// An entry in `old` was copied to `new`, or the header of `new` cuts `old`.
+    /// Notes that segment `old` must be removed before `new`, which has a copy of one of its
+    /// entries, or records its valid end.
     pub(super) fn replaced(&mut self, old: u32, new: u32) {
         if old != new
             && self.all.contains_key(&old)
@@ -178,7 +182,7 @@ impl Segments {
         }
     }
 
-    /// The file was removed, and the directory synced.
+    /// Forgets a segment after its file was removed and the directory synced.
     pub(super) fn remove(&mut self, number: u32) {
         self.all.remove(&number);
         for segment in self.all.values_mut() {
@@ -187,26 +191,26 @@ impl Segments {
         }
     }
 
-    /// The oldest segment that can be removed. The records that replaced its content must be
-    /// durable first: it may have the only durable record that a recipient got a message.
+    /// Returns the oldest segment that can be removed. The records that replaced its content must
+    /// be durable first, since the segment may have the only durable proof of a delivery.
     pub(super) fn done(&self) -> Option<u32> {
         let may_go = |segment: &Segment| segment.is_done() && segment.released <= self.syncs;
         self.iter().find(|(_, segment)| may_go(segment)).map(|(number, _)| number)
     }
 
-    /// The number of the newest segment.
+    /// Returns the number of the newest segment.
     pub(super) fn newest(&self) -> Option<u32> {
         self.all.last_key_value().map(|(number, _)| *number)
     }
 
-    /// A sealed segment without a sidecar.
+    /// Returns the oldest sealed segment that still needs its sidecar (index file).
     pub(super) fn without_sidecar(&self) -> Option<u32> {
         self.iter().find(|(_, segment)| segment.sealed && !segment.has_sidecar).map(|(n, _)| n)
     }
 
-    /// The sealed segment to compact next: one whose sync failed, or the one with the smallest
-    /// needed part, if that is below `percent`. Segments with failed compactions come last, so that
-    /// one bad block does not prevent all others.
+    /// Returns the sealed segment to compact next: one whose sync failed, or the one with the
+    /// smallest live share, if that is below `percent`. Segments with failed compactions come last,
+    /// so that one bad block does not stop all compaction.
     pub(super) fn wasteful(&self, percent: u64) -> Option<u32> {
         let candidates = self.iter().filter(|(_, segment)| segment.can_move());
         let shares = candidates.map(|(number, segment)| {

@@ -23,10 +23,11 @@ use super::replica::Replica;
 use super::space::Space;
 use super::{EntryId, Ownership, STALL_AFTER, SpoolConfig};
 
-/// Offsets have 32 bits, and the last record may exceed the size.
+/// The maximum segment size. It leaves headroom because offsets have 32 bits, and the last record
+/// may exceed the size.
 const SEGMENT_BYTES_MAX: u64 = 2 << 30;
 
-/// The shared state.
+/// The state that the spool's handles, writer thread and housekeeping thread share.
 pub(super) struct Shared {
     pub(super) dir: PathBuf,
     pub(super) fs: Arc<dyn SpoolFs>,
@@ -34,23 +35,24 @@ pub(super) struct Shared {
     pub(super) node_id: HostId,
     pub(super) queue: Arc<Queue>,
     pub(super) ids: IdSource,
-    /// The time in IDs. Without one, it is that of the wall clock.
+    /// The clock for the timestamps in queue IDs. The wall clock is used until this is set.
     pub(super) clock: OnceLock<Arc<QueueClock>>,
     pub(super) space: Space,
     pub(super) fresh: Arc<FreshCache>,
     pub(super) quarantined: AtomicU64,
-    /// Writes and syncs that have failed since the start.
+    /// The number of writes and syncs that have failed since the spool was opened.
     pub(super) errors: AtomicU64,
     /// Copies new messages to another host.
     pub(super) replica: OnceLock<Weak<dyn Replica>>,
-    /// Messages that are being stored here and copied at the same time.
+    /// The messages that are being stored on this host and copied to another at the same time.
     storing: Mutex<HashSet<EntryId>>,
     pub(super) housekeeping: Bell,
-    /// An iterator over the recovered entries exists, so they must not be moved.
+    /// Whether an iterator over the recovered entries exists, so that compaction must not move
+    /// them.
     pub(super) handing_out: AtomicBool,
     pub(super) index: Mutex<Index>,
     writable: AtomicBool,
-    /// When the writer began its present round; `None` while it waits for work.
+    /// When the writer began its current batch, or `None` while it waits for work.
     pub(super) busy_since: Mutex<Option<Instant>>,
     /// The lock of the directory, released by [`super::Spool::close`].
     pub(super) lock: Mutex<Option<Box<dyn Any + Send + Sync>>>,
@@ -92,7 +94,7 @@ impl Shared {
         self.ids.next(self.clock.get().map_or_else(wall_us, |clock| clock.now().us))
     }
 
-    /// Note that a message is being stored, until the result is dropped.
+    /// Marks a message as being stored, until the returned guard is dropped.
     pub(super) fn storing(self: &Arc<Self>, id: EntryId, ownership: Ownership) -> Storing {
         self.storing.lock().insert(id);
         Storing { shared: Arc::clone(self), id, ownership, is_stored: false }
@@ -106,7 +108,8 @@ impl Shared {
         self.writable.load(Ordering::Relaxed) && !self.is_stalled()
     }
 
-    /// Whether the writer has waited for the disk for too long. A disk that hangs returns no error.
+    /// Returns whether the writer has waited for the disk for too long. A disk that hangs returns
+    /// no error.
     pub(super) fn is_stalled(&self) -> bool {
         self.busy_for() >= STALL_AFTER
     }
@@ -136,18 +139,19 @@ impl Shared {
         self.dir.join("quarantine")
     }
 
-    /// Open a segment for reading.
+    /// Opens a segment file for reading.
     pub(super) fn open_segment(&self, segment: u32) -> io::Result<Arc<dyn SpoolFile>> {
         self.fs.open(&self.segment_path(segment))
     }
 
-    /// Write a file atomically.
+    /// Writes a file atomically and durably on the spool's file system.
     pub(super) fn write_file(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         write_file(self.fs.as_ref(), path, bytes)
     }
 }
 
-/// A message that is being stored. Unless that succeeds, it ends.
+/// A guard for a message that is being stored and copied. If dropped without `is_stored`, it
+/// reports the message as ended.
 pub(super) struct Storing {
     shared: Arc<Shared>,
     id: EntryId,
@@ -172,7 +176,12 @@ pub(super) fn sidecar_path(dir: &Path, segment: u32) -> PathBuf {
     dir.join(format!("{segment:08x}.idx"))
 }
 
-/// Write a file atomically.
+/// Writes a file atomically and durably, by syncing a temporary file and renaming it.
+///
+/// # Errors
+///
+/// Fails if the disk is full or faulty, or the directory is not writable. `path` then has either
+/// its old content or the complete new one, and a `.tmp` file may remain.
 pub fn write_file(fs: &dyn SpoolFs, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     match fs.remove(&temporary) {
@@ -186,7 +195,11 @@ pub fn write_file(fs: &dyn SpoolFs, path: &Path, bytes: &[u8]) -> io::Result<()>
     path.parent().map_or(Ok(()), |dir| fs.sync_dir(dir))
 }
 
-/// Read a whole file.
+/// Reads a whole file of `fs` into memory.
+///
+/// # Errors
+///
+/// Returns `NotFound` if the file does not exist, or the error of a failed read.
 pub fn read_file(fs: &dyn SpoolFs, path: &Path) -> io::Result<Vec<u8>> {
     let file = fs.open(path)?;
     let size = usize::try_from(file.bytes()?).map_err(io::Error::other)?;
@@ -196,7 +209,7 @@ pub fn read_file(fs: &dyn SpoolFs, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Wakes a thread that has work to do.
+/// Signals a background thread that it has work to do, or must stop.
 #[derive(Default)]
 pub(super) struct Bell {
     rung: Mutex<Rung>,
@@ -214,7 +227,7 @@ impl Bell {
         self.change(|rung| rung.work = true);
     }
 
-    /// Make the thread end.
+    /// Asks the waiting thread to end.
     pub(super) fn stop(&self) {
         self.change(|rung| rung.stop = true);
     }
@@ -223,7 +236,7 @@ impl Bell {
         self.rung.lock().stop
     }
 
-    /// Wait for work until the timeout. Returns `false` if the thread must end.
+    /// Waits for work, at most for `timeout`. Returns `false` if the thread must end.
     pub(super) fn wait(&self, timeout: Duration) -> bool {
         let mut rung = self.rung.lock();
         self.wake.wait_while_for(&mut rung, |rung| !rung.work && !rung.stop, timeout);
@@ -231,7 +244,7 @@ impl Bell {
         !rung.stop
     }
 
-    /// Sleep, but wake when the thread must end.
+    /// Sleeps for `timeout`, but wakes early if the thread must end.
     pub(super) fn pause(&self, timeout: Duration) {
         self.wake.wait_while_for(&mut self.rung.lock(), |rung| !rung.stop, timeout);
     }

@@ -1,5 +1,5 @@
-//! The sidecar of a sealed segment: its records without texts and envelopes, for fast recovery. A
-//! missing or damaged sidecar is created again from the segment. Pure.
+//! The sidecar, or index file, of a sealed segment: its records without texts and envelopes, for
+//! fast recovery. A missing or damaged sidecar is rebuilt from the segment.
 
 use super::codec::Input;
 use super::item::Item;
@@ -8,21 +8,21 @@ const MAGIC: &[u8; 8] = b"mxfindex";
 const VERSION: u16 = 3;
 const CRC_BYTES: usize = 4;
 
-/// The content of a sidecar, with encoded items.
+/// The content of a segment's index file, with its items still encoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Sidecar {
     pub(super) segment: u32,
-    /// The salt of the segment.
+    /// The segment's random salt, which shows that the sidecar belongs to that file.
     pub(super) salt: u64,
     /// The end of the segment's last valid record.
     pub(super) end: u32,
-    /// The latest ID in the segment.
+    /// The timestamp of the latest queue ID in the segment.
     pub(super) id_max: u64,
     items: Vec<u8>,
 }
 
 impl Sidecar {
-    /// A sidecar without items.
+    /// Creates an empty sidecar for a segment.
     pub(super) fn new(segment: u32, salt: u64, end: u32) -> Self {
         Self { segment, salt, end, id_max: 0, items: Vec::new() }
     }
@@ -44,7 +44,7 @@ impl Sidecar {
         out
     }
 
-    /// Decode a sidecar; `None` if it is damaged or has another version.
+    /// Decodes a sidecar file. Returns `None` if it is damaged or has another format version.
     pub(super) fn decode(mut bytes: Vec<u8>) -> Option<Self> {
         let body = bytes.len().checked_sub(CRC_BYTES)?;
         let crc = Input(&bytes[body..]).u32()?;
@@ -62,8 +62,8 @@ impl Sidecar {
         Some(Self { segment, salt, end, id_max, items })
     }
 
-    /// Decode the item at `*position` and advance to the next one. Items have the order of their
-    /// records.
+    /// Decodes the item at `*position`, and advances `position` to the next one. Items are in the
+    /// order of their records.
     pub(super) fn item_at(&self, position: &mut usize) -> Option<Item> {
         let rest = self.items.get(*position..)?;
         let mut input = Input(rest);

@@ -14,12 +14,12 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::fs::{SpoolFile, SpoolFs};
 
-/// What happens to one call.
+/// A fault that a test injects into one file system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It fails with this error number and has no effect; a sync that fails loses its data.
+    /// The call fails with this error number and has no effect. A failed sync loses its data.
     Errno(i32),
-    /// A write puts half of its bytes and then fails with this error number; others just fail.
+    /// A write stores half of its bytes, then fails with this error number. Other calls just fail.
     Short(i32),
     /// The machine stops: this call and all later ones fail.
     Stop,
@@ -28,7 +28,7 @@ pub enum Fault {
 pub const EIO: i32 = 5;
 pub const ENOSPC: i32 = 28;
 
-/// The file system. Clones are handles to the same one.
+/// A simulated file system in memory. Clones are handles to the same one.
 #[derive(Clone, Default)]
 pub struct SimFs(Arc<Mutex<Disk>>);
 
@@ -55,7 +55,7 @@ struct File {
     now: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<Change>,
-    /// From here on in `unsynced` a sync can still help.
+    /// The number of leading changes in `unsynced` that a failed sync has made impossible to sync.
     hopeless: usize,
     removed: bool,
     sync_failed: bool,
@@ -80,37 +80,38 @@ impl Change {
     }
 }
 
-/// Like `resize`, which needs a function call for each byte in a debug build.
+/// Resizes `content` with zeros. `Vec::resize` would make a call per byte in a debug build.
 fn set_length(content: &mut Vec<u8>, size: usize) {
     content.truncate(size);
     content.extend_from_slice(&vec![0; size - content.len()]);
 }
 
 impl SimFs {
-    /// An empty one.
+    /// Creates an empty file system without faults or a size limit.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The machine loses power: this file system stops, and the answer is what is on the disk
-    /// afterwards. `seed` decides which unsynced changes are.
+    /// Simulates a power loss: stops this file system, and returns one with what remains on the
+    /// disk. `seed` decides which unsynced changes survive.
     pub fn crash(&self, seed: u64) -> Self {
         self.0.lock().stopped = true;
         let mut random = Random(seed);
         self.remains(|bound| random.below(bound))
     }
 
-    /// Another file system with only the content that is synced.
+    /// Returns a new file system with only the synced content of this one.
     pub fn synced(&self) -> Self {
         self.remains(|_| 0)
     }
 
-    /// What a power loss leaves. `below` chooses a number below its argument; 0 keeps nothing.
+    /// Returns what a power loss leaves. `below(n)` picks a number below `n`; always picking 0
+    /// drops all unsynced changes.
     fn remains(&self, mut below: impl FnMut(usize) -> usize) -> Self {
         let disk = self.0.lock();
         let mut after = Disk { next_file: disk.next_file, ..Disk::default() };
         after.durable_names.clone_from(&disk.durable_names);
-        // Names change in order, as a journal keeps them.
+        // A prefix of the name changes survives, as in a journaling file system.
         let kept = below(disk.renames.len() + 1);
         for (path, file) in &disk.renames[..kept] {
             rename(&mut after.durable_names, path, *file);
@@ -138,13 +139,13 @@ impl SimFs {
         Self(Arc::new(Mutex::new(after)))
     }
 
-    /// The process is killed: this handle stops, the kernel keeps everything, for now.
+    /// Simulates a killed process: stops this handle, and returns one that keeps all unsynced data.
     pub fn kill(&self) -> Self {
         self.0.lock().stopped = true;
         self.copy()
     }
 
-    /// Another file system with the same content, synced or not.
+    /// Returns an independent file system with the same content, synced or not.
     pub fn copy(&self) -> Self {
         let disk = self.0.lock();
         Self(Arc::new(Mutex::new(Disk {
@@ -157,67 +158,67 @@ impl SimFs {
         })))
     }
 
-    /// Let the `nth` call from now on (1 is the next) have a fault.
+    /// Injects `fault` into the `nth` call from now, where 1 is the next call.
     pub fn fail_nth(&self, nth: u64, fault: Fault) {
         let mut disk = self.0.lock();
         let call = disk.calls + nth;
         disk.faults.insert(call, fault);
     }
 
-    /// Let no call fail that has not yet.
+    /// Cancels the faults from `fail_nth` that have not occurred yet.
     pub fn clear_faults(&self) {
         self.0.lock().faults.clear();
     }
 
-    /// Let every sync fail with this error, or none.
+    /// Makes every file sync fail with `errno`, or work again if it is `None`.
     pub fn fail_syncs(&self, errno: Option<i32>) {
         self.0.lock().sync_error = errno;
     }
 
-    /// Set the size of the disk.
+    /// Sets the size of the disk in bytes; `None` removes the limit.
     pub fn set_capacity(&self, size: Option<u64>) {
         self.0.lock().capacity = size;
     }
 
-    /// Calls so far.
+    /// Returns the number of file system calls so far.
     pub fn calls(&self) -> u64 {
         self.0.lock().calls
     }
 
-    /// Whether the machine has stopped.
+    /// Returns whether the simulated machine has stopped.
     pub fn is_stopped(&self) -> bool {
         self.0.lock().stopped
     }
 
-    /// Syncs of files so far.
+    /// Returns the number of file syncs so far.
     pub fn syncs(&self) -> u64 {
         self.0.lock().syncs
     }
 
-    /// Syncs of files whose sync had failed before, which prove nothing.
+    /// Returns the number of syncs of files whose sync had failed before. Such syncs prove nothing.
     pub fn vain_syncs(&self) -> u64 {
         self.0.lock().vain_syncs
     }
 
-    /// The names that there are.
+    /// Returns the paths of all files.
     pub fn names(&self) -> Vec<PathBuf> {
         self.0.lock().names.keys().cloned().collect()
     }
 
-    /// The content of a file.
+    /// Returns the current content of a file, synced or not, or `None` if it does not exist.
     pub fn content(&self, path: &Path) -> Option<Vec<u8>> {
         let disk = self.0.lock();
         Some(disk.files.get(disk.names.get(path)?)?.now.clone())
     }
 
-    /// Whether a file would have these bytes after any crash.
+    /// Returns whether some file would contain `bytes` after any crash.
     pub fn is_durable(&self, bytes: &[u8]) -> bool {
         let disk = self.0.lock();
         let mut files = disk.durable_names.values().filter_map(|number| disk.files.get(number));
         files.any(|file| memchr::memmem::find(&file.durable, bytes).is_some())
     }
 
-    /// Change the content of a file durably, without a call.
+    /// Corrupts a file durably with `change`, bypassing the call count and injected faults.
     pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let mut disk = self.0.lock();
         let number = disk.names.get(path).copied();
@@ -229,7 +230,7 @@ impl SimFs {
         }
     }
 
-    /// Count a call, and return its fault.
+    /// Counts a call and locks the disk. Returns `Err` with the fault if the call must fail.
     fn call(&self) -> Result<MutexGuard<'_, Disk>, (MutexGuard<'_, Disk>, Fault)> {
         let mut disk = self.0.lock();
         disk.calls += 1;
@@ -342,7 +343,7 @@ impl SpoolFs for SimFs {
         let mut disk = self.plain_call()?;
         let number = *disk.names.get(path).ok_or_else(missing)?;
         self.change_name(path, None, &mut disk);
-        // Its room is free at once, though an open file can still be read.
+        // The file's space is free at once, though an open handle can still read the file.
         if let Some(file) = disk.files.get_mut(&number) {
             file.removed = true;
         }
@@ -397,7 +398,7 @@ impl SpoolFile for SimFile {
             Ok(mut disk) => {
                 let written = disk.change(self.number, Change::Write(offset, bytes.to_vec()));
                 if written.is_err() {
-                    // A full disk takes what fits.
+                    // A write to a full disk still stores the bytes that fit.
                     let room = disk.capacity.unwrap_or(0).saturating_sub(disk.used());
                     let room = usize::try_from(room).unwrap_or(0).min(bytes.len());
                     drop(disk.change(self.number, Change::Write(offset, bytes[..room].to_vec())));
@@ -438,7 +439,7 @@ impl SpoolFile for SimFile {
         let file = disk.files.get_mut(&self.number).ok_or_else(missing)?;
         if let Some(fault) = fault {
             file.sync_failed = true;
-            // The kernel takes the pages for clean from now on.
+            // After a failed sync, the kernel treats the dirty pages as clean.
             file.hopeless = file.unsynced.len();
             return Err(error(fault));
         }
@@ -465,12 +466,12 @@ impl SpoolFile for SimFile {
     }
 }
 
-/// SplitMix64: small, seeded, good enough to choose what is lost.
+/// A small seeded random number generator (SplitMix64) that chooses what a crash loses.
 #[derive(Debug, Clone)]
 pub struct Random(pub u64);
 
 impl Random {
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;
@@ -479,7 +480,7 @@ impl Random {
         bits ^ (bits >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         let bound = bound.max(1) as u64;
         usize::try_from(self.next_u64() % bound).unwrap_or(0)

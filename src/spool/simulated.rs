@@ -17,18 +17,24 @@ use super::{EntryId, OpenError, Ownership, Recovered, Spool, SpoolConfig, SpoolF
 /// A message or a copy that would be in a spool after a power loss.
 #[derive(Debug, Clone)]
 pub struct DurableEntry {
-    /// The queue ID.
+    /// The message's queue ID.
     pub id: EntryId,
-    /// This host has to deliver it.
+    /// Whether the spool's host has to deliver the message, rather than holding a copy.
     pub is_owned: bool,
-    /// An operator holds it.
+    /// Whether an operator has put the message on hold.
     pub is_held: bool,
     /// For each recipient, whether it has no outcome yet.
     pub is_open: Vec<bool>,
 }
 
 impl Spool {
-    /// Recover what is synced of the spool in `dir`, without changing it. Fails like [`Spool::open`].
+    /// Returns the entries that the spool in `dir` would have after a power loss, without changing
+    /// the spool.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Version`] if a segment has an unknown format, and [`OpenError::Io`] if
+    /// recovery cannot read a file.
     pub fn durable_entries(fs: &SimFs, dir: &Path) -> Result<Vec<DurableEntry>, OpenError> {
         let found = recover(&fs.synced(), dir, 0)?;
         let (index, node) = (found.index, found.writers.last().copied().unwrap_or_default());
@@ -41,7 +47,12 @@ impl Spool {
         Ok(index.ownerships().filter_map(durable).collect())
     }
 
-    /// Like [`Spool::open`], without threads.
+    /// Opens a spool like [`Spool::open`], but runs its writer as a task, and starts no threads.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spool is locked, a segment has an unknown format, or a call to `fs` fails
+    /// during recovery.
     pub fn open_simulated(
         config: SpoolConfig,
         fs: Arc<dyn SpoolFs>,
@@ -53,7 +64,8 @@ impl Spool {
     }
 }
 
-/// Like [`Writer::run`]. Other tasks run, and the machine may fail, between all steps of a round.
+/// Runs the writer like [`Writer::run`], as a task. Between all steps of a batch, other tasks run
+/// and the machine may fail.
 async fn run(mut writer: Writer, machine: Arc<dyn Machine>) {
     let (queue, mut requests) = (Arc::clone(&writer.shared.queue), Vec::new());
     loop {
@@ -61,7 +73,7 @@ async fn run(mut writer: Writer, machine: Arc<dyn Machine>) {
             Some(deadline) => drop(timeout_at(deadline.into(), queue.pushed.notified()).await),
             None => queue.pushed.notified().await,
         }
-        // With these arguments it does not block.
+        // With a fresh commit rate and a deadline that has passed, `take` does not block.
         queue.take(&mut requests, &mut CommitRate::new(), Some(Instant::now()));
         let close = writer.begin_round(&mut requests);
         machine.access_disk().await;

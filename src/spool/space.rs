@@ -11,8 +11,8 @@ use mxfleet_base::telemetry::metrics::METRICS;
 use super::error::Full;
 use super::fs::SpoolFs;
 
-/// How long a value is used. At a gigabyte per second it is wrong by 100 MB, which the reserve
-/// covers.
+/// How long a measurement of the free space is cached. At a gigabyte of writes per second it is
+/// wrong by 100 MB, which the reserve covers.
 const FRESH_MS: u64 = 100;
 
 /// The free space of the spool's disk.
@@ -21,7 +21,8 @@ pub(super) struct Space {
     dir: PathBuf,
     reserve_bytes: u64,
     epoch: Instant,
-    /// When the value was read: milliseconds after the epoch plus one; 0 means never.
+    /// When the free space was last measured, in milliseconds after `epoch` plus one; 0 means
+    /// never.
     asked_ms: AtomicU64,
     free_bytes: AtomicU64,
 }
@@ -38,8 +39,8 @@ impl Space {
         }
     }
 
-    /// Whether there is room for a message of `bytes`, with half of it in addition for its
-    /// metadata. The reserve is kept for updates.
+    /// Checks that the disk has room for a message of `bytes`, plus 50% for its metadata. The
+    /// reserve stays free for status updates.
     pub(super) fn check(&self, bytes: u64) -> Result<(), Full> {
         let needed = self.reserve_bytes.saturating_add(bytes.saturating_add(bytes / 2));
         match self.free() {
@@ -48,7 +49,7 @@ impl Space {
         }
     }
 
-    /// Free space beyond the reserve; 0 if it is unknown.
+    /// Returns the free space beyond the reserve, or 0 if it cannot be measured.
     pub(super) fn room_bytes(&self) -> u64 {
         self.free().map_or(0, |free| free.saturating_sub(self.reserve_bytes))
     }
@@ -66,7 +67,7 @@ impl Space {
         Ok(free)
     }
 
-    /// Update the metrics.
+    /// Updates the metrics of free disk space and inodes.
     pub(super) fn publish(&self) {
         METRICS.spool_reserve_bytes.set(gauge(self.reserve_bytes));
         // On an error the metric keeps its value. A failing disk has its own alert.
@@ -77,7 +78,7 @@ impl Space {
         }
     }
 
-    /// Discard the cached value.
+    /// Discards the cached free space, so that the next call measures it again.
     pub(super) fn forget(&self) {
         self.asked_ms.store(0, Ordering::Release);
     }

@@ -19,10 +19,10 @@ pub enum Outcome {
     Failed,
     /// Delivery failed without a bounce; the trace has the reason.
     Suppressed,
-    /// An operator removed it.
+    /// An operator removed the message from the queue.
     Removed,
-    /// Like `Suppressed`, and the message stays in the spool for this recipient until
-    /// [`super::Spool::release_kept`] changes the outcome to `Suppressed`.
+    /// Delivery failed without a bounce, and the message stays in the spool for this recipient
+    /// until [`super::Spool::release_kept`] changes the outcome to `Suppressed`.
     Kept,
 }
 
@@ -31,68 +31,69 @@ pub enum Outcome {
 pub enum StatusUpdate {
     /// The recipient has its outcome. Later updates are ignored.
     Final {
-        /// Index into the envelope's recipients.
+        /// The index of the recipient in the envelope.
         recipient: u32,
         outcome: Outcome,
-        /// The status code of the last reply.
+        /// The enhanced status code of the last reply, such as 2.0.0.
         dsn: Enhanced,
         /// The text of the last reply.
         reply: String,
-        /// Wall time, microseconds since 1970.
+        /// When the outcome was reached, in Unix microseconds.
         at_us: u64,
     },
-    /// There will be another attempt.
+    /// The recipient is deferred, and there will be another attempt.
     Deferred {
-        /// Index into the envelope's recipients.
+        /// The index of the recipient in the envelope.
         recipient: u32,
-        /// Attempts so far.
+        /// The number of delivery attempts so far.
         attempts: u32,
         /// Time of the next attempt: microseconds since 1970, UTC. After a restart it is rounded to
         /// seconds.
         due_us: u64,
-        /// The status code of the last reply.
+        /// The enhanced status code of the last reply, such as 4.2.2.
         dsn: Enhanced,
         /// The text of the last reply.
         reply: String,
-        /// Wall time, microseconds since 1970.
+        /// When the recipient was deferred, in Unix microseconds.
         at_us: u64,
-        /// How the last attempt failed; `None` if there was none.
+        /// How the last attempt failed, or `None` if no attempt was made.
         failure: Option<FailureKind>,
-        /// The sender was notified of the delay.
+        /// Whether the sender has been notified of the delay.
         warned: bool,
     },
-    /// A version of the ownership, which is merged into that of the entry.
+    /// This version of the message's ownership is merged into the entry's current one.
     Ownership(Ownership),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecipientState {
-    /// The outcome; `None` before the end.
+    /// The recipient's final outcome, or `None` while it is still queued.
     pub outcome: Option<Outcome>,
-    /// Attempts so far; 0 after the end.
+    /// The number of delivery attempts so far, reset to 0 by the final outcome.
     pub attempts: u32,
     /// Time of the next attempt: microseconds since 1970, UTC; 0 means at once.
     pub due_us: u64,
-    /// The status code of the last reply.
+    /// The enhanced status code of the last reply, or `None` before the first attempt.
     pub dsn: Option<Enhanced>,
     /// The text of the last reply; `None` before the first attempt.
     pub last_reply: Option<String>,
     /// Time of the last reply: microseconds since 1970, UTC.
     pub at_us: Option<u64>,
-    /// How the last attempt failed; `None` before the first attempt and after the end.
+    /// How the last attempt failed, or `None` before the first attempt and after the final outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailureKind>,
-    /// The sender was notified of the delay; `false` after the end.
+    /// Whether the sender has been notified of the delay. The final outcome resets the flag.
     pub warned: bool,
 }
 
 impl RecipientState {
-    /// Apply an update of this recipient.
+    /// Applies an update to this recipient, unless it already has an outcome.
     pub(super) fn apply(&mut self, update: &StatusUpdate) {
         match update {
             _ if self.outcome.is_some() => {}
             StatusUpdate::Final { outcome, dsn, reply, at_us, .. } => {
-                // Earlier updates are no longer needed and will be removed.
+                // The retry state is reset, because the updates that hold it will be removed from
+                // disk.
                 (self.outcome, self.attempts, self.due_us) = (Some(*outcome), 0, 0);
                 (self.failure, self.warned) = (None, false);
                 self.set_reply(*dsn, reply, *at_us);
@@ -113,19 +114,19 @@ impl RecipientState {
     }
 }
 
-/// A message that was just stored.
+/// A message that was just stored, with what is needed to schedule its delivery.
 #[derive(Debug, Clone)]
 pub struct Queued {
-    /// Its queue ID.
+    /// The message's queue ID.
     pub id: EntryId,
-    /// Size of its text.
+    /// The size of the message text.
     pub bytes: u64,
     pub envelope: Arc<Envelope>,
     /// The text, for delivery from memory; `None` if it is large or the memory is used up.
     pub text: Option<Bytes>,
-    /// The state of each recipient.
+    /// The delivery state of each recipient, in envelope order.
     pub states: Vec<RecipientState>,
-    /// Why it is not delivered at the moment.
+    /// What keeps this host from delivering the message, if anything.
     pub hold: Hold,
 }
 
@@ -133,39 +134,41 @@ pub struct Queued {
 #[derive(Debug, Clone)]
 pub struct MessageCopy {
     pub envelope: Envelope,
-    /// The state of each recipient.
+    /// The delivery state of each recipient, in envelope order.
     pub states: Vec<RecipientState>,
-    /// Its owner and its holder.
+    /// Which host delivers the message, and which host holds its copy.
     pub ownership: Ownership,
 }
 
 /// A recovered entry with the data that scheduling needs. [`super::Spool::load`] reads the rest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveredEntry {
-    /// Its queue ID.
+    /// The message's queue ID.
     pub id: EntryId,
-    /// Why it is not delivered at the moment.
+    /// What keeps this host from delivering the message, if anything.
     pub hold: Hold,
-    /// Size of its text.
+    /// The size of the message text.
     pub bytes: u64,
-    /// Set on mail that the relay wrote in response to another message.
+    /// The details of mail that the relay wrote in response to another message, or `None` for other
+    /// mail.
     pub generated: Option<Generated>,
     /// The undelivered recipients by destination.
     pub destinations: Vec<RecoveredDestination>,
 }
 
-/// The recipients of a recovered entry in one queue.
+/// The undelivered recipients of a recovered entry that share one destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveredDestination {
-    /// The destination of the queue.
+    /// Where the mail for these recipients goes next.
     pub destination: Destination,
-    /// Indexes into the envelope's recipients. There is at least one.
+    /// The indexes of the recipients in the envelope. The list is never empty.
     pub recipients: Vec<u32>,
-    /// Time of their next attempt: microseconds since 1970, UTC, in whole seconds; 0 means at once.
+    /// The earliest next attempt among the recipients, in Unix microseconds rounded to whole
+    /// seconds; 0 means at once.
     pub due_us: u64,
 }
 
-/// The updates that lead to these states.
+/// Returns the status updates that recreate these recipient states.
 pub(super) fn updates_for(states: &[RecipientState]) -> Vec<StatusUpdate> {
     let update = |(recipient, state): (u32, &RecipientState)| {
         let (dsn, at_us) = (state.dsn.unwrap_or(Enhanced(4, 0, 0)), state.at_us.unwrap_or(0));
@@ -191,23 +194,24 @@ pub(super) fn updates_for(states: &[RecipientState]) -> Vec<StatusUpdate> {
     (0..).zip(states).filter_map(update).collect()
 }
 
-/// Statistics of the spool.
+/// The counts and sizes of a spool's contents. Among the figures about messages, only `copies`
+/// includes the copies of other hosts' messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stats {
-    /// Number of messages. Copies of other hosts' messages are not included here and below.
+    /// The number of messages that this host has to deliver.
     pub messages: u64,
-    /// Copies of other hosts' messages.
+    /// The number of copies that this host holds for other hosts.
     pub copies: u64,
-    /// Messages that have ended, and stay only for recipients with [`Outcome::Kept`]. The other
-    /// figures about messages do not include them.
+    /// The number of messages that have ended, and stay only for recipients with [`Outcome::Kept`].
+    /// The other figures about messages do not include them.
     pub kept: u64,
-    /// Undelivered recipients.
+    /// The number of recipients that this host still has to deliver to.
     pub recipients: u64,
-    /// Messages held by an operator.
+    /// The number of messages that an operator has put on hold.
     pub held: u64,
-    /// Size of all texts.
+    /// The total size of the texts of this host's queued messages.
     pub bytes: u64,
-    /// Arrival of the oldest message: microseconds since 1970, UTC.
+    /// When the oldest queued message arrived, or `None` if the queue is empty.
     pub oldest: Option<QueueTime>,
     /// Number of segment files.
     pub segments: u64,

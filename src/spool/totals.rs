@@ -8,23 +8,25 @@ use super::EntryId;
 use super::digest::{self, Digest};
 use super::entry::IndexEntry;
 
-/// Sums over all entries that are not copies of other hosts' messages.
+/// Running sums over the spool's entries. `recipients`, `bytes` and `held` exclude copies and ended
+/// messages.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
-    /// The number of copies, by their owner.
+    /// The number of copies that this host holds for each other host.
     pub(super) copies: BTreeMap<HostId, u64>,
     /// The number of entries that have ended, and are kept.
     pub(super) kept: u64,
-    /// Recipients without an outcome.
+    /// The number of recipients that have no outcome yet.
     pub(super) recipients: u64,
     pub(super) bytes: u64,
     pub(super) held: u64,
-    /// For each other host, the records that name both it and this host. Copies are included.
+    /// For each other host, the digest of the messages and copies that it shares with this host.
     pub(super) digests: BTreeMap<HostId, Digest>,
 }
 
 impl Totals {
-    /// Add an entry of the host `node` if `sign` is 1, and subtract it if that is -1.
+    /// Adds an entry to the sums if `sign` is 1, or subtracts it if `sign` is -1. `node` is this
+    /// host.
     pub(super) fn count(&mut self, node: HostId, id: EntryId, entry: &IndexEntry, sign: i32) {
         let add = |sum: &mut u64, value: u64| {
             *sum = sum.wrapping_add_signed(value.cast_signed() * i64::from(sign));

@@ -1,4 +1,5 @@
-//! Copies of other hosts' messages, and entries that change their owner.
+//! The spool's operations on copies of other hosts' messages, and on entries that change their
+//! owner.
 //!
 //! A copy keeps its ID, its envelope and the state of each recipient. It stays on hold until this
 //! host becomes its owner.
@@ -14,7 +15,12 @@ use super::state::{Outcome, RecipientState, StatusUpdate, updates_for};
 use super::{Digest, Draft, EntryId, Full, Hold, MessageRecord, Ownership, Spool, SpoolError};
 
 impl Spool {
-    /// Begin a copy with `bytes` of text from another host.
+    /// Begins a draft for the copy of another host's message, whose text has a size of `bytes`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Full`] if the spool is not writable, or if the free disk space is unknown or too
+    /// small for the text and the reserve.
     pub fn begin_copy(&self, id: EntryId, bytes: u64) -> Result<Draft, Full> {
         let shared = &self.handle.shared;
         if !shared.is_writable() {
@@ -24,7 +30,11 @@ impl Spool {
         Ok(Draft::new(shared, id, None))
     }
 
-    /// Write and sync a small text that belongs to no message.
+    /// Tests the disk by writing and syncing a small text that belongs to no message.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spool is full, closed or not writable, or if the write or the sync fails.
     pub async fn test_disk(&self) -> Result<(), SpoolError> {
         let mut draft = self.begin_copy(self.handle.shared.next_id(), 0)?;
         draft.send_chunks(bytes::Bytes::from_static(b"test")).await?;
@@ -32,12 +42,14 @@ impl Spool {
         self.flush().await
     }
 
-    /// Why an entry is not delivered at the moment; `None` if there is none with this ID.
+    /// Returns whether an entry is deliverable, held by an operator, or a copy; `None` if the entry
+    /// does not exist or has ended.
     pub fn hold_of(&self, id: EntryId) -> Option<Hold> {
         Some(self.ownership_of(id)?.hold_on(self.handle.shared.node_id))
     }
 
-    /// The owner and the holder of an entry; `None` if there is none, or if it has ended.
+    /// Returns the owner and the holder of an entry; `None` if the entry does not exist or has
+    /// ended.
     pub fn ownership_of(&self, id: EntryId) -> Option<Ownership> {
         self.handle
             .shared
@@ -48,23 +60,25 @@ impl Spool {
             .map(IndexEntry::ownership)
     }
 
-    /// The record of an entry; `None` if there is none with this ID.
+    /// Returns the ownership and the outcomes of an entry; `None` if no entry has this ID.
     pub fn record_of(&self, id: EntryId) -> Option<MessageRecord> {
         self.handle.shared.index.lock().get(id).map(IndexEntry::record)
     }
 
-    /// Whether a new message is being stored and copied. Its client has no reply yet.
+    /// Returns whether a new message is still being stored and copied, so that its client has no
+    /// reply yet.
     pub fn is_storing(&self, id: EntryId) -> bool {
         self.handle.shared.is_storing(id)
     }
 
-    /// Whether this host has to deliver a message, or is storing it.
+    /// Returns whether this host has to deliver the message, or is still storing it.
     pub fn owns(&self, id: EntryId) -> bool {
-        // In this order, because an entry is in the index before its storing ends.
+        // `is_storing` is checked first, because an entry enters the index before its storing ends.
         self.is_storing(id) || self.hold_of(id).is_some_and(Hold::is_ours)
     }
 
-    /// The messages and copies that are wanted, oldest first. `is_wanted` must not use the spool.
+    /// Returns the messages and copies that `is_wanted` accepts, oldest first. `is_wanted` runs
+    /// under the lock of the index, so it must not use the spool.
     pub fn select(
         &self,
         is_wanted: impl Fn(EntryId, Ownership) -> bool,
@@ -78,11 +92,16 @@ impl Spool {
             .collect()
     }
 
-    /// Merge the record of another host into that of an entry. `states` may be empty, and adds the
-    /// replies and the times of the next attempts.
+    /// Merges another host's record of a message into the local record. `states` may be empty, and
+    /// adds the replies and the times of the next attempts.
     ///
-    /// The ownership changes at once. After [`Spool::flush`], the outcomes are visible too, and all of
-    /// it is durable. A copy stays unchanged while the disk fails: its outcomes would pile up in memory.
+    /// The ownership changes at once. After [`Spool::flush`], the outcomes are visible too, and the
+    /// whole change is durable.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Full`] if the entry is a copy and the spool is not writable. The copy stays
+    /// unchanged, because its outcomes would pile up in memory.
     pub fn merge(
         &self,
         id: EntryId,
@@ -97,13 +116,15 @@ impl Spool {
         }
         let merged = old.merge(other);
         let end = |recipient: u32| {
-            // A tombstone has no outcomes. They are in the trace of the host that has ended the message.
+            // A tombstone has no outcomes: they are in the trace of the host on which the message
+            // ended.
             let outcome =
                 (*merged.outcomes().get(recipient as usize).unwrap_or(&Some(Outcome::Removed)))?;
             let (dsn, reply) = (Enhanced(2, 0, 0), String::new());
             Some(StatusUpdate::Final { recipient, outcome, dsn, reply, at_us: 0 })
         };
-        // Outcomes go first, because a parked record claims to have them all.
+        // The outcomes are written before the ownership, because a parked record claims to have all
+        // outcomes.
         self.record(
             id,
             updates_for(states).into_iter().chain(old.open().filter_map(end)).collect(),
@@ -112,8 +133,9 @@ impl Spool {
         Ok(())
     }
 
-    /// Merge the version that this host derives from the present one, and return the result; `None`
-    /// if there is no such entry, or no change. Durable after [`Spool::flush`].
+    /// Derives a new version of an entry's ownership with `next`, merges it, and returns the
+    /// result; `None` if there is no such entry, or no change. The change is durable after
+    /// [`Spool::flush`].
     pub fn revise(
         &self,
         id: EntryId,
@@ -122,7 +144,7 @@ impl Spool {
         self.merge_ownership(&mut self.handle.shared.index.lock(), id, next)
     }
 
-    /// Hold or release a message for an operator. Durable after [`Spool::flush`].
+    /// Holds or releases a message for an operator. The change is durable after [`Spool::flush`].
     pub fn set_held(&self, id: EntryId, is_held: bool) {
         let mut index = self.handle.shared.index.lock();
         if let Some(ownership) = self.merge_ownership(&mut index, id, |old| old.with_held(is_held))
@@ -131,7 +153,9 @@ impl Spool {
         }
     }
 
-    /// The update is queued under the lock, so that the last one in the log includes all others.
+    /// Merges the ownership that `next` derives, and returns the result if it differs. The update
+    /// is queued under the lock of the index, so that the last update in the log includes all
+    /// others.
     fn merge_ownership(
         &self,
         index: &mut Index,
@@ -145,31 +169,34 @@ impl Spool {
         Some(new)
     }
 
-    /// Remove an entry that other hosts have. Durable after [`Spool::flush`].
+    /// Removes the entry of a message that other hosts have. The removal is durable after
+    /// [`Spool::flush`].
     pub fn remove_copy(&self, id: EntryId) {
         let change = EntryChange::Removal(RemovalReason::Transferred);
         self.handle.shared.queue.push(Request::Change { id, change });
     }
 
-    /// The hosts of whose messages this one has copies. Cheap.
+    /// Returns the hosts for which this host holds copies, without scanning the index.
     pub fn owners(&self) -> Vec<HostId> {
         let index = self.handle.shared.index.lock();
         index.totals.copies.iter().filter(|(_, count)| **count > 0).map(|(host, _)| *host).collect()
     }
 
-    /// The digest of the records that name both this host and another one. Cheap.
+    /// Returns the digest of the message records that name both this host and `host`, without
+    /// scanning the index.
     pub fn digest(&self, host: HostId) -> Digest {
         self.handle.shared.index.lock().totals.digests.get(&host).cloned().unwrap_or_default()
     }
 
-    /// The end of the log on stable storage, as a segment and an offset. Recovery finds less only if
-    /// the disk has lost data. Both are 0 until the first sync of this process.
+    /// Returns the end of the log on stable storage, as a segment and an offset. Recovery finds an
+    /// earlier end only if the disk has lost data. Both values are 0 until the first sync of this
+    /// process.
     pub fn position(&self) -> (u32, u32) {
         let end = self.handle.shared.index.lock().synced;
         (end.segment, end.offset)
     }
 
-    /// Number of messages being received from clients or other hosts.
+    /// Returns the number of messages that are being received from clients or other hosts.
     pub fn incoming(&self) -> usize {
         self.handle.shared.queue.drafts()
     }

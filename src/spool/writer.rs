@@ -28,15 +28,15 @@ use super::shared::Shared;
 use super::state::StatusUpdate;
 use super::{EntryId, codec};
 
-/// Changes are synced after this time if no message is.
+/// How long a change of an entry stays unsynced if no new message causes a sync.
 const SYNC_AFTER: Duration = Duration::from_secs(1);
-/// Pause before a failing disk is tried again.
+/// The pause before a failing disk is tried again.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// State of the writer thread.
+/// The state of the thread that appends all records to the spool.
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
-    /// The active segment; none while the disk fails.
+    /// The segment to which records are appended; `None` while the disk fails.
     pub(super) active: Option<Active>,
     pub(super) next_segment: u32,
     /// The ends of segments whose last write or sync failed, until a new segment header has them.
@@ -48,13 +48,14 @@ pub(super) struct Writer {
     /// Chunks of messages that are not committed yet.
     pub(super) drafts: HashMap<EntryId, Vec<Part>>,
     pub(super) retry_at: Option<Instant>,
-    /// Why there is no active segment.
+    /// The error with which requests are answered while there is no active segment.
     pub(super) failure: SpoolError,
     sync_due: Option<Instant>,
     pub(super) sync_needed: bool,
 }
 
-/// A record that is not synced yet.
+/// A record that was appended but is not synced yet, with what is needed to answer or repeat its
+/// request.
 pub(super) enum Unsynced {
     Commit {
         id: EntryId,
@@ -85,11 +86,12 @@ pub(super) enum Unsynced {
 type CloseSender = oneshot::Sender<Result<(), SpoolError>>;
 pub(super) type ReceiptSender = oneshot::Sender<Result<Receipt, SpoolError>>;
 
-/// A change to be written after a segment failed.
+/// A change of an entry that must be written to a new segment, because the active segment has
+/// failed.
 pub(super) enum Redo {
-    /// It was not applied to the index yet.
+    /// The change has not been applied to the index yet.
     New { id: EntryId, change: EntryChange },
-    /// It was applied, with a record at `from`.
+    /// The change has been applied to the index, and its first record was at `from`.
     Again { id: EntryId, change: EntryChange, from: Location, home: u32, ends: bool },
 }
 
@@ -110,7 +112,7 @@ impl Writer {
         }
     }
 
-    /// Serve requests until [`Request::Close`].
+    /// Serves requests until [`Request::Close`] arrives.
     pub(super) fn run(mut self) {
         let (mut requests, mut rate) = (Vec::new(), CommitRate::new());
         loop {
@@ -123,12 +125,14 @@ impl Writer {
         }
     }
 
-    /// When a round is due even without requests.
+    /// Returns when the writer must wake up even without requests, to sync or to retry a failing
+    /// disk.
     pub(super) fn deadline(&self) -> Option<Instant> {
         [self.sync_due, self.retry_at].into_iter().flatten().min()
     }
 
-    /// Put the records of the requests into the buffer. Returns the answer to [`Request::Close`].
+    /// Puts the records of the requests into the write buffer. Returns the channel for the answer
+    /// to [`Request::Close`], if that is among the requests.
     pub(super) fn begin_round(&mut self, requests: &mut Vec<Request>) -> Option<CloseSender> {
         *self.shared.busy_since.lock() = Some(Instant::now());
         let mut close = None;
@@ -155,7 +159,7 @@ impl Writer {
         let _ = answer.send(outcome);
     }
 
-    /// Write the buffer. Sync if there is a message, or if changes have waited long enough.
+    /// Writes the buffer, and syncs if it contains a message or if changes have waited long enough.
     pub(super) fn finish_round(&mut self, closing: bool) {
         let now = Instant::now();
         if self.retry_at.is_some_and(|at| now >= at) || (closing && self.active.is_none()) {
@@ -176,7 +180,7 @@ impl Writer {
         *self.shared.busy_since.lock() = None;
     }
 
-    /// Add the record of a request to the buffer.
+    /// Handles one request, and adds its records to the write buffer.
     fn accept(&mut self, request: Request) {
         match request {
             Request::Chunks { id, texts, answer, room: _room } => match self.chunks(id, &texts) {
@@ -193,7 +197,8 @@ impl Writer {
             Request::Seal { segment, answer } => {
                 if self.active.as_ref().is_none_or(|active| active.segment == segment) {
                     self.roll();
-                    // Its header keeps the latest ID after the other segments are removed.
+                    // The header of the new segment keeps the latest queue ID after the other
+                    // segments are removed.
                     self.reopen();
                 }
                 let _ = answer.send(());
@@ -207,12 +212,12 @@ impl Writer {
                     let _ = answer.send(Err(self.failure.clone()));
                 }
             }
-            // Handled by the caller.
+            // `begin_round` handles this request itself.
             Request::Close(_) => {}
         }
     }
 
-    /// Append chunks of a message. After an error, it has none.
+    /// Appends chunks of an uncommitted message. An error discards all chunks of the message.
     fn chunks(&mut self, id: EntryId, texts: &[Bytes]) -> Result<(), SpoolError> {
         texts.iter().try_for_each(|text| self.chunk(id, text)).inspect_err(|_| self.give_up(id))
     }
@@ -235,7 +240,8 @@ impl Writer {
     fn commit(&mut self, commit: Commit) {
         let Commit { id, envelope, recipients, text, text_crc, chunks, updates, .. } = commit;
         let (ownership, answer, _room) = (commit.ownership, commit.answer, commit.room);
-        // Make room first: it can make a segment fail, with chunks of this message.
+        // Space is reserved before the chunks are counted, because reserving can make a segment
+        // fail that has chunks of this message.
         let updates_bytes: u64 = updates.iter().map(record::update_size).sum();
         let bytes = entry_bytes(&envelope, &text, chunks) + updates_bytes;
         if let Err(error) = self.chunks(id, &commit.last_chunks).and_then(|()| self.place(bytes)) {
@@ -264,14 +270,14 @@ impl Writer {
         self.sync_needed = true;
     }
 
-    /// Discard the chunks of an uncommitted message.
+    /// Discards the chunks of an uncommitted message.
     pub(super) fn give_up(&mut self, id: EntryId) {
         if let Some(parts) = self.drafts.remove(&id) {
             discard_draft(&mut self.shared.index.lock(), &parts);
         }
     }
 
-    /// Write a change, now or after the disk has recovered.
+    /// Writes a change of an entry, now or after the disk has recovered.
     pub(super) fn change(&mut self, id: EntryId, change: EntryChange) {
         // The changes of an entry must stay in order.
         if !self.redo.is_empty() {
@@ -296,7 +302,7 @@ impl Writer {
         }
     }
 
-    /// Append the record of a change at the reserved position.
+    /// Appends the record of a change at the reserved position `at`.
     pub(super) fn put_change(
         &mut self,
         id: EntryId,
@@ -317,10 +323,10 @@ impl Writer {
         self.unsynced.push(Unsynced::Change { id, change, at, home, ends });
     }
 
-    /// Sync, and confirm all waiting messages.
+    /// Writes and syncs the buffer, and confirms all waiting messages.
     fn sync(&mut self) {
         self.sync_needed = false;
-        // After a failed write, they already have their replies.
+        // A failed write has already answered the waiting requests.
         if !self.write() {
             return;
         }
@@ -334,7 +340,7 @@ impl Writer {
         }
     }
 
-    /// Write the buffer. Returns `false` on failure.
+    /// Writes the buffer to the active segment, without a sync. Returns `false` on failure.
     pub(super) fn write(&mut self) -> bool {
         let Some(active) = self.active.as_mut() else { return true };
         if active.buffered() == 0 {
@@ -358,7 +364,8 @@ impl Writer {
         true
     }
 
-    /// All written records are on stable storage.
+    /// Updates the index and answers the waiting requests, now that all written records are on
+    /// stable storage.
     fn synced(&mut self) {
         let (mut copies, mut flushes) = (Vec::new(), Vec::new());
         for record in std::mem::take(&mut self.unsynced) {
@@ -366,7 +373,8 @@ impl Writer {
                 Unsynced::Commit { id, entry, parts, answer } => {
                     self.drafts.remove(&id);
                     let mut index = self.shared.index.lock();
-                    // In this order, the segment always has live bytes.
+                    // The entry is inserted before its draft is released, so that the segment
+                    // always has live bytes.
                     index.insert(id, entry, &parts);
                     release_draft(&mut index, &parts);
                     drop(index);
@@ -384,7 +392,8 @@ impl Writer {
         if self.redo.is_empty() {
             self.shared.index.lock().segments.synced();
         }
-        // Only now can these callers remove the segments that the sync has made obsolete.
+        // Compactions and flushes are answered last, because only now can their callers remove the
+        // segments that the sync has made obsolete.
         for answer in copies {
             let _ = answer.send(true);
         }
@@ -393,7 +402,7 @@ impl Writer {
         }
     }
 
-    /// Reserve `size` bytes in the active segment, or in a new one if it is full.
+    /// Reserves `size` bytes in the active segment, or in a new segment if the active one is full.
     pub(super) fn place(&mut self, size: u64) -> Result<Location, SpoolError> {
         let batch_bytes_max = self.shared.limits.spool_batch_bytes_max;
         if self.active.as_ref().is_some_and(|active| active.buffered() >= batch_bytes_max) {
@@ -408,44 +417,44 @@ impl Writer {
         self.active.as_ref().map(Active::next).ok_or_else(|| self.failure.clone())
     }
 
-    /// Append a record at the reserved position.
+    /// Appends a record at the reserved position, and returns that position.
     pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: &[u8]) -> Location {
         match self.active.as_mut() {
             Some(active) => active.put(header, meta, text),
-            // Callers reserve a position first.
+            // This case does not occur, because callers reserve a position first.
             None => Location::NONE,
         }
     }
 
-    /// Sync and seal the full active segment, so that only the latest segment is ever unsynced.
+    /// Syncs and seals the full active segment, so that only the latest segment is ever unsynced.
     fn roll(&mut self) {
         let full = self.active.as_ref().map(|active| active.segment);
         self.sync();
-        // After a failure there may be a new active segment.
+        // A failed sync may have opened a new active segment, which must not be sealed.
         if let Some(active) = self.active.take_if(|active| Some(active.segment) == full) {
             active.seal(&self.shared, false);
         }
     }
 }
 
-/// The kind of an entry's record.
+/// Returns the kind of an entry's record, which depends on whether the text is in separate chunks.
 pub(super) fn entry_kind(chunks: usize) -> Kind {
     if chunks == 0 { Kind::Message } else { Kind::Commit }
 }
 
-/// An upper bound for the size of an entry's record without updates.
+/// Returns an upper bound for the size of an entry's record without updates.
 pub(super) fn entry_bytes(envelope: &[u8], text: &[u8], chunks: usize) -> u64 {
     let fixed = u64::from(RECORD_HEADER_BYTES) + 64;
     fixed + (envelope.len() + text.len() + chunks * 12) as u64
 }
 
-/// Discard the chunks of an uncommitted message.
+/// Discards the chunks of an uncommitted message, and notes that their segments contain dead text.
 pub(super) fn discard_draft(index: &mut Index, parts: &[Part]) {
     release_draft(index, parts);
     parts.iter().for_each(|part| index.segments.text_died(part.segment));
 }
 
-/// Stop counting the chunks of an uncommitted message.
+/// Stops counting the chunks of an uncommitted message as live bytes of their segments.
 pub(super) fn release_draft(index: &mut Index, parts: &[Part]) {
     for part in parts {
         index.segments.release_draft(part.segment, u64::from(part.size));

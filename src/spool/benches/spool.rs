@@ -1,9 +1,9 @@
-//! Speed of the spool: `cargo bench --bench spool [-- --dir DIR] [--entries N]`. With `--copies N`,
-//! only the memory that this number of copies of other hosts' messages takes.
+//! Measures the speed of the spool: `cargo bench --bench spool [-- --dir DIR] [--entries N]`. With
+//! `--copies N`, measures only the memory for N copies of other hosts' messages.
 //!
 //! First 1, 8, 50 and 64 concurrent writers commit messages of 4 KiB. Then a spool with a million
-//! entries is opened. Results depend on the disk; compare them with its limits in the lines
-//! `device`.
+//! entries is opened. Results depend on the disk, whose raw speed the output shows in the `device`
+//! lines.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on should stop")]
 
@@ -23,7 +23,7 @@ use mxfleet_spool::{
     StatusUpdate,
 };
 
-/// The allocator of the product.
+/// The allocator that the `mxfleet` program uses, so that the measurements apply to it.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -108,7 +108,8 @@ fn envelope(number: u64) -> Envelope {
     }
 }
 
-/// The limit of the disk: alternating writes and syncs in space that was written before.
+/// Measures the raw speed of the disk, by alternating writes and syncs in space that was written
+/// before.
 fn device(dir: &Path, what: &str, pause: Duration) {
     let file = File::create(dir.join("device")).unwrap();
     let bytes = [7; MESSAGE_BYTES];
@@ -126,7 +127,8 @@ fn device(dir: &Path, what: &str, pause: Duration) {
     print(what, &mut times, 1, None);
 }
 
-/// Each writer stores and delivers one message after the other.
+/// Measures commit throughput with `writers` tasks, each of which stores and delivers one message
+/// after another.
 async fn commits(dir: &Path, writers: u64) {
     let (spool, _) = open(dir);
     let rounds = if writers == 1 { 5000 } else { 60_000 / writers };
@@ -154,7 +156,7 @@ async fn commits(dir: &Path, writers: u64) {
     spool.close().await.unwrap();
 }
 
-/// 100 messages per second.
+/// Measures commit latency at 100 messages per second.
 async fn paced(dir: &Path) {
     let (spool, _) = open(dir);
     let mut times = Vec::new();
@@ -167,7 +169,7 @@ async fn paced(dir: &Path) {
     spool.close().await.unwrap();
 }
 
-/// Store one message. Returns the time from its last byte to the confirmation.
+/// Stores one message. Returns the time from its last byte to the confirmation.
 async fn one(spool: &Spool, number: u64, bytes: usize, deliver: bool) -> Duration {
     let mut draft = spool.begin(bytes as u64).unwrap();
     let text = vec![b'x'; bytes];
@@ -219,7 +221,8 @@ async fn backlog(dir: &Path, entries: u64) {
         task.await.unwrap();
     }
     println!("backlog of {entries} entries written in {:.1} s", start.elapsed().as_secs_f64());
-    // Let the last sidecars be written, as in a node that runs.
+    // Wait until the last segment indexes (sidecars) are written, as they would be in a running
+    // node.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = resident_kib();
     println!("resident with the backlog in the index {} MiB", before / 1024);

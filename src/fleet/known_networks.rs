@@ -1,7 +1,8 @@
-//! Keeps the networks of known senders across restarts, and gets those of another host.
+//! Keeps the networks of known senders across restarts, and fetches the networks that another host
+//! knows.
 //!
-//! Large senders reach every host, so the hosts exchange them only at a start: a new host would
-//! otherwise treat every sender as a stranger.
+//! Large senders reach every host, so hosts exchange the networks only at startup. Without the
+//! exchange, a new host would treat every sender as a stranger.
 
 use std::time::Duration;
 
@@ -15,18 +16,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 
-/// How often the table is checked for changes.
+/// How often the table of known networks is checked for changes to save.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The pause after changes were saved. A crash forgets the senders of this time.
+/// The pause after changes were saved. A crash loses the senders that became known during the
+/// pause.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
-/// How long a stopping node waits for the store.
+/// How long a stopping node waits for the local store to save the known networks.
 const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause if no other host has answered.
+/// The pause before the known networks are requested again, if no other host has answered.
 const FETCH_PAUSE: Duration = Duration::from_secs(10);
-/// Shards in one answer, which must not exceed 2 MiB.
+/// The number of shards of the table in one answer, which must not exceed 2 MiB.
 const SHARDS_AT_ONCE: usize = 32;
 
-/// Answers a query for the shards that begin with the given one.
+/// Answers another host's query for shards of the table of known networks. The query is the number
+/// of the first shard.
 struct Shards(KnownNetworks);
 
 impl QueryHandler for Shards {
@@ -39,7 +42,8 @@ impl QueryHandler for Shards {
     }
 }
 
-/// Loads, fetches and saves the table of a node.
+/// Loads and saves a node's table of known sender networks, and fills it from another host at
+/// startup.
 #[derive(Clone)]
 pub struct NetworkKeeper {
     cluster: Cluster,
@@ -48,12 +52,13 @@ pub struct NetworkKeeper {
 }
 
 impl NetworkKeeper {
-    /// For the node with this name. The table stays as it is until [`NetworkKeeper::run`].
+    /// Creates the keeper of `known` for the node `name`. The table stays as it is until
+    /// [`NetworkKeeper::run`].
     pub fn new(cluster: Cluster, name: &str, known: KnownNetworks, store: Store) -> Self {
         Self { hosts: QueryAll::new(cluster.clone(), name, Shards(known)), cluster, store }
     }
 
-    /// Run until `stop`.
+    /// Loads and fetches the known networks, and saves their changes until `stop` is canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let work = async {
@@ -75,18 +80,20 @@ impl NetworkKeeper {
         &self.hosts.local().0
     }
 
-    /// The store logs its own failures, and the table is learned again.
+    /// Loads the saved networks. Errors are ignored, because the store logs them and the networks
+    /// are learned again.
     async fn load(&self) {
         let shards = self.store.values::<Vec<KnownNetwork>>(Table::Networks).await;
         self.known().merge(shards.into_iter().flatten().flatten(), wall_time());
     }
 
-    /// Ends when one other host has answered, or there is none.
+    /// Fetches the known networks of another host. Retries until one host has answered, or there is
+    /// no other host.
     async fn fetch(&self) {
         loop {
             let (state, own) = (self.cluster.view(), self.cluster.node_id());
             let others = state.hosts().iter().filter(|one| one.is_in_service());
-            // The oldest host knows the most.
+            // The oldest host is asked first, because it knows the most networks.
             let mut others: Vec<_> = others.filter(|one| Some(one.id) != own).collect();
             others.sort_by_key(|host| host.id);
             for host in &others {
@@ -109,7 +116,8 @@ impl NetworkKeeper {
         Some(())
     }
 
-    /// `stop` does not interrupt a save, because its shards no longer count as changed.
+    /// Saves changes periodically until `stop` is canceled. A running save is not interrupted,
+    /// because its shards no longer count as changed.
     async fn save_until(&self, stop: &CancellationToken) {
         while !stop.is_cancelled() {
             let pause = if self.save().await { SAVE_PAUSE } else { CHECK_EVERY };
@@ -118,7 +126,7 @@ impl NetworkKeeper {
         self.save().await;
     }
 
-    /// Returns whether anything had changed.
+    /// Saves the changed shards of the table, and returns whether there were any.
     async fn save(&self) -> bool {
         let changed = self.known().take_changed();
         for shard in &changed {

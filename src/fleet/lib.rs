@@ -35,24 +35,24 @@ pub enum FleetError {
 }
 
 impl FleetError {
-    /// Whether a restart does not help: another process of this host runs, or the program is too
-    /// old.
+    /// Returns whether a restart cannot help, because another process of this host runs or the
+    /// program is too old.
     pub fn is_permanent(&self) -> bool {
         matches!(self, Self::Start(StartError::Clone(_) | StartError::TooOld(_)))
     }
 }
 
-/// A running cluster.
+/// The running cluster, with the host ID and the DNS resolver that the rest of the node needs.
 pub struct JoinedCluster {
-    /// The replicated state.
+    /// The handle through which the node reads and changes the replicated state.
     pub cluster: Cluster,
     /// This node's ID, which is part of every queue ID.
     pub node_id: HostId,
-    /// The resolver of this node, which the cluster needs first.
+    /// The DNS resolver of this node. It is created here because the cluster is its first user.
     pub dns: Dns,
 }
 
-/// The part of the configuration that concerns the cluster.
+/// Returns the part of the node's configuration that concerns the cluster.
 pub fn config(config: &Config) -> ClusterConfig {
     ClusterConfig {
         dir: config.node.data_dir.join("cluster"),
@@ -72,12 +72,24 @@ pub fn config(config: &Config) -> ClusterConfig {
     }
 }
 
-/// Check that this program is new enough for the data folder, before anything in it is changed.
+/// Checks that this program is new enough for the data folder, before anything in the folder is
+/// changed.
+///
+/// # Errors
+///
+/// Fails with `StartError::TooOld` if the folder needs a newer program, and with `StartError::Io`
+/// if its version file cannot be read.
 pub fn check_folder(node: &Config) -> Result<(), FleetError> {
     Ok(Cluster::check_folder(&config(node))?)
 }
 
-/// Start the cluster. Without `cluster.listen`, the first start creates a fleet of one host.
+/// Starts the cluster. Without `cluster.listen`, the first start creates a fleet of one host.
+///
+/// # Errors
+///
+/// Returns [`FleetError::Init`] if the new fleet cannot be created, and [`FleetError::Start`] if
+/// the node cannot start, for example because its folder belongs to no fleet, is in use or is
+/// damaged. `FleetError::is_permanent` shows whether a restart is useless.
 pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError> {
     let dns = Dns::new(&config.dns_servers, &config.limits);
     let cluster_config = ClusterConfig { resolver: resolver(&dns), ..self::config(config) };
@@ -93,7 +105,8 @@ pub async fn start_cluster(config: &Config) -> Result<JoinedCluster, FleetError>
     Ok(JoinedCluster { cluster, node_id, dns })
 }
 
-/// Without a cache, because a host is looked up when it cannot be reached: it may have just moved.
+/// Returns the resolver for the names of other hosts. It has no cache, because a host is looked up
+/// when it cannot be reached, and may have just moved.
 fn resolver(dns: &Dns) -> Resolver {
     let dns = dns.uncached();
     Arc::new(move |name| {
@@ -102,7 +115,8 @@ fn resolver(dns: &Dns) -> Resolver {
     })
 }
 
-/// Any free port of the loopback interface: no other host can connect.
+/// Returns an address that binds any free port of the loopback interface, so that no other host can
+/// connect.
 fn loopback() -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, 0))
 }

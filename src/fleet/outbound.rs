@@ -14,30 +14,31 @@ use tokio_util::sync::CancellationToken;
 
 /// How often this host checks its addresses.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
-/// Other hosts remove forged fields in the name of this one only when they know it.
+/// The pause before a failed report is repeated. It is short, because other hosts remove header
+/// fields that forge this host's name only once they know the name.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Distant addresses (of a root name server). The kernel chooses the source address of a connection
 /// to them; nothing is sent.
 const DISTANT: [&str; 2] = ["198.41.0.4:25", "[2001:503:ba3e::2:30]:25"];
-/// For the audit log.
+/// The actor that the audit log shows for reports of outgoing addresses.
 const ACTOR: &str = "node";
 
 /// Reports this host's outgoing addresses.
 pub struct OutboundReporter {
     cluster: Cluster,
     hostname: String,
-    /// Customers' servers may be on this machine, in tests.
+    /// Whether customers' servers may be on this machine, as they are in tests.
     allow_loopback: bool,
 }
 
 impl OutboundReporter {
-    /// For the node with this configuration.
+    /// Creates the reporter for the node with this configuration.
     pub fn new(cluster: Cluster, config: &Config) -> Self {
         let hostname = config.node.hostname.clone();
         Self { cluster, hostname, allow_loopback: config.delivery.allow_loopback_routes }
     }
 
-    /// Report each change until `stop`.
+    /// Reports each change of the outgoing addresses until `stop` is canceled.
     pub async fn run(self, stop: CancellationToken) {
         stop.run_until_cancelled(async {
             loop {
@@ -57,14 +58,16 @@ impl OutboundReporter {
         .await;
     }
 
-    /// The addresses that an operator has set. They replace those that the kernel would choose.
+    /// Returns the outgoing addresses that an operator has set. They replace those that the kernel
+    /// would choose.
     fn configured(&self) -> Vec<IpAddr> {
         let state = self.cluster.view();
         let host = self.cluster.node_id().and_then(|id| state.hosts().get(id));
         host.map(|host| host.outbound.configured().to_vec()).unwrap_or_default()
     }
 
-    /// Returns false if the fleet could not be reached.
+    /// Reports the hostname and the outgoing addresses if they have changed. Returns `false` if the
+    /// fleet could not be reached.
     async fn report(&self) -> bool {
         let state = self.cluster.view();
         let Some(host) = self.cluster.node_id().and_then(|id| state.hosts().get(id)) else {
@@ -74,7 +77,7 @@ impl OutboundReporter {
         if addresses.is_empty() && self.allow_loopback {
             addresses.push(Ipv4Addr::LOCALHOST.into());
         }
-        // Without a network the addresses of before are still the best guess.
+        // Without a network, the addresses that were last reported are still the best guess.
         let is_set = !host.outbound.configured().is_empty();
         if addresses.is_empty() && !is_set && !host.outbound.hostname.is_empty() {
             return true;
@@ -94,7 +97,8 @@ impl OutboundReporter {
     }
 }
 
-/// The public addresses that connections to distant servers come from. Behind NAT there are none.
+/// Returns the public addresses that connections to distant servers come from. Behind NAT there are
+/// none.
 fn source_addresses(cluster: &Cluster) -> Vec<IpAddr> {
     let source = |to: &str| {
         let to = to.parse().ok()?;

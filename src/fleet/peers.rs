@@ -18,51 +18,55 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long people wait for an answer at most.
+/// The longest time that a person has to wait for the answer to a query.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 const QUERY_BYTES_MAX: usize = 16 << 10;
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 
 /// Answers queries on one node.
 pub trait QueryHandler: Send + Sync + 'static {
-    /// Distinguishes its queries from those of other handlers.
+    /// The topic that distinguishes this handler's queries from those of other handlers.
     const TOPIC: Topic;
-    /// Whether retired hosts are asked, too: for queries about the past.
+    /// Whether retired hosts are asked too, as queries about the past require.
     const INCLUDES_RETIRED: bool = false;
     type Query: Serialize + DeserializeOwned + Clone + Send + Sync + 'static;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Answer from what this node has, within bounds of its own. An `Err` has the reason in plain
-    /// words.
+    /// Answers a query from the data of this node. The handler must bound its own work.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason in plain words if this node cannot answer. The asking node receives it as
+    /// `QueryError::Refused`.
     fn answer(
         &self,
         query: Self::Query,
     ) -> impl Future<Output = Result<Self::Answer, String>> + Send;
 }
 
-/// The answer of one node.
+/// One node's answer to a query, or the reason why there is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAnswer<T> {
-    /// The node's name.
+    /// The name of the node that was asked.
     pub node: String,
     pub answer: Result<T, QueryError>,
 }
 
-/// Why a node did not answer. The text follows the node's name.
+/// Why a node did not answer a query. The error message is worded to follow the node's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    /// It cannot be reached, or its reply is invalid.
+    /// The node cannot be reached, or its reply is invalid.
     #[error("did not answer")]
     Silent,
-    /// It took too long.
+    /// The node did not answer within this number of seconds.
     #[error("did not answer within {0} seconds")]
     Late(u64),
-    /// It replied with a reason.
+    /// The node has refused the query for this reason.
     #[error("reports: {0}")]
     Refused(String),
 }
 
-/// The answers to a query.
+/// The answers of all queried nodes, which arrive one by one.
 #[derive(Debug)]
 pub struct NodeAnswers<T> {
     /// The nodes that are asked, in order of name.
@@ -72,7 +76,7 @@ pub struct NodeAnswers<T> {
 }
 
 impl<T> NodeAnswers<T> {
-    /// Wait for all answers. They are in order of the nodes' names.
+    /// Waits for all answers, and returns them in the order of the nodes' names.
     pub async fn all(mut self) -> Vec<NodeAnswer<T>> {
         let mut all = Vec::new();
         while let Some(one) = self.receiver.recv().await {
@@ -83,7 +87,7 @@ impl<T> NodeAnswers<T> {
     }
 }
 
-/// Queries all nodes, and answers their queries with a handler. Clones share it.
+/// Queries all nodes, and answers their queries with a handler. Clones share the handler.
 pub struct QueryAll<H> {
     inner: Arc<Inner<H>>,
 }
@@ -101,7 +105,7 @@ impl<H> Clone for QueryAll<H> {
     }
 }
 
-/// An answer on the wire. JSON, so that newer nodes can add fields.
+/// An answer as it is sent between nodes. The encoding is JSON, so that newer nodes can add fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "reply", content = "value", rename_all = "snake_case")]
 enum WireAnswer<T> {
@@ -110,7 +114,8 @@ enum WireAnswer<T> {
 }
 
 impl<H: QueryHandler> QueryAll<H> {
-    /// `handler` answers other nodes while this or a clone lives; `name` is this node's name.
+    /// Registers `handler`, which answers other nodes while the returned value or a clone lives.
+    /// `name` is this node's name.
     pub fn new(cluster: Cluster, name: &str, handler: H) -> Self {
         let inner = Arc::new(Inner { cluster, name: name.to_owned(), handler });
         let handler: Weak<Inner<H>> = Arc::downgrade(&inner);
@@ -118,23 +123,24 @@ impl<H: QueryHandler> QueryAll<H> {
         Self { inner }
     }
 
-    /// For asking only: other nodes get their answers from the instance that [`Self::new`] made.
+    /// Creates an instance that only sends queries. Other nodes get their answers from the instance
+    /// that [`Self::new`] made.
     pub fn asking(cluster: Cluster, name: &str, handler: H) -> Self {
         Self { inner: Arc::new(Inner { cluster, name: name.to_owned(), handler }) }
     }
 
-    /// This node's handler.
+    /// Returns the handler that answers queries on this node.
     pub fn local(&self) -> &H {
         &self.inner.handler
     }
 
-    /// Query every node that is not retired, or every node of the fleet. `within` is the time for
-    /// the work of a node; the time on the network is added to it.
+    /// Queries every node, including retired nodes only if the handler sets `INCLUDES_RETIRED`.
+    /// `within` is the time for the work of a node; the time on the network is added to it.
     pub fn ask(&self, query: &H::Query, within: Duration) -> NodeAnswers<H::Answer> {
         self.ask_nodes(self.nodes(), query, within)
     }
 
-    /// Query one node; `None` if there is none with this name.
+    /// Queries only the node `host`; `None` if no node has this name.
     pub fn ask_host(
         &self,
         host: &str,
@@ -145,7 +151,7 @@ impl<H: QueryHandler> QueryAll<H> {
         Some(self.ask_nodes(vec![node], query, within))
     }
 
-    /// The nodes that can be asked, in order of name. This node has no ID.
+    /// Returns the nodes that can be asked, in order of name. The ID is `None` for this node.
     fn nodes(&self) -> Vec<(Option<HostId>, String)> {
         let inner = &self.inner;
         let state = inner.cluster.view();
@@ -185,7 +191,8 @@ impl<H: QueryHandler> QueryAll<H> {
                 // There is room for every reply; an error means that the query was cancelled.
                 let _ = sender.send(NodeAnswer { node, answer }).await;
             };
-            // Boxed, so that tokio's code for tasks is not compiled again for each handler.
+            // The future is boxed, so that tokio's code for tasks is not compiled again for each
+            // handler.
             tasks.spawn(ask.boxed());
         }
         let supervise = async move {
@@ -254,7 +261,8 @@ impl<H: QueryHandler> PeerHandler for Inner<H> {
         _tail: PeerTail,
     ) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move {
-            // The asking node takes an empty body for an invalid answer.
+            // If serializing fails, the body is empty, which the asking node treats as an invalid
+            // answer.
             serde_json::to_vec(&self.reply(&body).await).unwrap_or_default()
         })
     }

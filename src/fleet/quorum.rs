@@ -1,8 +1,8 @@
 //! Records the times in which the fleet had no quorum, for the status page.
 //!
-//! Nothing can be recorded meanwhile, and all hosts may be down. So each host keeps the time at
-//! which its state was last current. If it is the leader at the moment when its state is current
-//! again, it has ended a time without a quorum. Otherwise only this host was absent.
+//! Nothing can be recorded without a quorum, and all hosts may be down. So each host keeps the time
+//! at which its state was last current. If the host is the leader at the moment when its state is
+//! current again, it has ended a time without a quorum. If it is not, only this host was absent.
 
 use std::fs::File;
 use std::io;
@@ -15,13 +15,14 @@ use mxfleet_cluster::{Cluster, Command, Ticks, UnixTime, settings};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Shorter than any leadership. It is also the precision of a loss that begins with the end of this
-/// process.
+/// How often the quorum is checked. The interval is shorter than any leadership. It is also the
+/// precision with which a loss of quorum is dated if it begins with the end of this process.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// For the log of commands.
+/// The actor in whose name a loss of quorum is recorded.
 const ACTOR: &str = "fleet";
 
-/// Run until `stop`. The time of modification of the empty file `path` is that of the last quorum.
+/// Records losses of quorum until `stop` is canceled. The modification time of the empty file
+/// `path` stores when this host last had a quorum.
 pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
     let saved = path.metadata().and_then(|file| file.modified()).ok();
     // A host without the file is new, or was restored from a backup.
@@ -38,10 +39,12 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
         }
         let absence = before_start + confirmed.elapsed();
         let (state, ends_at) = (cluster.view(), cluster.clock(wall_time()).earliest());
-        // As for a host, a restart is no outage.
+        // A short gap, such as a restart, is no outage. The threshold is the same as for declaring
+        // a host lost.
         let is_long = absence >= state.settings().get(settings::host::LOST_AFTER);
         if is_long && cluster.is_leader() && state.availability().since().is_some() {
-            // A leader that was frozen learns of its successor at the latest with a command.
+            // A command confirms the leadership, because a leader that was frozen may not know of
+            // its successor yet.
             let tick =
                 stop.run_until_cancelled(cluster.change(ACTOR, ends_at, Command::Tick)).await;
             if !matches!(tick, Some(Ok(_))) || !cluster.is_leader() {
@@ -61,7 +64,8 @@ pub async fn watch(cluster: Cluster, path: PathBuf, stop: CancellationToken) {
             }
         } else {
             let path = path.clone();
-            // A disk that stalls must not look like an absence, so nothing waits for this.
+            // The loop does not wait for the save, because a stalled disk must not look like a time
+            // without a quorum.
             if saving.as_ref().is_none_or(JoinHandle::is_finished) {
                 saving = Some(tokio::task::spawn_blocking(move || save(&path)));
             }

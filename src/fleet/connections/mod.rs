@@ -21,28 +21,28 @@ use tokio_util::sync::CancellationToken;
 
 use share::HostShares;
 
-/// Who changes the shares, for the audit log.
+/// The actor that the audit log shows for changes of the connection shares.
 const ACTOR: &str = "fleet";
-/// How often the need of this host is compared with its shares.
+/// How often the connections that this host needs are compared with its shares.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The same while the equal shares are enough for all hosts.
+/// How often the need for connections is checked while the equal shares are enough for all hosts.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The shares of this host.
+/// This host's shares of the connections that the fleet may have to each server.
 pub struct FleetConnections {
     cluster: Cluster,
     shares: Mutex<HostShares>,
-    /// Mail waits for a server to which this host may have no connection.
+    /// Notified when mail waits for a server to which this host is allowed no connection.
     starved: Notify,
 }
 
 impl FleetConnections {
-    /// The shares of the host that `cluster` runs on.
+    /// Creates the connection shares of the host that `cluster` runs on.
     pub fn new(cluster: Cluster) -> Self {
         Self { cluster, shares: Mutex::default(), starved: Notify::new() }
     }
 
-    /// Adapt the shares to the queue until `stop`.
+    /// Adapts the connection shares to the queue until `stop` is canceled.
     pub async fn run(&self, queue: &QueueManager, stop: CancellationToken) {
         let Some(host) = self.cluster.node_id() else { return };
         let mut tables = self.cluster.watch();

@@ -1,4 +1,5 @@
-//! Decides when this host asks for more connections to a server, and when it gives up some. Pure.
+//! Decides when this host asks for more connections to a server, and when it gives up some. This
+//! module does no I/O.
 //!
 //! **Invariant:** before the host reports that it holds fewer connections, it has closed the others
 //! and opens no more, until the report has been applied.
@@ -14,23 +15,24 @@ use mxfleet_delivery::schedule::ServerLoad;
 const SHORT_FOR: Duration = Duration::from_secs(1);
 /// A host gives up connections that it has not needed for this time.
 const UNNEEDED_FOR: Duration = Duration::from_secs(5);
-/// Pause between two reports about a server, unless connections are given up.
+/// The pause between two reports about a server, unless connections are given up.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
-/// A host without connections repeats its report, because hosts may have to take turns.
+/// How often a host with waiting mail and no connections repeats its report, because hosts may have
+/// to take turns.
 const REPEAT_PAUSE: Duration = Duration::from_secs(10);
 /// All hosts repeat their reports after this time, because silent hosts lose their connections.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(45);
 
-/// What this host needs of the connections to each server.
+/// This host's demand for connections, for each server.
 #[derive(Debug, Default)]
 pub(super) struct HostShares(HashMap<SocketAddr, Need>);
 
-/// The result of a step.
+/// The result of comparing this host's demand for connections with its shares.
 #[derive(Debug, Default)]
 pub(super) struct ShareUpdate {
-    /// What to propose.
+    /// The reports to propose to the replicated state.
     pub(super) reports: Vec<ConnectionReport>,
-    /// Some share has become smaller: the queue manager must apply that.
+    /// Whether a share has become smaller, so that the queue manager must apply the new limits.
     pub(super) is_lowered: bool,
 }
 
@@ -38,31 +40,31 @@ pub(super) struct ShareUpdate {
 #[derive(Debug)]
 struct Need {
     short_since: Option<Instant>,
-    /// The most connections that were needed since the other time.
+    /// The highest number of connections that were needed since `peak_since`.
     peak: u32,
     peak_since: Instant,
     reported: Option<Instant>,
     pledge: Option<Pledge>,
 }
 
-/// The host holds no more than this number of connections, whatever its share is, until its share
-/// has changed.
+/// This host's promise to use at most `held` connections to a server, whatever its share is, until
+/// the share has changed.
 #[derive(Debug, Clone, Copy)]
 struct Pledge {
     held: u32,
-    /// The last change of the share that is to be lowered.
+    /// The Raft index of the last change of the share that is to be lowered.
     since: u64,
-    /// The report may have been sent, and be applied at any time.
+    /// Whether a report of the lower number may have been sent, and so may be applied at any time.
     is_reported: bool,
 }
 
 impl HostShares {
-    /// Whether no host needs more than its equal share of any server.
+    /// Returns whether no host needs more than its equal share of any server.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many connections the host may have.
+    /// Returns how many connections this host may have to `server`.
     pub(super) fn allowed(
         &self,
         server: SocketAddr,
@@ -72,11 +74,12 @@ impl HostShares {
         let pledge = self.0.get(&server).and_then(|need| need.pledge);
         let pledge = pledge.filter(|pledge| pledge.since == share.current.since);
         let held = share.current.held.min(pledge.map_or(u32::MAX, |pledge| pledge.held));
-        // A host without a quorum cannot ask for a connection.
+        // A host without a quorum cannot ask for a connection, so it is always allowed at least
+        // one.
         if is_current { held.min(share.target) } else { held.max(1) }
     }
 
-    /// Compare what the host needs with its shares.
+    /// Compares the connections that the host needs with its shares, and returns what to report.
     pub(super) fn step(
         &mut self,
         view: &State,
@@ -114,7 +117,7 @@ impl Need {
         self.peak = self.peak.max(load.map_or(0, |load| load.needed));
     }
 
-    /// The connections to ask for.
+    /// Returns the number of connections to ask the fleet for.
     fn wanted(&mut self, load: Option<&ServerLoad>, share: &ConnectionShare, now: Instant) -> u32 {
         let current = share.current;
         let needed = load.map_or(0, |load| load.needed);
@@ -167,7 +170,8 @@ impl Need {
         Some(ConnectionReport { server, limit, wanted, held, since: current.since })
     }
 
-    /// Promise to close the connections that another host should have. Returns whether this is new.
+    /// Promises to close the connections that another host should have. Returns whether the promise
+    /// is new.
     fn lower(&mut self, share: &ConnectionShare) -> bool {
         let current = share.current;
         let is_due = |pledge: &Pledge| pledge.since == current.since;

@@ -21,29 +21,32 @@ use super::error::{CopyError, CopyRefusal};
 use super::messages::{Call, Copied, Ends, Refusals, fitting};
 use super::texts::{PIECES, SentMessage, send_text};
 
-/// The text in a call that messages share. It takes 0.4 seconds on the slowest supported path.
+/// The most message text in one batched call. Sending this much takes 0.4 seconds on the slowest
+/// supported path.
 pub(crate) const BATCH_BYTES_MAX: u64 = 256 << 10;
 /// Messages up to this size do not wait for larger ones.
 const MEDIUM_BYTES_MAX: u64 = 2 << 20;
-/// Concurrent calls to one holder with small, medium and large messages. They leave most streams of
-/// the connection, and most of its window, to Raft.
+/// The most concurrent calls to one holder with small messages. This limit and those for medium and
+/// large messages leave most streams of the connection, and most of its window, to Raft.
 const SMALL_CALLS_MAX: usize = 96;
 const MEDIUM_CALLS_MAX: usize = 8;
 const LARGE_CALLS_MAX: usize = 2;
-/// How long new messages wait for the end of the last call. After that, the host is far away, and
-/// several calls run at the same time.
+/// How long new messages wait for the end of the previous call. If a call takes longer, the holder
+/// is far away, and several calls run at the same time.
 const GATHER: Duration = Duration::from_millis(2);
-/// With more calls than this, the host is slow. Then they wait longer, to need fewer calls.
+/// A holder with more running calls than this is slow. New messages then wait longer, so that they
+/// need fewer calls.
 const CALLS_MANY: usize = 32;
 const GATHER_MANY: Duration = Duration::from_millis(50);
-/// Messages in one call.
+/// The most messages in one batched call.
 const MESSAGES_MAX: usize = 64;
 
-/// Where the text of a message is.
+/// Where the text of a message is read from when its copy is sent.
 pub(crate) enum Source {
     Memory(Bytes),
     Spool(Arc<Message>),
-    /// It was sent while it arrived, or its beginning was.
+    /// The text, or its beginning, was already streamed to the holder while it arrived from the
+    /// client.
     Stream(TextStream, Arc<Message>),
 }
 
@@ -53,7 +56,7 @@ pub(crate) enum NotStored {
     /// The host failed, or cannot store any copies.
     #[error("{0}")]
     Host(Arc<CopyError>),
-    /// The host cannot store this one.
+    /// The holder has refused only this message.
     #[error("{0}")]
     Message(CopyRefusal),
 }
@@ -61,15 +64,17 @@ pub(crate) enum NotStored {
 /// The copies that wait for the next call to their holder.
 pub(crate) struct Batcher {
     cluster: Cluster,
-    /// Sends the copies. On that of flooded sessions, every holder would seem to time out.
+    /// The runtime that sends the copies. On the runtime of the SMTP sessions, every holder would
+    /// seem to time out during a flood.
     runtime: Handle,
     outgoing: Mutex<HashMap<HostId, Outgoing>>,
 }
 
-/// The messages for one holder.
+/// The copies that wait to be sent to one holder, and the limits on concurrent calls to that
+/// holder.
 struct Outgoing {
     pending: Vec<Pending>,
-    /// A task sends them.
+    /// Whether a task is sending the pending copies.
     is_sending: bool,
     small: Arc<Semaphore>,
     medium: Arc<Semaphore>,
@@ -85,7 +90,7 @@ impl Default for Outgoing {
 }
 
 impl Outgoing {
-    /// The messages for the next call.
+    /// Removes and returns the pending copies that fit into the next call.
     fn next_batch(&mut self) -> Vec<Pending> {
         self.pending.retain(|one| !one.result.is_closed());
         let mut bytes = 0;
@@ -101,14 +106,15 @@ impl Outgoing {
     }
 }
 
-/// A message that waits for the next call.
+/// A copy that waits for the next call to its holder.
 struct Pending {
     copied: Copied,
     source: Source,
     result: oneshot::Sender<Result<(), NotStored>>,
 }
 
-/// The messages of a call that the host could not store, with the reason; or why the call failed.
+/// The result of a call that stores copies: the messages that the holder has refused, with the
+/// reasons, or the error of the whole call.
 type Refused = Result<Refusals, Arc<CopyError>>;
 
 impl Batcher {
@@ -116,7 +122,7 @@ impl Batcher {
         Arc::new(Self { cluster, runtime: Handle::current(), outgoing: Mutex::default() })
     }
 
-    /// Store a copy at a host.
+    /// Stores a copy of a message on `holder`. Small messages share a call.
     pub(crate) async fn store_at(
         self: &Arc<Self>,
         holder: HostId,
@@ -152,7 +158,8 @@ impl Batcher {
         source: Source,
     ) -> Result<(), NotStored> {
         let (id, is_large) = (copied.message.id, copied.message.bytes > MEDIUM_BYTES_MAX);
-        // Few at a time, so that the first ones of a burst are complete while their clients wait.
+        // Only a few larger messages are sent at a time, so that the first ones of a burst are
+        // complete while their clients wait.
         let calls = self.to(holder, |to| Arc::clone(if is_large { &to.large } else { &to.medium }));
         let is_sent =
             matches!(&source, Source::Stream(text, whole) if text.sent_bytes == whole.bytes);
@@ -166,8 +173,8 @@ impl Batcher {
         result_of(id, &refused)
     }
 
-    /// Send the rest of a text. Its message is sent meanwhile, which saves a round trip, and waits at
-    /// the holder for as long as the text advances.
+    /// Sends the rest of a streamed text. `Call::Store` is sent meanwhile, which saves a round
+    /// trip, and waits at the holder for as long as the text advances.
     async fn finish(&self, stream: TextStream, message: &Message, copied: Copied) -> Refused {
         let TextStream { to, pieces, sent_bytes, call } = stream;
         let text = async move {
@@ -188,7 +195,7 @@ impl Batcher {
     }
 
     async fn send_pending(self: Arc<Self>, holder: HostId) {
-        // Let the others add their messages.
+        // Yielding lets other tasks add their messages to the first batch.
         tokio::task::yield_now().await;
         let calls = self.to(holder, |outgoing| Arc::clone(&outgoing.small));
         loop {
@@ -229,7 +236,8 @@ impl Batcher {
         let send = async move {
             for source in sources {
                 match source {
-                    // If the call has ended with an error, it is returned below.
+                    // Sending fails only if the call has ended, and the error of the call is
+                    // returned below.
                     Source::Memory(text) => drop(pieces.send(text).await),
                     Source::Spool(message) => send_text(&message, 0, &pieces).await?,
                     Source::Stream(..) => {}

@@ -1,4 +1,4 @@
-//! What all tasks share: the tracker, the disk, and the fleet.
+//! The state that all tasks for message copies share: the tracker, the disk, and the fleet.
 //!
 //! **Invariant:** the tracker is locked for one event, and never during I/O. An event may use the
 //! index of the spool, but must not call the queue manager.
@@ -28,13 +28,15 @@ use super::placement::{Candidate, candidates};
 use super::trace::TraceSink;
 use super::tracker::Tracker;
 
-/// How long a call without texts may make no progress.
+/// How long a call that carries no message text may make no progress before it fails.
 pub(crate) const CALL_TIMEOUT: Duration = timers::round_trips(12);
-/// A host that takes longer for its status counts as silent.
+/// A host that takes longer than this to answer a heartbeat counts as silent.
 pub(crate) const STATUS_TIMEOUT: Duration = timers::ANSWER;
-/// The ID of the third host to join. With fewer, no quorum can declare one lost while it is cut off.
+/// The ID of the third host to join. With fewer than three hosts, no quorum can declare a host lost
+/// while it is cut off.
 const THIRD_HOST: HostId = 3;
-/// The longest sleep of an idle host. It then learns the clocks and the free space of the others.
+/// The longest sleep of an idle host. On waking, the host learns the clocks and the free space of
+/// the other hosts.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
 pub(crate) struct Context {
@@ -42,13 +44,14 @@ pub(crate) struct Context {
     pub(crate) wake: Wakers,
     /// The ID of this host.
     pub(crate) node: HostId,
-    /// The IDs under which the spool was written. A removed host may join again with its disk.
+    /// The host IDs under which the spool was written. There can be several, because a removed host
+    /// may join again with its disk.
     pub(crate) writers: BTreeSet<HostId>,
     /// The first heartbeat of this process.
     pub(crate) start: Heartbeat,
     pub(crate) cluster: Cluster,
     pub(crate) batcher: Arc<Batcher>,
-    /// The messages that are being copied.
+    /// The locks of the messages that are being copied to another host.
     pub(crate) copying: Arc<Exclusive>,
     /// Locked while messages are verified, so that each is scheduled once.
     pub(crate) verifying: tokio::sync::Mutex<()>,
@@ -58,16 +61,16 @@ pub(crate) struct Context {
     pub(crate) dir: Folder,
 }
 
-/// The events that tasks wait for.
+/// The notifications that wake the background tasks.
 #[derive(Default)]
 pub(crate) struct Wakers {
     /// Ends every [`Context::pause`] of an idle host.
     pub(crate) work: Notify,
     /// Lets every [`Context::until`] check its condition.
     pub(crate) progress: Notify,
-    /// Messages may need a copy.
+    /// Wakes the repair task, because messages may need a copy.
     pub(crate) repair: Notify,
-    /// A host needs a test.
+    /// Wakes the probe task, because a host must be tested as a holder.
     pub(crate) probe: Notify,
 }
 
@@ -95,12 +98,12 @@ impl Context {
         }
     }
 
-    /// Pass an event to the tracker.
+    /// Runs `event` with the tracker locked.
     pub(crate) fn track<T>(&self, event: impl FnOnce(&mut Tracker) -> T) -> T {
         event(&mut self.tracker.lock())
     }
 
-    /// Wait for a condition that a call or a verification can bring about.
+    /// Waits for a condition of the tracker that a call or a verification can bring about.
     pub(crate) async fn until(&self, is_reached: impl Fn(&mut Tracker) -> bool) {
         loop {
             let progress = self.wake.progress.notified();
@@ -111,7 +114,8 @@ impl Context {
         }
     }
 
-    /// The pause of a periodic task. On a host without mail, it lasts until something happens.
+    /// Pauses a periodic task for `time`. On an idle host without mail, the pause continues until
+    /// something happens, for at most `IDLE_MAX`.
     pub(crate) async fn pause(&self, time: Duration) {
         let (work, mut state) = (self.wake.work.notified(), self.cluster.watch());
         state.mark_unchanged();
@@ -129,13 +133,14 @@ impl Context {
         }
     }
 
-    /// The messages of this host that are wanted, oldest first.
+    /// Returns the messages that this host owns and that `is_wanted` accepts, oldest first.
     pub(crate) fn own(&self, is_wanted: impl Fn(Ownership) -> bool) -> Vec<EntryId> {
         let own = self.spool.select(|_, it| it.owner() == self.node && is_wanted(it));
         own.into_iter().map(|(id, _)| id).collect()
     }
 
-    /// Pass on what deliveries and operators have changed in the spool, and add the tombstones.
+    /// Passes the changes that deliveries and operators have made in the spool to the tracker, and
+    /// adds tombstones for ended messages.
     pub(crate) fn collect_changes(&self) {
         self.track(|tracker| {
             let changes = self.spool.take_changes();
@@ -148,33 +153,34 @@ impl Context {
         });
     }
 
-    /// Whether no other host can be taking over messages of this one.
+    /// Returns whether no other host can be taking over this host's messages.
     pub(crate) fn is_sole_owner(&self) -> bool {
-        // In this order: a state that was read before may lack the loss of this host.
+        // `is_current` is read first, because a state that was read before it may lack the loss of
+        // this host.
         let is_current = self.cluster.is_current();
         let state = self.cluster.view();
         state.loss(self.node).is_none()
             && (is_current || !self.can_be_outvoted() || !wants_copies(&state))
     }
 
-    /// Whether the other hosts may be able to declare this one lost. A removed host counts: without
-    /// a quorum, the state of this host may be too old to show the replacement.
+    /// Returns whether the other hosts may be able to declare this host lost. A removed host
+    /// counts: without a quorum, the state of this host may be too old to show the replacement.
     pub(crate) fn can_be_outvoted(&self) -> bool {
         let state = self.cluster.view();
         state.hosts().iter().count() > 1 && state.hosts().presence(THIRD_HOST) != Presence::Unknown
     }
 
-    /// The hosts that may store copies for this one.
+    /// Returns the hosts that may store copies for this host.
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
         candidates(&self.cluster.view(), self.node, |host| self.round_trip(host))
     }
 
-    /// The round trip to a host; `None` without a connection.
+    /// Returns the round-trip time to a host; `None` without a connection.
     pub(crate) fn round_trip(&self, host: HostId) -> Option<Duration> {
         self.cluster.path(host).map(|path| path.round_trip)
     }
 
-    /// All other hosts.
+    /// Returns all hosts of the fleet except this host.
     pub(crate) fn members(&self) -> Vec<HostId> {
         self.cluster
             .view()
@@ -185,14 +191,14 @@ impl Context {
             .collect()
     }
 
-    /// The other hosts, except those that are lost or may be switched off.
+    /// Returns the other hosts, except those that are lost or may be switched off.
     pub(crate) fn others(&self) -> Vec<HostId> {
         let state = self.cluster.view();
         let ids = state.hosts().iter().filter(|host| !has_left(host)).map(|host| host.id);
         ids.filter(|id| *id != self.node && state.losses().epoch(*id).is_none()).collect()
     }
 
-    /// Whether there is another host in service.
+    /// Returns whether another host is in service.
     pub(crate) fn has_others(&self) -> bool {
         let state = self.cluster.view();
         state.hosts().iter().any(|host| host.id != self.node && host.is_in_service())
@@ -202,7 +208,7 @@ impl Context {
         self.cluster.view().hosts().get(host).is_some_and(Host::is_in_service)
     }
 
-    /// The name of a host, or its ID if it was removed.
+    /// Returns the name of a host, or a text with its ID if the host was removed.
     pub(crate) fn name_of(&self, id: HostId) -> String {
         let name = self.cluster.view().hosts().get(id).map(|host| host.name.clone());
         name.unwrap_or_else(|| format!("host {id}"))
@@ -217,24 +223,26 @@ impl Context {
     }
 }
 
-/// Count events in `message_copies_total`.
+/// Counts events in the metric `message_copies_total`.
 pub(crate) fn count(event: &str, times: u64) {
     METRICS.message_copies_total.with_label_values(&[event]).inc_by(times);
 }
 
-/// Whether a host was retired without mail. Other hosts have the tombstones of its messages.
+/// Returns whether a host was retired without mail. Other hosts have the tombstones of its
+/// messages.
 pub(crate) fn has_left(host: &Host) -> bool {
     matches!(host.state, HostState::Retired { empty: true, .. })
 }
 
-/// The default rule, with an empty name, and the domains that have their own.
+/// Returns the default copy rule under an empty name, and then each domain that has a rule of its
+/// own.
 pub(crate) fn copy_rules(state: &State) -> impl Iterator<Item = (&str, CopyRule)> {
     let rows = std::iter::once_with(|| state.domains().iter()).flatten(); // the default may decide
     let own = rows.filter_map(|row| Some((row.name.as_str(), row.options.copies?)));
     std::iter::once(("", state.settings().get(settings::spool::COPIES))).chain(own)
 }
 
-/// Whether any mail is copied.
+/// Returns whether the default rule or the rule of any domain asks for copies.
 pub(crate) fn wants_copies(state: &State) -> bool {
     copy_rules(state).any(|(_, rule)| rule != CopyRule::Off)
 }

@@ -4,10 +4,10 @@ use mxfleet_cluster::PeerError;
 use mxfleet_spool::{Full, ReadError, SpoolError};
 use serde::{Deserialize, Serialize};
 
-/// A call has no valid answer.
+/// Why a call to another host about copies has no valid answer.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// The other host may or may not have carried out the call.
+    /// The call has failed in the network. The other host may or may not have carried it out.
     #[error(transparent)]
     Network(#[from] PeerError),
     /// The other host has refused the call.

@@ -7,14 +7,14 @@ use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The messages that are locked.
+/// A set of asynchronous locks, one for each queue ID.
 #[derive(Default)]
 pub(crate) struct Exclusive {
     ids: Mutex<HashSet<EntryId>>,
     unlocked: Notify,
 }
 
-/// Unlocks a message when it is dropped.
+/// The lock on one message, which is released when the guard is dropped.
 pub(crate) struct Guard(Arc<Exclusive>, EntryId);
 
 impl Exclusive {

@@ -13,47 +13,49 @@ use tokio::sync::mpsc;
 use super::error::{CopyError, CopyRefusal};
 use super::texts::SentMessage;
 
-/// The JSON of the messages or records that share a call. A body may have 4 MiB, which leaves room
-/// for results, and for an answer that has an outcome for each recipient.
+/// The most JSON for the messages or records that share a call. A body may have 4 MiB, which leaves
+/// room for results, and for an answer that has an outcome for each recipient.
 const CALL_BYTES_MAX: usize = 512 << 10;
 
-/// A call to another host. Without a remark, its answer is `()`.
+/// A call to another host about copies. The answer is `()` unless the variant names another type.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Call {
-    /// Store these copies. Their texts follow in this order, except those sent before. The answer
-    /// is [`Refusals`].
+    /// Asks the host to store these copies. Their texts follow in the same order, except those sent
+    /// with `Text`. The answer is [`Refusals`].
     Store(Vec<Copied>),
-    /// The text of a large message follows while it arrives. `Store` comes later.
+    /// Streams the text of a large message while it arrives from the client. `Store` comes later.
     Text(EntryId),
-    /// Could you store a copy now? A text follows.
+    /// Tests whether the host could store a copy now. A test text follows the call.
     Test,
-    /// Merge these records into yours. The answer is [`Merged`].
+    /// Asks the host to merge these message records into its own. The answer is [`Merged`].
     Merge { rows: Vec<RecordRow>, ends: Ends, assurance: Assurance },
-    /// How often the caller has ended while processing these messages.
+    /// Reports how often the caller has crashed while processing each of these messages.
     Crashed(Vec<(EntryId, u8)>),
-    /// The heartbeat. The answer is [`Status`].
+    /// Sends a heartbeat. The answer is [`Status`].
     Status(Heartbeat),
-    /// How many messages do only you have? The answer is a `u64`.
+    /// Asks for the number of messages that exist only on the called host. The answer is a `u64`.
     Exposure,
-    /// Can you reach this host? The answer is a `bool`.
+    /// Asks whether the called host can reach the given host. The answer is a `bool`.
     Reach(HostId),
 }
 
-/// A message to copy.
+/// One message in `Call::Store`, without its text.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Copied {
     pub(crate) message: SentMessage,
-    /// The text came with `Call::Text`.
+    /// Whether the text is sent separately with `Call::Text`, instead of following this call.
     pub(crate) has_text: bool,
-    /// The ends of earlier messages travel with this one, which saves a call.
+    /// Earlier messages that have ended. Reporting them together with this copy saves a call.
     pub(crate) ends: Ends,
 }
 
-/// The copies that were not stored. All others survive a power loss.
+/// The copies of a call that were not stored, with the reasons. All other copies of the call
+/// survive a power loss.
 pub(crate) type Refusals = Vec<(EntryId, CopyRefusal)>;
 
-/// The short form of records that are `Ended`.
+/// A report of messages that have ended. It is shorter than sending `MessageRecord::Ended` for
+/// each.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Ends {
     pub(crate) ids: Vec<EntryId>,
@@ -61,7 +63,8 @@ pub(crate) struct Ends {
     pub(crate) results: Option<FinalResults>,
 }
 
-/// The record of a message. The states are empty, or add replies and the times of next attempts.
+/// The ID, the record and the recipient states of a message. The states are empty, or add replies
+/// and the times of the next attempts.
 pub(crate) type RecordRow = (EntryId, MessageRecord, Vec<RecipientState>);
 
 /// What the answer to `Call::Merge` must guarantee.
@@ -79,76 +82,79 @@ pub(crate) enum Assurance {
 /// The answer to `Call::Merge`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Merged {
-    /// One for each row.
+    /// One reply for each row of the call, in the same order.
     pub(crate) replies: Vec<RowReply>,
-    /// As in [`Ends`].
+    /// The outcomes in the replies as lines of the trace, in case the answering host loses its
+    /// disk.
     pub(crate) results: Option<FinalResults>,
-    /// The Raft index that the host has applied.
+    /// The Raft index that the answering host has applied.
     pub(crate) applied: u64,
-    /// The caller is lost in that state, so the host may take its messages over at any time.
+    /// Whether the answering host's state has the caller as lost, so that the host may take over
+    /// the caller's messages at any time.
     pub(crate) is_caller_lost: bool,
 }
 
-/// What a host has of one message.
+/// What the host that answers `Call::Merge` has of one message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RowReply {
-    /// The text, and nothing that the caller lacks.
+    /// The host has the text, and its record contains nothing that the caller lacks.
     Same,
-    /// A record from which the caller can learn.
+    /// The host has this record, which contains something that the caller lacks.
     Newer(MessageRecord),
-    /// Neither the text nor a tombstone.
+    /// The host has neither the text nor a tombstone.
     Missing,
-    /// It is storing or transferring the message.
+    /// The host is storing, transferring or verifying the message.
     Busy,
 }
 
-/// The process of the caller, and two values of [`mxfleet_spool::Spool::position`].
+/// Identifies the caller's process, and shows how far its spool was synced at startup and is synced
+/// now. Other hosts detect restarts and lost data from these values.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
-    /// A random number that changes with each start.
+    /// A random number that identifies the process, and changes with each start.
     pub(crate) process: u64,
     pub(crate) position_at_start: (u32, u32),
     pub(crate) position: (u32, u32),
 }
 
-/// The state of a host.
+/// A host's answer to a heartbeat.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Status {
-    /// As in [`Heartbeat`].
+    /// A random number that identifies the answering process, and changes with each start.
     pub(crate) process: u64,
-    /// The records that name both this host and the caller.
+    /// The digest of the message records that name both the answering host and the caller.
     pub(crate) digest: Digest,
-    /// The disk of the caller lacks something that it had synced.
+    /// Whether the caller's disk lacks data that the caller had synced.
     pub(crate) has_lost_data: bool,
-    /// Free space for mail.
+    /// The free disk space that the answering host has for mail.
     pub(crate) room_bytes: u64,
-    /// The time in its newest queue ID.
+    /// The time in the newest queue ID of the answering host.
     pub(crate) queue_time_us: u64,
-    /// The number of its messages.
+    /// The number of messages in the queue of the answering host.
     pub(crate) queued: u64,
-    /// The number of its messages that lack a copy.
+    /// The number of the answering host's messages that lack a copy.
     pub(crate) without_copy: u64,
     pub(crate) takeovers: Vec<Takeover>,
 }
 
-/// A host has begun to deliver another host's messages.
+/// The record that a host has begun to deliver another host's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takeover {
     /// The name of the host that had accepted the messages.
     pub from: String,
-    /// The name of the host that delivers them.
+    /// The name of the host that has taken the messages over.
     pub by: String,
     pub at: UnixTime,
-    /// The number of messages.
+    /// The number of messages that were taken over.
     pub messages: u64,
-    /// The number of those that their first host may have delivered already.
+    /// The number of messages taken over that their previous owner may have delivered already.
     pub possible_duplicates: u64,
 }
 
 impl Call {
-    /// Call a host. `texts` follow the call. It is an error if the host refuses, or if the call makes
-    /// no progress for `patience`.
+    /// Sends this call to `host`, followed by `texts`. Fails if the host refuses, or if the call
+    /// makes no progress for `patience`.
     pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         cluster: &Cluster,
@@ -162,7 +168,7 @@ impl Call {
     }
 }
 
-/// How many of the first `items` fit into one call: at least one, if there is any.
+/// Returns how many of the first `items` fit into one call: at least one, if there is any.
 pub(crate) fn fitting(items: impl ExactSizeIterator<Item: Serialize>) -> usize {
     if items.len() <= 1 {
         return items.len();

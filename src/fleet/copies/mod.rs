@@ -52,18 +52,19 @@ pub use self::tasks::status::CopyStatus;
 pub use self::tasks::transfer::Move;
 pub use self::trace::TraceSink;
 
-/// Copies this host's messages to others, and holds copies of theirs. Clones share it.
+/// Copies this host's messages to other hosts, and holds copies of their messages. Clones share the
+/// same state.
 #[derive(Clone)]
 pub struct Copies {
     cx: Arc<Context>,
-    /// The spool has only a weak reference to it.
+    /// Keeps the replicator alive, because the spool has only a weak reference to it.
     replicator: Arc<Replicator>,
     tasks: TaskTracker,
-    /// Ends the tasks.
+    /// Ends the background tasks when it is canceled.
     finishing: CancellationToken,
 }
 
-/// What copies need.
+/// The components and limits from which `Copies` is created.
 pub struct Parts {
     /// The replicated state, and calls to other hosts.
     pub cluster: Cluster,
@@ -71,23 +72,25 @@ pub struct Parts {
     pub spool: Spool,
     /// The ID of this host.
     pub node: HostId,
-    /// For the records that must survive a restart.
+    /// The folder for what must survive a restart: tombstones, losses and takeovers.
     pub dir: PathBuf,
-    /// Has the results of ended messages, and witnesses those of others.
+    /// The trace, which has the results of this host's ended messages, and keeps those of other
+    /// hosts as their witness.
     pub trace: Arc<dyn TraceSink>,
-    /// The limit `ended_bytes_max`.
+    /// The disk space for tombstones, from the limit `ended_bytes_max`.
     pub ended_bytes_max: u64,
 }
 
 impl Copies {
-    /// Copies of the messages in a spool that was just `recovered`.
+    /// Sets up the copying of messages for a spool that was just recovered.
     pub fn new(parts: Parts, recovered: &Recovered) -> Self {
         Self::open(parts, recovered.writers().clone(), recovered.report().position)
     }
 
-    /// `writers`: the hosts that wrote the spool. `position`: where its log ended at the start.
+    /// Sets up the copying of messages. `writers` are the hosts that wrote the spool, and
+    /// `position` is where the spool's log ended at startup.
     pub(crate) fn open(parts: Parts, writers: BTreeSet<HostId>, position: (u32, u32)) -> Self {
-        // An alert needs the value before the first increase.
+        // The counter is created at zero, because an alert needs a value before the first increase.
         METRICS.message_copies_total.with_label_values(&["possible_duplicate"]);
         let cx = Arc::new(Context::open(parts, writers, position));
         let replicator = Arc::new(Replicator::new(Arc::clone(&cx)));
@@ -97,8 +100,8 @@ impl Copies {
         Self { cx, replicator, tasks: TaskTracker::new(), finishing: CancellationToken::new() }
     }
 
-    /// Schedule the messages that were in the spool at start, unless another host may have taken
-    /// them over. None is delivered before this host has asked the others.
+    /// Schedules the messages that were in the spool at startup, unless another host may have taken
+    /// them over. No message is delivered before this host has asked the other hosts.
     pub fn recover(&self, queue: &QueueManager, recovered: Recovered) {
         let cx = &self.cx;
         let (was_lost, is_alone) =
@@ -114,19 +117,19 @@ impl Copies {
         }
     }
 
-    /// Whether a queued message has no copy, although there are other hosts.
+    /// Returns whether a queued message has no copy, although there are other hosts.
     pub fn lacks_copy(&self, id: EntryId) -> bool {
         self.cx.spool.ownership_of(id).is_some_and(|it| it.holder().is_none())
             && self.cx.has_others()
     }
 
-    /// Whether no other host can store the copy of a new message.
+    /// Returns whether no other host can store the copy of a new message.
     pub fn lacks_holder(&self) -> bool {
         self.cx.choose_holder(&[], CopyRule::Prefer).is_none()
     }
 
-    /// Whether each host that answers has the same records as this one. Until then,
-    /// an empty queue does not show that this host can leave.
+    /// Returns whether each host that answers has the same message records as this host. Until
+    /// then, an empty queue does not show that this host can leave.
     pub fn is_settled(&self) -> bool {
         self.cx.collect_changes();
         let others = self.cx.others();
@@ -134,11 +137,12 @@ impl Copies {
             .track(|it| others.iter().all(|host| it.peer(*host).is_down || it.peer(*host).agrees()))
     }
 
-    /// Start the tasks. The messages of lost hosts are added to `queue`. Until `stop`, the messages
-    /// of `moves` are transferred to other hosts, and all messages while this one `is_leaving`.
+    /// Starts the background tasks. The messages of lost hosts are added to `queue`. Until `stop`,
+    /// the messages of `moves` are transferred to other hosts, and so are all messages while this
+    /// host `is_leaving`.
     ///
-    /// The rest runs until [`Copies::finish`]: a host that did not answer during its last
-    /// transactions would be declared lost.
+    /// The other tasks run until [`Copies::finish`], because a host that did not answer during its
+    /// last transactions would be declared lost.
     pub fn start(
         &self,
         queue: QueueManager,
@@ -146,7 +150,8 @@ impl Copies {
         moves: mpsc::Receiver<Move>,
         stop: CancellationToken,
     ) {
-        // In a task of its own: deliveries wait for reports, and the others scan the whole queue.
+        // Reporting has a task of its own, because deliveries wait for reports, and the other loops
+        // scan the whole queue.
         let cx = Arc::clone(&self.cx);
         self.spawn(async move { report::run(&cx).await });
         let (cx, replicator) = (Arc::clone(&self.cx), Arc::clone(&self.replicator));
@@ -174,8 +179,8 @@ impl Copies {
         self.tasks.spawn(self.finishing.clone().run_until_cancelled_owned(Box::pin(task)));
     }
 
-    /// End the tasks, and report and record the last results. Deliveries must have stopped, and the
-    /// spool must be open.
+    /// Ends the background tasks, and reports and records the last results. Deliveries must have
+    /// stopped, and the spool must be open.
     pub async fn finish(&self, queue: &QueueManager) {
         parking::finish(&self.cx, queue).await;
         report::finish(&self.cx).await;

@@ -1,4 +1,5 @@
-//! What this host knows about another one, and which records that one has yet to get. No I/O.
+//! What this host knows about another host (a peer), and which message records it must still send
+//! to that peer. This module does no I/O.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -13,25 +14,28 @@ use super::messages::Heartbeat;
 /// A host is down when it has been silent for this long: for two heartbeats, or a usual restart.
 const DOWN_AFTER: Duration = timers::round_trips(10);
 
-/// Each of these has one call at a time, so that none waits for another.
+/// The kinds of message records that are sent to a peer. Each kind has its own outbox and one call
+/// at a time, so that no kind waits for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Records that this host has changed. Deliveries wait for these.
+    /// The lane carries the records that this host has changed. Deliveries wait until these records
+    /// are confirmed.
     Changes,
-    /// Messages that have ended.
+    /// The lane carries the IDs of messages that have ended.
     Ends,
-    /// Records that may differ. After an outage, these can be all.
+    /// The lane carries the records that may differ between the two hosts. After an outage, these
+    /// can be all records.
     Comparisons,
 }
 
 pub(crate) const LANES: [Lane; 3] = [Lane::Changes, Lane::Ends, Lane::Comparisons];
 
-/// The messages whose present records a host has not confirmed.
+/// The messages whose current records a peer has not confirmed yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     waiting: BTreeSet<EntryId>,
     sent: HashSet<EntryId>,
-    /// The last call has failed.
+    /// Whether the last call with records from this outbox has failed.
     pub(crate) is_failing: bool,
     pub(crate) added: Arc<Notify>,
 }
@@ -42,7 +46,8 @@ impl Outbox {
         self.added.notify_one();
     }
 
-    /// The messages for the next call. [`Outbox::finish`] must follow.
+    /// Returns up to `most` waiting messages for the next call, and marks them as sent.
+    /// [`Outbox::finish`] must follow.
     pub(crate) fn take(&mut self, most: usize) -> Vec<EntryId> {
         let ids = Vec::from_iter(std::iter::from_fn(|| self.waiting.pop_first()).take(most));
         self.sent.extend(&ids);
@@ -58,7 +63,7 @@ impl Outbox {
         }
     }
 
-    /// Returns whether the message was in it.
+    /// Removes a message from the outbox, and returns whether it was there.
     pub(crate) fn remove(&mut self, id: EntryId) -> bool {
         let was_there = self.waiting.remove(&id) | self.sent.remove(&id);
         self.is_failing &= !self.is_empty();
@@ -69,7 +74,7 @@ impl Outbox {
         self.waiting.contains(&id) || self.sent.contains(&id)
     }
 
-    /// The messages that are not in a call.
+    /// Returns the messages in the outbox that are not part of a running call.
     pub(crate) fn waiting(&self) -> &BTreeSet<EntryId> {
         &self.waiting
     }
@@ -79,29 +84,30 @@ impl Outbox {
     }
 }
 
-/// One other host.
+/// What this host knows about another host, and the records that it must still send there.
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
     outboxes: [Outbox; LANES.len()],
-    /// The messages of this host of which it may have a copy without being their holder.
+    /// The messages of this host of which the peer may have a copy without being their holder.
     pub(crate) surplus: BTreeSet<EntryId>,
-    /// When it last answered a heartbeat.
+    /// When the peer last answered a heartbeat.
     pub(crate) answered_at: Option<Instant>,
-    /// `Status::process` at the last comparison of digests.
+    /// The peer's process (`Status::process`) at the last comparison of digests.
     pub(crate) process: Option<u64>,
     silent_since: Option<Instant>,
-    /// See [`DOWN_AFTER`].
+    /// Whether the peer has answered no heartbeat for [`DOWN_AFTER`].
     pub(crate) is_down: bool,
-    /// How the digests differed at the last heartbeat.
+    /// How the record digests of the two hosts differed at the last heartbeat.
     difference: Digest,
     /// The Raft index of the last heartbeat after which no record remained to be compared. `None`
     /// after a restart or an interruption, until the records are compared again.
     pub(crate) compared_at: Option<u64>,
-    /// `Status::queued`, plus the messages that were transferred to it since.
+    /// The length of the peer's queue at the last heartbeat, plus the messages that were
+    /// transferred to the peer since.
     pub(crate) queued: u64,
-    /// The last heartbeat that it has sent.
+    /// The last heartbeat that the peer has sent to this host.
     received: Heartbeat,
-    /// See `Status::has_lost_data`.
+    /// Whether the peer's disk lacks data that the peer had synced.
     pub(crate) has_lost_data: bool,
 }
 
@@ -110,41 +116,43 @@ impl Peer {
         &mut self.outboxes[lane as usize]
     }
 
-    /// Whether it has not answered the last heartbeat.
+    /// Returns whether the peer has not answered the last heartbeat.
     pub(crate) fn is_silent(&self) -> bool {
         self.silent_since.is_some()
     }
 
-    /// Whether a call in this lane would probably fail.
+    /// Returns whether a call to the peer in this lane would probably fail.
     pub(crate) fn fails(&self, lane: Lane) -> bool {
         self.is_silent() || self.outboxes[lane as usize].is_failing
     }
 
-    /// Whether it has yet to confirm the record of a message.
+    /// Returns whether the peer has yet to confirm the record of a message.
     pub(crate) fn lacks(&self, id: EntryId) -> bool {
         self.outboxes.iter().any(|outbox| outbox.contains(id))
     }
 
-    /// Whether it has all changes and ends, or cannot get them now.
+    /// Returns whether the peer has received all changed records and ended messages, or cannot
+    /// receive them now.
     pub(crate) fn is_informed(&self) -> bool {
         let is_done = |lane| self.fails(lane) || self.outboxes[lane as usize].is_empty();
         is_done(Lane::Changes) && is_done(Lane::Ends)
     }
 
-    /// Whether the two hosts have the same records.
+    /// Returns whether this host and the peer have the same message records.
     pub(crate) fn agrees(&self) -> bool {
         self.compared_at.is_some()
             && self.difference.is_empty()
             && self.outboxes.iter().all(Outbox::is_empty)
     }
 
-    /// It has not answered the heartbeat that was `sent` at this time.
+    /// Notes that the peer has not answered the heartbeat from the time `sent`.
     pub(crate) fn missed(&mut self, sent: Instant, now: Instant) {
         self.is_down = now - *self.silent_since.get_or_insert(sent) >= DOWN_AFTER;
     }
 
-    /// It has answered a heartbeat. Returns whether that ends an interruption, and the buckets to
-    /// compare. Calls in progress cause differences too, so at other times one counts only if it lasts.
+    /// Notes that the peer has answered a heartbeat. Returns whether the answer ends an
+    /// interruption, and the digest buckets to compare. Calls in progress cause differences too, so
+    /// without an interruption a difference counts only if it lasts for two heartbeats.
     pub(crate) fn answer(&mut self, process: u64, difference: Digest) -> (bool, Digest) {
         let has_restarted = self.process.replace(process) != Some(process);
         let before = std::mem::replace(&mut self.difference, difference.clone());
@@ -159,12 +167,13 @@ impl Peer {
         }
     }
 
-    /// This host was lost, so the other one may have changed records without it.
+    /// Forces a new comparison of records. This host was lost, so the peer may have changed records
+    /// in its absence.
     pub(crate) fn distrust(&mut self) {
         (self.process, self.compared_at) = (None, None);
     }
 
-    /// It has sent a heartbeat. Returns whether it has restarted.
+    /// Notes a heartbeat from the peer, and returns whether the peer has restarted.
     pub(crate) fn receive(&mut self, heartbeat: Heartbeat) -> bool {
         let has_restarted = heartbeat.process != self.received.process;
         if has_restarted {

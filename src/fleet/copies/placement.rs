@@ -1,8 +1,9 @@
 //! Chooses the holder of a new copy.
 //!
-//! Only large differences count. Among similar hosts, each one has the copies of one other, so that
-//! their messages share calls and syncs. One message is no evidence about a host, but
-//! only a reason to test it in the background. A host that fails the test is avoided until it passes.
+//! Only large differences between hosts count. Among similar hosts, each holds the copies of one
+//! other host, so that these copies share calls and syncs. One slow message is no evidence about a
+//! host, but only a reason to test the host in the background. A host that fails the test is
+//! avoided until it passes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,10 +13,11 @@ use mxfleet_cluster::{Host, HostId, State};
 
 /// A host is short of space if another one has this many times as much.
 const ROOM_FACTOR: u64 = 4;
-/// A host is far if another one answers faster by this time.
+/// A host is too far away to be chosen if its round trip is longer by this time than that of the
+/// nearest candidate.
 const FAR: Duration = Duration::from_millis(15);
-/// How long a host is avoided before its first test, while others store the copies. It may pass
-/// tests and fail with real messages.
+/// How long a host is avoided before its first test, while other hosts store the copies. The wait
+/// is needed because a host may pass tests and fail with real messages.
 const PAUSE: Duration = Duration::from_secs(30);
 
 /// A host that may store copies.
@@ -23,20 +25,21 @@ const PAUSE: Duration = Duration::from_secs(30);
 pub(crate) struct Candidate {
     pub(super) id: HostId,
     pub(super) is_in_same_zone: bool,
-    /// `None` if there is no connection to it.
+    /// The round-trip time to the host; `None` if there is no connection to it.
     pub(super) round_trip: Option<Duration>,
 }
 
-/// Why a host is avoided, the milder reason first.
+/// Why a host is avoided as a holder of copies. The milder reason comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
-    /// A copy has stalled, or a test was slow. It gets copies if no other host can store them.
+    /// A copy has stalled, or a test was slow. The host gets copies only if no other host can store
+    /// them.
     Slow,
-    /// It has failed a test, and gets only copies that are required.
+    /// The host has failed a test, and gets only copies that are required.
     Failed,
 }
 
-/// What recent calls have shown about the other hosts.
+/// What recent calls have shown about the ability of the other hosts to store copies.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
     hosts: BTreeMap<HostId, Fitness>,
@@ -45,9 +48,9 @@ pub(crate) struct Placement {
 #[derive(Debug, Default)]
 struct Fitness {
     room_bytes: Option<u64>,
-    /// `Status::process` of its last answer.
+    /// The host's process (`Status::process`) in its last answer to a heartbeat.
     process: Option<u64>,
-    /// A copy took long, so it needs a test.
+    /// Whether the host needs a test, because it took long to store a copy.
     is_doubted: bool,
     is_being_tested: bool,
     avoided: Option<Avoided>,
@@ -57,11 +60,12 @@ struct Fitness {
 struct Avoided {
     fault: Fault,
     since: Instant,
-    /// Its process at that time.
+    /// The host's process (`Status::process`) when the host began to be avoided.
     process: Option<u64>,
 }
 
-/// The possible holders for the host `node`, beginning with the next one after it.
+/// Returns the possible holders for the host `node`, in the order of their IDs, beginning after
+/// `node` and wrapping around.
 pub(crate) fn candidates(
     state: &State,
     node: HostId,
@@ -83,14 +87,14 @@ pub(crate) fn candidates(
     all
 }
 
-/// Whether a host that has been avoided for this time is tested now.
+/// Returns whether a host that has been avoided for `avoided_for` must be tested now.
 fn is_test_due(avoided_for: Duration, has_restarted: bool, has_other: bool) -> bool {
     avoided_for >= PAUSE || has_restarted || !has_other
 }
 
 impl Placement {
-    /// A host in another failure zone, if there is one. Of these the first, unless it is short of
-    /// space or far. Hosts that are avoided are the last resort.
+    /// Chooses the first of `hosts` that is neither short of space nor far away, preferring those
+    /// in another failure zone. Hosts that are avoided are the last resort.
     pub(crate) fn choose_holder(
         &self,
         hosts: &[Candidate],
@@ -111,24 +115,25 @@ impl Placement {
         Some(hosts.iter().find(|host| latency(host) - nearest < FAR)?.id)
     }
 
-    /// A process of a host has answered, and has this much room for mail.
+    /// Notes the free space and the process that a host has reported in its answer to a heartbeat.
     pub(crate) fn measured(&mut self, host: HostId, room_bytes: u64, process: u64) {
         let fitness = self.fitness(host);
         (fitness.room_bytes, fitness.process) = (Some(room_bytes), Some(process));
     }
 
-    /// A host took long to store a copy.
+    /// Requests a test of a host that took long to store a copy.
     pub(crate) fn doubt(&mut self, host: HostId) {
         self.fitness(host).is_doubted = true;
     }
 
-    /// A host has not stored a copy, so others are tried first. Returns whether that is new.
+    /// Notes that a host has failed to store a copy, so that other hosts are tried first. Returns
+    /// whether the host was not avoided before.
     pub(crate) fn avoid(&mut self, host: HostId, now: Instant) -> bool {
         let (fault, peer) = (self.fault(host).unwrap_or(Fault::Slow), self.fitness(host));
         peer.avoided.replace(Avoided { fault, since: now, process: peer.process }).is_none()
     }
 
-    /// The hosts that must be tested now.
+    /// Returns the hosts that must be tested now, and marks them as being tested.
     pub(crate) fn begin_tests(&mut self, hosts: &[Candidate], now: Instant) -> Vec<HostId> {
         let has_other = hosts.iter().any(|host| self.fault(host.id).is_none());
         let idle = self.hosts.iter_mut().filter(|(_, peer)| !peer.is_being_tested);
@@ -142,7 +147,8 @@ impl Placement {
         due.collect()
     }
 
-    /// The test of a host has shown this fault, or none. Returns whether it was avoided before.
+    /// Records the result of a host's test; `fault` is `None` if it has passed. Returns whether the
+    /// host was avoided before.
     pub(crate) fn tested(&mut self, host: HostId, fault: Option<Fault>, now: Instant) -> bool {
         let peer = self.fitness(host);
         let before = peer.avoided;
@@ -152,7 +158,7 @@ impl Placement {
         before.is_some()
     }
 
-    /// Whether one of these hosts is avoided.
+    /// Returns whether any of `hosts` is avoided as a holder.
     pub(crate) fn avoids_any(&self, hosts: &[Candidate]) -> bool {
         hosts.iter().any(|host| self.fault(host.id).is_some())
     }

@@ -1,5 +1,5 @@
-//! What a host may do with a message after it has merged its record with the other hosts. Pure;
-//! `model` explores every order of events with these functions.
+//! Decides what a host may do with a message after merging the message's record with the other
+//! hosts. The functions are pure, and the tests in `model` explore every order of events with them.
 //!
 //! **Invariant:** that a host lacks a message is never a reason to delete it elsewhere.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use mxfleet_cluster::HostId;
 use mxfleet_spool::Ownership;
 
-/// What an exchange has shown about one message on one other host.
+/// What an exchange of records has shown about one message on one other host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reply {
     /// The host has the text, and the same record.
@@ -23,36 +23,39 @@ pub(crate) enum Reply {
     Lost(u64),
 }
 
-/// The replies of the other hosts. Those that are removed, or retired and switched off, have none.
+/// The replies of the other hosts about one message. Hosts that are removed, or retired and
+/// switched off, have no entry.
 pub(crate) type Replies = BTreeMap<HostId, Reply>;
 
 /// Whether this host delivers a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Not yet.
+    /// This host must not deliver the message yet.
     Wait,
     Deliver,
-    /// It first marks the message as a possible duplicate.
+    /// This host marks the message as a possible duplicate, and then delivers it.
     MarkAndDeliver,
 }
 
 /// What an owner knows about a message that it verifies.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Claim {
-    /// Another host may have taken the message over: this one was lost, or has just received it.
+    /// Whether another host may have taken the message over, because this host was lost or has just
+    /// received the message.
     pub(crate) is_contested: bool,
-    /// The Raft index at which this host was declared lost, if that is the reason.
+    /// The Raft index at which this host was declared lost, if a loss is why the message is
+    /// contested.
     pub(crate) lost_at: Option<u64>,
-    /// This host may be lost right now.
+    /// Whether the fleet may have this host as lost right now.
     pub(crate) may_be_lost: bool,
-    /// `spool.isolation_wait` is over, or an operator has ended it.
+    /// Whether `spool.isolation_wait` has passed, or an operator has ended the wait.
     pub(crate) is_overdue: bool,
 }
 
-/// Whether an owner may deliver a message that another host may know better.
+/// Decides whether an owner may deliver a message of which another host may have a newer record.
 pub(crate) fn verify(record: Ownership, claim: Claim, replies: &Replies) -> Decision {
     let holder = record.holder().map(|host| replies.get(&host).copied());
-    // A host that is lost takes nothing over.
+    // A host that was lost before this host cannot have taken the message over.
     let was_lost_first = |reply| matches!(reply, Reply::Lost(at) if claim.lost_at > Some(at));
     let may_own = |reply: &Reply| match reply {
         Reply::Same | Reply::Missing => false,
@@ -67,30 +70,32 @@ pub(crate) fn verify(record: Ownership, claim: Claim, replies: &Replies) -> Deci
     } else if !claim.is_overdue && (has_rival || claim.may_be_lost) {
         Decision::Wait
     } else {
-        // A transfer names a holder. A received record without one was written here before a rollback.
+        // The record of a transfer always names a holder. So a received record without a holder was
+        // written by this host, before its disk was rolled back.
         let is_received = claim.lost_at.is_none();
         let lacks_holder = holder.map_or(is_received, |reply| !reply.is_some_and(was_lost_first));
         unless_sent(record.is_parked() && !has_rival && !(claim.is_contested && lacks_holder))
     }
 }
 
-/// What the host with a copy knows about its owner.
+/// What a host with a copy knows about the owner of the message when it considers a takeover.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Vacancy {
-    /// The owner is lost in the replicated state.
+    /// Whether the owner is lost in the replicated state.
     pub(crate) is_lost: bool,
-    /// The owner cannot have withdrawn `parked` without this host or one that is asked.
+    /// Whether `parked` in the record is reliable: the owner cannot have unparked the message
+    /// without the knowledge of this host or of a host that is asked.
     pub(crate) is_promise_valid: bool,
-    /// This host has waited long enough for third hosts.
+    /// Whether this host has waited long enough for the replies of hosts other than the owner.
     pub(crate) is_overdue: bool,
-    /// This host has waited long enough for the holder.
+    /// Whether this host has waited long enough for the holder to take the message over.
     pub(crate) is_holder_overdue: bool,
 }
 
-/// Whether a host with a copy takes the message over.
+/// Decides whether a host with a copy takes the message over.
 ///
-/// **Invariant:** silence never permits that. The owner must be lost or gone in the replicated
-/// state, or answer that it lacks the message.
+/// **Invariant:** the silence of the owner never permits a takeover. The owner must be lost or gone
+/// in the replicated state, or answer that it lacks the message.
 pub(crate) fn take_over(record: Ownership, vacancy: Vacancy, replies: &Replies) -> Decision {
     let has_owner =
         !vacancy.is_lost && replies.get(&record.owner()).is_some_and(|it| *it != Reply::Missing);
@@ -108,9 +113,9 @@ pub(crate) fn take_over(record: Ownership, vacancy: Vacancy, replies: &Replies) 
     }
 }
 
-/// Whether a host may delete its copy: two others have the text, with the same record. Each of
-/// them deletes its own only for a later record, so the two hosts of the last one keep theirs.
-/// `needs_copy` is `false` if the owner alone is enough.
+/// Returns whether a host may delete its copy, because the owner and the holder have the text and
+/// the same record. Each of them deletes its text only for a later record, so the two hosts of the
+/// last record keep the text. `needs_copy` is `false` if the owner alone is enough.
 pub(crate) fn may_delete(record: Ownership, needs_copy: bool, replies: &Replies) -> bool {
     let has_text = |host| replies.get(&host) == Some(&Reply::Same);
     has_text(record.owner()) && (!needs_copy || record.holder().is_some_and(has_text))

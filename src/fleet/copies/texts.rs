@@ -14,15 +14,15 @@ use tokio::sync::mpsc;
 
 use super::error::CopyRefusal;
 
-/// Pieces of text that wait for the network.
+/// The most pieces of message text that wait to be sent in one call.
 pub(crate) const PIECES: usize = 4;
 
-/// A message without its text.
+/// The description of a message that is sent to another host. The text is sent separately.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SentMessage {
-    /// Its queue ID, which it keeps.
+    /// The queue ID of the message, which is the same on all hosts.
     pub id: EntryId,
-    /// Size of the text.
+    /// The size of the message's text.
     pub bytes: u64,
     pub ownership: Ownership,
     pub envelope: Arc<Envelope>,
@@ -52,7 +52,7 @@ impl SentMessage {
         MessageRecord::new(self.ownership, self.states.iter().map(|state| state.outcome).collect())
     }
 
-    /// Store the message. `text`: a draft with its text.
+    /// Stores the message in the spool as a copy. `text` is a draft that contains its text.
     pub(crate) async fn store(self, text: Draft) -> Result<(), CopyRefusal> {
         let envelope = Arc::unwrap_or_clone(self.envelope);
         text.commit_copy(MessageCopy { envelope, states: self.states, ownership: self.ownership })
@@ -61,7 +61,7 @@ impl SentMessage {
     }
 }
 
-/// Send the text of a message as it is in the spool, without its first `skip` bytes.
+/// Sends the text of a message as it is in the spool, without its first `skip` bytes.
 pub(crate) async fn send_text(
     message: &Message,
     mut skip: u64,
@@ -78,21 +78,21 @@ pub(crate) async fn send_text(
     Ok(())
 }
 
-/// The texts after a call.
+/// Reads the message texts that follow a call from another host.
 pub(crate) struct Texts {
     tail: PeerTail,
-    /// The part of the last piece that belongs to the next text.
+    /// The part of the last received piece that belongs to the next text.
     rest: Bytes,
 }
 
 impl Texts {
-    /// The texts in the data after a call.
+    /// Creates a reader for the message texts in `tail`, the data that follows a call.
     pub(crate) fn new(tail: PeerTail) -> Self {
         Self { tail, rest: Bytes::new() }
     }
 
-    /// Write the next text, of this many bytes, to the spool. An error of the spool leaves the
-    /// texts after it intact.
+    /// Writes the next text, which has a size of `bytes`, to the spool. After an error of the
+    /// spool, the following texts can still be read.
     pub(crate) async fn receive(
         &mut self,
         spool: &Spool,
@@ -113,7 +113,7 @@ impl Texts {
         draft
     }
 
-    /// The next piece, of at most this many bytes; `None` at the end.
+    /// Returns the next piece of text, of at most `bytes_max` bytes; `None` at the end of the data.
     pub(crate) async fn next(&mut self, bytes_max: u64) -> Result<Option<Bytes>, CopyRefusal> {
         if self.rest.is_empty() {
             let next = self.tail.next().await.map_err(|_| CopyRefusal::Text)?;
@@ -124,12 +124,12 @@ impl Texts {
         Ok(Some(self.rest.split_to(now)))
     }
 
-    /// Read to the end without using it.
+    /// Reads and discards the remaining data.
     pub(crate) async fn skip(mut self) {
         while let Ok(Some(_)) = self.next(u64::MAX).await {}
     }
 
-    /// Check that nothing follows.
+    /// Checks that no data follows the last text.
     pub(crate) async fn end(mut self) -> Result<(), CopyRefusal> {
         match self.next(u64::MAX).await? {
             None => Ok(()),

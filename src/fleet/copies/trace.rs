@@ -1,4 +1,5 @@
-//! What copies need from the trace. The simulator has another implementation.
+//! The interface through which the code for copies uses the trace. The simulator has its own
+//! implementation.
 
 use std::time::Duration;
 
@@ -8,11 +9,14 @@ use mxfleet_spool::EntryId;
 
 /// Keeps the marks of possible duplicates, and the results of ended messages.
 pub trait TraceSink: Send + Sync {
+    /// Waits up to `timeout` until the pending events are written, and returns whether they are.
     /// See [`Trace::flush`].
     fn flush(&self, timeout: Duration) -> bool;
-    /// See [`Trace::final_results`].
+    /// Returns the final delivery results of messages, to be sent to another host. See
+    /// [`Trace::final_results`].
     fn final_results(&self, ids: &[EntryId]) -> Option<FinalResults>;
-    /// See [`Trace::witness`].
+    /// Keeps the final delivery results of the messages of `owner`, in case that host loses its
+    /// disk. See [`Trace::witness`].
     fn witness(&self, owner: HostId, results: FinalResults);
 }
 

@@ -1,7 +1,8 @@
-//! The work that follows from changes of records. It is only in memory: after a restart, all
-//! messages are verified and all digests are compared.
+//! Tracks the work that follows from changes of message records. The tracker is only in memory:
+//! after a restart, all messages are verified and all digests are compared.
 //!
-//! Each event is one method under one lock. It may change the index of the spool, but never waits.
+//! Each event is one method call under the tracker's lock. A method may change the index of the
+//! spool, but never waits.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use super::messages::Takeover;
 use super::peer::{Lane, Peer};
 use super::placement::{Candidate, Placement};
 
-/// The state of copies on one host, apart from the records.
+/// The in-memory state of message copies on this host. The message records themselves are in the
+/// spool.
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     /// The ID of this host.
@@ -26,15 +28,17 @@ pub(crate) struct Tracker {
     pub(crate) placement: Placement,
     /// The messages that this process has accepted or unparked, and not parked since.
     pub(crate) active: HashMap<EntryId, Active>,
-    /// Roughly the deliveries of the last second, for each destination.
+    /// The approximate number of deliveries in the last second, for each destination.
     pub(crate) pace: HashMap<Destination, usize>,
-    /// The messages that are not delivered before the other hosts were asked about them.
+    /// The messages that must not be delivered until the other hosts have been asked about them.
     pub(crate) unverified: BTreeMap<EntryId, Unverified>,
-    /// The number of those that have waited for longer than is usual.
+    /// The number of unverified messages that have waited for longer than usual.
     pub(crate) isolated: usize,
-    /// The messages that are delivered although this host may be lost: their wait is over.
+    /// The messages that are delivered although this host may be lost, because their isolation wait
+    /// is over.
     pub(crate) overdue: HashSet<EntryId>,
-    /// The messages that this process has marked because it could not unpark them on both disks.
+    /// The messages that this process has marked as possible duplicates, because it could not
+    /// unpark them both here and at the holder.
     pub(crate) marked: HashSet<EntryId>,
     /// The messages that are being transferred to another host.
     pub(crate) transferring: HashSet<EntryId>,
@@ -44,27 +48,27 @@ pub(crate) struct Tracker {
     pub(crate) uncopied: HashSet<EntryId>,
     /// The messages whose domains have turned out to want no copy.
     pub(crate) exempt: HashSet<EntryId>,
-    /// How long this process has been at work. The time in which it was frozen does not count.
+    /// How long this process has been running. The time in which it was frozen does not count.
     pub(crate) uptime: Duration,
     /// The value of `uptime` when a quorum last confirmed the state of this host.
     pub(crate) current_at: Duration,
     /// The first and the last Raft index at which this host was declared lost, until all messages
     /// from that time are verified.
     pub(crate) losses: Option<(u64, u64)>,
-    /// Another host knows that this disk has lost data.
+    /// Whether another host has reported that this host's disk has lost data.
     pub(crate) has_lost_data: bool,
     /// What this host has taken over recently, the newest first.
     pub(crate) takeovers: Vec<Takeover>,
-    /// There is something new to verify.
+    /// Notified when another message must be verified.
     pub(crate) doubted: Arc<Notify>,
 }
 
-/// A message that is not parked.
+/// The progress of a message that is not parked, because it is being delivered or is about to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Active {
-    /// When it was accepted or unparked.
+    /// When the message was accepted or unparked.
     pub(crate) since: Instant,
-    /// When it was last being delivered, or about to be.
+    /// When the message was last being delivered, or about to be.
     pub(crate) used: Instant,
     pub(crate) stage: Stage,
 }
@@ -73,11 +77,11 @@ pub(crate) struct Active {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Unparked,
-    /// This disk does not have it as parked.
+    /// The record on this host's disk no longer has the message as parked.
     Synced,
-    /// Nor does its holder.
+    /// Neither this host's disk nor the holder has the message as parked.
     Confirmed,
-    /// A delivery has begun.
+    /// A delivery of the message has begun.
     Sent,
 }
 
@@ -86,34 +90,34 @@ pub(crate) enum Stage {
 pub(crate) struct Unverified {
     pub(crate) jobs: Jobs,
     pub(crate) cause: Cause,
-    /// The value of [`Tracker::uptime`] when its wait began.
+    /// The value of [`Tracker::uptime`] when the message began to wait for its verification.
     pub(crate) since: Duration,
 }
 
 /// Why a message must be verified, the weakest reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cause {
-    /// Its record has changed, or its holder has not confirmed that record.
+    /// The record of the message has changed, or the holder has not confirmed that record.
     Record,
-    /// It was in the spool when this process started.
+    /// The message was in the spool when this process started.
     Start,
-    /// Another host has transferred it to this one.
+    /// Another host has transferred the message to this host.
     Transfer,
     /// This host was declared lost.
     Loss,
 }
 
-/// What the scheduler has of an unverified message.
+/// The state of an unverified message's delivery jobs in the schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Jobs {
-    /// Jobs that match its record.
+    /// The scheduled jobs match the record of the message.
     Scheduled,
-    /// The same, but they are withdrawn as soon as none of them runs.
+    /// The jobs match the record of the message, but are withdrawn as soon as none of them runs.
     Suspended,
-    /// Jobs that must be withdrawn, if there are any.
+    /// Any jobs that the message has in the schedule must be withdrawn.
     Outdated,
     Withdrawing,
-    /// No jobs, and the spool has all results.
+    /// The message has no jobs in the schedule, and the spool has all of its results.
     Withdrawn,
 }
 
@@ -122,8 +126,8 @@ impl Tracker {
         self.peers.entry(host).or_default()
     }
 
-    /// Stop delivering a message until it is verified. `jobs` applies if it was not unverified yet,
-    /// or if it leads to a withdrawal.
+    /// Stops the delivery of a message until it is verified. `jobs` takes effect if the message was
+    /// not unverified yet, or if the new state leads to a withdrawal of its jobs.
     pub(crate) fn doubt(&mut self, id: EntryId, cause: Cause, jobs: Jobs) -> &mut Unverified {
         self.doubted.notify_one();
         let entry =
@@ -135,14 +139,15 @@ impl Tracker {
         entry
     }
 
-    /// The ownership of a message that this host owns and has verified.
+    /// Returns the ownership of a message if this host owns the message and has verified it.
     pub(crate) fn owned(&self, spool: &Spool, id: EntryId) -> Option<Ownership> {
         spool
             .ownership_of(id)
             .filter(|it| it.owner() == self.node && !self.unverified.contains_key(&id))
     }
 
-    /// Write the next version of a record, and send it to all hosts that have the message.
+    /// Writes the next version of a message's record, and queues it for all hosts that have the
+    /// message.
     pub(crate) fn revise(
         &mut self,
         spool: &Spool,
@@ -156,7 +161,7 @@ impl Tracker {
         self.publish(id, new);
     }
 
-    /// Send the record of a message to all hosts that have it.
+    /// Queues the record of a message for all other hosts that have the message.
     pub(crate) fn publish(&mut self, id: EntryId, ownership: Ownership) {
         let surplus = self.peers.values_mut().filter(|peer| peer.surplus.contains(&id));
         surplus.for_each(|peer| peer.outbox(Lane::Changes).add(id));
@@ -166,7 +171,8 @@ impl Tracker {
         }
     }
 
-    /// An exchange has shown whether a host has a message. `ownership` is `None` if either lacks it.
+    /// Notes whether `host` has a surplus copy of a message, as an exchange of records has shown.
+    /// `ownership` is `None` if either host lacks the message.
     pub(crate) fn note_copy(&mut self, host: HostId, id: EntryId, ownership: Option<Ownership>) {
         match ownership.is_some_and(|it| it.owner() == self.node && it.holder() != Some(host)) {
             true => self.peer(host).surplus.insert(id),
@@ -174,10 +180,12 @@ impl Tracker {
         };
     }
 
-    /// The spool has noted a change. Returns whether it is an end that needs a witness.
+    /// Queues a change in the spool for the hosts that have the message. Returns whether the
+    /// message has ended and needs a witness for its tombstone.
     pub(crate) fn changed(&mut self, change: RecordChange) -> bool {
         let RecordChange { id, ownership, has_ended } = change;
-        // A delivery may outlast the ownership. Other changes of a copy have come from other hosts.
+        // An unverified message counts as this host's, because a delivery may outlast the
+        // ownership. All other changes of a copy have come from other hosts.
         let is_own = ownership.owner() == self.node || self.unverified.contains_key(&id);
         if !has_ended {
             if is_own {
@@ -201,7 +209,7 @@ impl Tracker {
         needs_witness
     }
 
-    /// This host does not own a message any more.
+    /// Forgets the delivery state of a message that this host no longer owns.
     pub(crate) fn forget(&mut self, id: EntryId) {
         self.active.remove(&id);
         self.marked.remove(&id);
@@ -209,12 +217,13 @@ impl Tracker {
         self.uncopied.remove(&id);
     }
 
-    /// Whether a record is that of a transfer which is not on stable storage yet.
+    /// Returns whether a record results from a transfer that is not on stable storage yet.
     pub(crate) fn is_tentative(&self, id: EntryId, record: &MessageRecord) -> bool {
         self.transferring.contains(&id) && !record.is_owned_by(self.node)
     }
 
-    /// Send ends that no holder gets to one of `hosts`, so that each tombstone is on two disks.
+    /// Reports ended messages that have no reachable holder to one of `hosts`, so that each
+    /// tombstone is on two disks.
     pub(crate) fn send_to_witness(&mut self, ids: &[EntryId], hosts: &[Candidate]) {
         let failing = self.peers.iter().filter(|(_, peer)| peer.fails(Lane::Ends));
         let failing = Vec::from_iter(failing.map(|(host, _)| *host));

@@ -12,59 +12,62 @@ use serde::{Deserialize, Serialize};
 
 use crate::peers::QueryHandler;
 
-/// The customers and domains with the most mail that a sample has. An answer must not exceed 2 MiB.
+/// The most customers and domains in a sample of the queue; those with the most mail are kept. An
+/// answer must not exceed 2 MiB.
 const SAMPLED_MAX: usize = 50_000;
 
 /// Reads the statistics and the queue of this host.
 #[derive(Clone)]
 pub struct StatsHandler {
-    /// Has the hosts.
+    /// The replicated state, which lists the hosts.
     pub cluster: Cluster,
-    /// The rows on this host.
+    /// The database of statistics on this host.
     pub stats: Stats,
-    /// Has the mail that is queued now.
+    /// The queue, whose current length is sampled.
     pub queue: QueueManager,
 }
 
-/// The mail that a graph is about.
+/// Selects the mail that a graph shows: that of the fleet, of a host, or of a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
     Fleet,
     Host(HostId),
-    /// All mail of a customer, or that for one of its domains.
+    /// The graph shows all mail of a customer, or only the mail for one of its domains.
     Customer {
         owner: OwnerId,
         domain: Option<String>,
     },
 }
 
-/// A query to a host.
+/// A query for the statistics or the queue length of a host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StatsQuery {
-    /// The rows of a period that ends at `now`.
+    /// Asks for the rows of a period that ends at `now`.
     Rows { subject: Subject, period: Period, now: UnixTime },
-    /// The queued recipients of all scopes.
+    /// Asks for the number of queued recipients in each scope.
     Sample,
-    /// The rows that have changed after a position, for the host `by`.
+    /// Asks for the rows that have changed after the position `after`. `by` is the asking host.
     Changes { after: u64, by: HostId },
 }
 
-/// The answer of a host. Parts that were not asked for are empty.
+/// A host's answer to a `StatsQuery`. Fields that were not asked for are empty.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct StatsAnswer {
-    /// Those of the subject, and those of the fleet, which show whether counts are missing.
+    /// The rows of the subject, and the rows of the whole fleet, which show whether counts are
+    /// missing.
     pub rows: Vec<Row>,
-    /// The recipients in the queue of this host.
+    /// The number of recipients in the queue of the answering host, for each scope.
     pub queued: Vec<(Scope, u64)>,
-    /// The next changes.
+    /// The next batch of changed rows, in answer to `StatsQuery::Changes`.
     pub changes: Changes,
-    /// Why the last counts are not among the rows.
+    /// The error that kept the latest counts from being written, so that they are missing from the
+    /// rows.
     pub unwritten: Option<String>,
 }
 
 impl Subject {
-    /// The scope of its rows.
+    /// Returns the scope under which the statistics of this subject are stored.
     pub fn scope(&self) -> Scope {
         match self {
             Self::Fleet => Scope::FLEET,
@@ -73,7 +76,7 @@ impl Subject {
         }
     }
 
-    /// Whether it includes a queue on a host.
+    /// Returns whether the mail that is queued for `to` on `host` belongs to this subject.
     fn includes(&self, to: &Destination, host: Option<HostId>) -> bool {
         to.relayed_domain().is_some_and(|name| match self {
             Self::Fleet => true,
@@ -122,7 +125,8 @@ impl StatsHandler {
             StatsQuery::Changes { after, by } => {
                 let keeps = state.hosts().get(by).is_some_and(Host::is_in_service);
                 let own = self.cluster.node_id().and_then(|id| state.hosts().get(id));
-                // A drain waits until another host has the last counts.
+                // A host out of service writes its counts at once, because its drain waits until
+                // another host has the last counts.
                 if !own.is_some_and(Host::is_in_service) {
                     answer.unwritten = self.stats.flush().err().map(|error| error.to_string());
                 }

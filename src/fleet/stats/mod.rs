@@ -1,8 +1,8 @@
 //! Gives every host the statistics of all others, and measures the queues of the fleet.
 //!
-//! The hosts form a ring in order of ID. Each asks those before it for the rows that have changed,
-//! also the rows that they have from others. So the counts of a host outlive it, and a new host
-//! gets all earlier ones.
+//! The hosts form a ring in order of ID. Each host asks its predecessors for the rows that have
+//! changed, including the rows that they have from other hosts. So the counts of a host outlive it,
+//! and a new host gets all earlier counts.
 
 mod handler;
 
@@ -19,25 +19,30 @@ use mxfleet_reports::stats::{Scope, Stats};
 
 use super::peers::QueryAll;
 
-/// A crash loses the counts of this time. Each write changes six pages for each domain with mail,
-/// and does so again on every other host.
+/// How often the counts are written to the database; a crash loses those since the last write. Each
+/// write changes six pages for each domain with mail, and does so again on every other host.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
-/// The pause between two rounds of copying. Rows change only when they are written.
+/// The pause between two rounds of copying statistics from other hosts. Rows change only when they
+/// are written.
 const COPY_EVERY: Duration = Duration::from_secs(5);
-/// The pause while a host has more changes, so that a new host leaves room for mail.
+/// The pause between two rounds while another host has more changes to copy, so that a new host
+/// that catches up still has capacity for mail.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
-/// Hosts in service from which a host copies. One of them may be cut off from the others.
+/// The number of hosts in service from which a host copies statistics. One is not enough, because
+/// it may be cut off from the others.
 const SOURCES: usize = 2;
-/// How often the queues are measured, and how much longer the pause is for each domain and customer
-/// with queued mail. So measuring takes a fixed part of a processor.
+/// How often the queues are measured. The pause grows by `SAMPLE_PAUSE_EACH` for each domain and
+/// customer with queued mail, so that measuring takes a fixed share of a processor.
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 const SAMPLE_PAUSE_EACH: Duration = Duration::from_millis(3);
-/// Each minute of a graph needs a measurement.
+/// The longest pause between two measurements of the queues, because each minute of a graph needs
+/// one.
 const SAMPLE_PAUSE_MAX: Duration = Duration::from_secs(50);
-/// Time for an answer to one of these queries.
+/// How long another host may take to answer a query for statistics.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Write, copy and measure until `stop`. `node`: the ID of this host.
+/// Writes this host's statistics, copies those of other hosts and measures the queues, until `stop`
+/// is canceled. `node` is the ID of this host.
 pub fn run(
     hosts: QueryAll<StatsHandler>,
     node: HostId,
@@ -85,7 +90,8 @@ async fn copy(hosts: &QueryAll<StatsHandler>, node: HostId) {
     }
 }
 
-/// Store the next changes of a host. Returns whether it has no others.
+/// Fetches and stores the next changed rows of `host`. Returns whether that host has no further
+/// changes.
 async fn copy_from(hosts: &QueryAll<StatsHandler>, host: &Host, by: HostId) -> io::Result<bool> {
     let id = host.id;
     let after = blocking(hosts, move |stats| stats.position_of(id)).await?;
@@ -101,8 +107,9 @@ async fn copy_from(hosts: &QueryAll<StatsHandler>, host: &Host, by: HostId) -> i
     Ok(is_end)
 }
 
-/// The sum of the peaks of all hosts would count transferred mail twice, so one host adds up their
-/// queues at one moment. That is the leader; without one, every host does it.
+/// Periodically adds up the queues of all hosts at one moment, because the sum of their separate
+/// peaks would count transferred mail twice. The leader does this; without a leader, every host
+/// does.
 async fn sample(hosts: &QueryAll<StatsHandler>) {
     let cluster = &hosts.local().cluster;
     let mut scopes = 0;
@@ -115,7 +122,8 @@ async fn sample(hosts: &QueryAll<StatsHandler>) {
         let mut replies = hosts.ask(&StatsQuery::Sample, TIMEOUT).receiver;
         let mut sums = HashMap::<Scope, u64>::new();
         while let Some(reply) = replies.recv().await {
-            // The queue of a silent host is unknown. Once it is lost, others have its mail.
+            // The queue of a silent host is unknown and left out. Once that host is lost, its mail
+            // is in the queues of other hosts.
             for (scope, recipients) in reply.answer.into_iter().flat_map(|answer| answer.queued) {
                 *sums.entry(scope).or_default() += recipients;
             }

@@ -14,50 +14,54 @@ use tokio::time::{sleep, timeout};
 
 use super::Inner;
 
-/// How long `Call::HandOver` waits for its end: some rounds.
+/// How long `Call::HandOver` waits for the handover to finish. This covers a few rounds of
+/// replication.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
 const HANDOVER_POLL: Duration = Duration::from_millis(100);
 
-/// A call to another host.
+/// A call to another host about trace logs.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Call {
-    /// The caller has this much of a trace log. How much do you have?
+    /// Reports how much of a trace log the caller has, and asks how much the replica has.
     Compare { origin: HostId, lengths: Vec<(Stream, u64)>, coverage: Option<Coverage> },
-    /// Store the lines that follow.
+    /// Asks the replica to store the lines that follow the call.
     Append(Piece),
-    /// Send back lines of a stream from a position on: their origin has lost them.
+    /// Asks for the lines of a stream from the position `first` on, because their origin has lost
+    /// them.
     Read { origin: HostId, stream: Stream, first: u64 },
-    /// Which trace logs do you have?
+    /// Asks which trace logs the host has.
     Holdings,
-    /// Of which period does another host have your records?
+    /// Asks for which period the host's own records are stored on a replica.
     Kept,
-    /// Send all your trace logs to their replicas.
+    /// Asks the host to send all of its trace logs to their replicas.
     HandOver,
 }
 
-/// The answer.
+/// The answer to a call about trace logs.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum CallAnswer {
-    /// Days before `first_us` are not wanted.
+    /// The replica has these numbers of lines of each stream, and does not want the days before
+    /// `first_us`.
     Compared { first_us: u64, lengths: Vec<(Stream, u64)> },
-    /// This much of the stream survives a power loss.
+    /// The replica has `length` lines of the stream on stable storage.
     Appended { length: u64 },
-    /// The compressed lines are in base64.
+    /// The replica returns the requested lines, compressed and in base64.
     Lines { piece: Piece, packed: String },
-    /// Origin, coverage and number of lines of each.
+    /// The host has these trace logs, each given by its origin, its coverage and its number of
+    /// lines.
     Holdings { trace_logs: Vec<(HostId, Option<Coverage>, u64)> },
-    /// Microseconds since 1970, UTC.
+    /// A replica has the host's records of this period, in microseconds since 1970, UTC.
     Kept { period_us: RangeInclusive<u64> },
-    /// What the handover waits for; `None` if it is done.
+    /// The handover still waits for what `waits_for` describes, or is done if that is `None`.
     Waiting { waits_for: Option<String> },
-    /// Nothing was changed.
+    /// The host has refused the call, and has changed nothing.
     Refused { why: String },
 }
 
 impl CallAnswer {
-    /// The error if this is not the answer to the call.
+    /// Logs an answer whose kind does not match the call, and returns the error message for it.
     pub(super) fn unexpected(&self) -> String {
         tracing::debug!(reply = ?self, "unexpected reply");
         "the reply is of another kind".to_owned()
@@ -90,7 +94,8 @@ async fn read(mut tail: PeerTail) -> Result<Vec<u8>, String> {
 }
 
 impl Inner {
-    /// Call a host, which may be this one. `data` follows the call. A refusal is an error.
+    /// Sends `call`, followed by `data`, to a host, which may be this host. A refusal is returned
+    /// as an error.
     pub(super) async fn ask(
         &self,
         host: HostId,
@@ -149,7 +154,8 @@ impl Inner {
                 let all = all.map(|(of, one)| (of, one.coverage, one.lengths.values().sum()));
                 Ok(CallAnswer::Holdings { trace_logs: all.collect() })
             }
-            // The last process may have ended before it wrote its last records.
+            // The period begins at the start of this process, because the previous process may have
+            // ended before it wrote its last records.
             Call::Kept => {
                 Ok(CallAnswer::Kept { period_us: self.started_us..=self.progress.lock().kept_us })
             }
@@ -163,7 +169,8 @@ impl Inner {
         }
     }
 
-    /// A host that is no replica may delete the trace log at any time.
+    /// Checks that this host is a replica for `origin`. Any other host must refuse the trace log,
+    /// because it may delete it at any time.
     fn check_replica(&self, origin: HostId) -> Result<(), String> {
         match self.cluster.view().trace_log().replicas(origin).contains(&self.node) {
             true => Ok(()),

@@ -1,4 +1,5 @@
-//! Decides about witnessed results, and prepares trace logs for searches.
+//! Stores or drops the delivery results that this host keeps as a witness for other hosts, and
+//! unpacks trace logs for searches.
 
 use std::time::{Duration, Instant};
 
@@ -8,17 +9,18 @@ use mxfleet_cluster::{HostId, tick};
 use super::calls::{Call, CallAnswer};
 use super::{EVERY, Inner};
 
-/// How long an owner that answers has to get its results to a replica. Rejections are written every
-/// ten seconds, and it confirms nothing before them.
+/// How long a witness waits for an owner that answers to get its delivery results to a replica.
+/// Rejections are written every ten seconds, and the owner confirms nothing before they are.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The time for unpacking one trace log in a round. Searches in trace logs wait meanwhile.
 const UNPACK_MAX: Duration = Duration::from_secs(1);
 /// The pause between two rounds while nothing is being unpacked.
 const TIDY_EVERY: Duration = Duration::from_secs(4);
-/// Rounds after which unused databases are deleted.
+/// The number of rounds between two deletions of unpacked databases that are no longer needed.
 const TIDY_ROUNDS: u64 = 15;
 
-/// Write witnessed results into this host's trace, unless their owner confirms that they are safe.
+/// Writes the delivery results that this host has witnessed into its own trace, unless their owner
+/// confirms that a replica has them.
 pub(super) async fn watch_owners(inner: &Inner) {
     let settle = |owner: HostId| async move {
         match inner.ask(owner, Call::Kept, Vec::new()).await {
@@ -35,7 +37,8 @@ pub(super) async fn watch_owners(inner: &Inner) {
     }
 }
 
-/// Unpack the trace logs of hosts that have left, and those that somebody searches.
+/// Periodically unpacks the trace logs of hosts that have left, and the trace logs that are being
+/// searched.
 pub(super) async fn tidy(inner: &Inner) {
     let mut has_more = false;
     for round in 0_u64.. {
@@ -62,7 +65,7 @@ pub(super) async fn tidy(inner: &Inner) {
         let Ok(results) = work.await else { return }; // the node stops
         has_more = results.iter().any(|result| matches!(result, Ok(true)));
         if is_due {
-            // Each round tries again, so once a minute is enough.
+            // Every round retries a failure, so logging it once a minute is enough.
             for why in results.into_iter().filter_map(Result::err) {
                 tracing::warn!("cannot maintain the trace of other hosts: {why}");
             }

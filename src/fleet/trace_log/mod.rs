@@ -1,8 +1,8 @@
 //! Keeps the trace of every host on two hosts in service, so that it outlives its host.
 //!
 //! One rule covers normal operation, drains, losses and new hosts: each host sends every trace log
-//! that it has to the replicas of that trace log, which follow from the replicated state. It
-//! deletes one that it is no replica of when they all have it.
+//! that it has to the replicas of that trace log, which follow from the replicated state. A host
+//! that is no replica of a trace log deletes it when all replicas have it.
 //!
 //! **Invariant:** a drained host is not retired before the replicas have all of its trace logs.
 
@@ -26,10 +26,10 @@ use tokio_util::sync::CancellationToken;
 
 use self::calls::{Call, CallAnswer};
 
-/// The pause between two rounds of each task.
+/// The pause between two rounds of each task that replicates trace logs.
 const EVERY: Duration = Duration::from_secs(2);
 
-/// Exchanges the trace logs with other hosts. Clones share it.
+/// Exchanges the trace logs with other hosts. Clones share the same state.
 #[derive(Clone)]
 pub struct TraceReplicator {
     inner: Arc<Inner>,
@@ -48,27 +48,27 @@ struct Inner {
 
 #[derive(Default)]
 struct Progress {
-    /// Another host has this host's records until this time: microseconds since 1970, UTC.
+    /// The time up to which a replica has this host's records, in microseconds since 1970, UTC.
     kept_us: u64,
-    /// The replicas have all that this host had at this time.
+    /// The latest time for which the replicas have confirmed all records that this host had then.
     handed_over: Option<Instant>,
-    /// Somebody waits until `handed_over` has reached this time.
+    /// The time that `handed_over` must reach for a waiting drain or handover to finish.
     wanted: Option<Instant>,
-    /// Why the last round did not achieve that.
+    /// What kept the last round from sending all records to the replicas; `None` if it succeeded.
     obstacle: Option<String>,
 }
 
-/// The host that has the most of another one's records.
+/// The replica that has the most trace records of an absent host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Source {
-    /// Its ID.
+    /// The ID of the host that has the records.
     pub replica: HostId,
-    /// The period of which it has all records; `None` if it has only some.
+    /// The period for which the replica has all records; `None` if it has only some.
     pub coverage: Option<Coverage>,
 }
 
 impl TraceReplicator {
-    /// For the host with the ID `node`.
+    /// Creates the replicator of trace logs for the host with the ID `node`.
     pub fn new(cluster: Cluster, trace: Trace, stats: Stats, node: HostId) -> Self {
         let progress = Mutex::default();
         Self {
@@ -76,7 +76,7 @@ impl TraceReplicator {
         }
     }
 
-    /// Run until `stop`.
+    /// Replicates trace logs and answers other hosts until `stop` is canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let inner = &self.inner;
@@ -93,13 +93,14 @@ impl TraceReplicator {
         })
     }
 
-    /// What this host waits for until others have all records that it had at `since`; `None` if
-    /// they do, or if the fleet has programs that exchange none.
+    /// Describes what must still happen before other hosts have all trace records and statistics
+    /// that this host had at `since`; `None` if they have them.
     pub fn waits_for(&self, since: Instant) -> Option<String> {
         self.inner.waits_for(since)
     }
 
-    /// Let a host hand over its records now. Returns what it still waits for after some seconds.
+    /// Asks `host` to send its trace logs to their replicas now. Returns what the host still waits
+    /// for after some seconds; `None` if it is done.
     pub async fn hand_over(&self, host: HostId) -> Option<String> {
         match self.inner.ask(host, Call::HandOver, Vec::new()).await {
             Ok(CallAnswer::Waiting { waits_for }) => waits_for,
@@ -108,7 +109,8 @@ impl TraceReplicator {
         }
     }
 
-    /// Who has the records of the hosts that are `absent`, by their IDs.
+    /// Returns the best replica of each trace log, by the ID of its origin. The `absent` hosts are
+    /// not asked, and the result is empty if no host is absent.
     pub async fn sources(&self, absent: &[HostId]) -> BTreeMap<HostId, Source> {
         let (inner, state) = (&self.inner, self.inner.cluster.view());
         if absent.is_empty() {
@@ -117,7 +119,7 @@ impl TraceReplicator {
         let hosts = state.hosts().iter().map(|host| host.id).filter(|id| !absent.contains(id));
         let ask = |host| async move { (host, inner.ask(host, Call::Holdings, Vec::new()).await) };
         let mut all = Vec::new();
-        // A search names the hosts that do not answer.
+        // Hosts that do not answer are skipped here, because the search itself reports them.
         for (replica, answer) in join_all(hosts.map(ask)).await {
             if let Ok(CallAnswer::Holdings { trace_logs }) = answer {
                 all.extend(trace_logs.into_iter().map(|trace_log| (replica, trace_log)));
@@ -142,7 +144,7 @@ impl Inner {
         Some(progress.obstacle.clone().unwrap_or_else(usual))
     }
 
-    /// Do work with files.
+    /// Runs `work`, which uses the files of the trace, on a thread that may block.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Trace) -> io::Result<T> + Send + 'static,

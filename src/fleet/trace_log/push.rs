@@ -1,4 +1,5 @@
-//! Sends one trace log to one of its replicas. Its origin also fetches what it has lost.
+//! Sends one trace log to one of its replicas. The host that wrote the trace log also fetches any
+//! lines that it has lost.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +10,17 @@ use mxfleet_reports::trace::{Holding, Lengths};
 use super::Inner;
 use super::calls::{Call, CallAnswer};
 
-/// A replica learns that it is up to date in the first round after this time. If the origin is lost,
-/// `mxfleet trace` reports its records as missing from the last such round on.
+/// The shortest time between two routine comparisons, by which a replica learns that it is up to
+/// date. If the origin is lost, `mxfleet trace` reports its records as missing from the last
+/// comparison on.
 const COMPARE_AFTER: Duration = Duration::from_secs(3);
-/// The time for sending in one round, so that a large trace log leaves room for mail.
+/// The longest time spent on sending in one round, so that a large trace log leaves capacity for
+/// mail.
 const SENDING_MAX: Duration = Duration::from_secs(2);
 
-/// What a replica has of a trace log.
+/// How much of a trace log a replica is known to have.
 pub(super) struct Known {
-    /// It does not want earlier days.
+    /// The start of the first day that the replica wants, in microseconds since 1970, UTC.
     first_us: u64,
     lengths: Lengths,
     compared: Instant,
@@ -28,13 +31,14 @@ pub(super) struct Push<'a> {
     pub(super) inner: &'a Inner,
     pub(super) origin: HostId,
     pub(super) replica: HostId,
-    /// What this host has.
+    /// The part of the trace log that this host has.
     pub(super) holding: &'a Holding,
 }
 
 impl Push<'_> {
-    /// Send what the replica lacks. `known`: the result of the last round. `is_thorough`: confirm
-    /// the result with the replica. Returns what it has, and the number of lines that it lacks.
+    /// Sends the lines that the replica lacks. `known` is the result of the last round, and
+    /// `is_thorough` forces a final comparison with the replica. Returns what the replica has, and
+    /// the number of lines that it still lacks.
     pub(super) async fn run(
         &self,
         known: Option<Known>,
@@ -75,7 +79,8 @@ impl Push<'_> {
         Ok(Known { first_us, lengths, compared: Instant::now() })
     }
 
-    /// Send the next piece. Returns whether there was one.
+    /// Sends the next piece of the trace log that the replica lacks. Returns `false` if it lacks
+    /// nothing.
     async fn send(&self, known: &mut Known) -> Result<bool, String> {
         let Some((stream, lines)) = self.holding.beyond(known.first_us, &known.lengths).next()
         else {
@@ -91,7 +96,8 @@ impl Push<'_> {
         Ok(true)
     }
 
-    /// Fetch the next piece that this host has lost. Returns whether there was one.
+    /// Fetches from the replica the next piece of the trace log that this host has lost. Returns
+    /// `false` if nothing is lost.
     async fn recover(&self, known: &Known) -> Result<bool, String> {
         let (origin, lengths) = (self.origin, known.lengths.clone());
         if !self.may_have_lost(&lengths) {
@@ -107,7 +113,8 @@ impl Push<'_> {
         Ok(true)
     }
 
-    /// Whether this is the origin, and had fewer lines at the start of the round than the replica has.
+    /// Returns whether this host is the origin of the trace log, and had fewer lines at the start
+    /// of the round than the replica has.
     fn may_have_lost(&self, theirs: &Lengths) -> bool {
         let is_longer = |(stream, length)| self.holding.lengths.get(stream) < Some(length);
         self.origin == self.inner.node && theirs.iter().any(is_longer)

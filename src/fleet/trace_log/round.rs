@@ -11,19 +11,21 @@ use super::push::{Known, Push};
 use super::{EVERY, Inner};
 use crate::peers::QUERY_TIMEOUT;
 
-/// The time for exporting earlier records in one round.
+/// The longest time in one round for exporting earlier records from the databases to the trace log.
 const EXPORT_MAX: Duration = Duration::from_secs(1);
 /// How long a handover waits until the last rejections are written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// An obstacle is logged when it has lasted this long, which a restart of a replica does not.
+/// A failure to replicate is logged when it has lasted this long, which is longer than the restart
+/// of a replica.
 const LOG_AFTER: Duration = Duration::from_mins(1);
 
-/// What is carried from one round to the next.
+/// The state that is carried from one round of replication to the next.
 struct Rounds<'a> {
     inner: &'a Inner,
-    /// By origin and replica.
+    /// What each replica has of each trace log, by origin and replica.
     known: HashMap<(HostId, HostId), Known>,
-    /// When this host last had carried out all erasures; `None` until then.
+    /// When this host was last up to date with all erasures of addresses; `None` before the first
+    /// time.
     erased: Option<Instant>,
 }
 
@@ -57,7 +59,8 @@ pub(super) async fn run(inner: &Inner) {
 }
 
 impl Rounds<'_> {
-    /// `is_thorough`: this host is about to leave. The error is what it waits for.
+    /// Runs one round of replication. `is_thorough` means that this host is about to leave. The
+    /// error describes what the host still waits for.
     async fn round(&mut self, is_thorough: bool) -> Result<(), String> {
         let (inner, state) = (self.inner, self.inner.cluster.view());
         if state.trace_log().tenures().nth(1).is_none() {
@@ -81,12 +84,14 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    /// Erase the addresses whose `mxfleet forget` did not reach this host. They are found in the
-    /// trace logs, so these must be complete. `done`: the number of the last erasure here.
+    /// Erases the addresses whose `mxfleet forget` did not reach this host. The addresses are
+    /// searched in the trace logs, so these must be complete. `done` is the number of the last
+    /// erasure on this host.
     async fn erase(&mut self, state: &State, done: u64, is_complete: bool) -> Result<(), String> {
         let last = state.trace_log().last_erasure();
         if done != last {
-            // The command itself may be on its way, and wants to count the records.
+            // An erasure counts as missed only after a timeout, because `mxfleet forget` may still
+            // be on its way here, and counts the records that it erases.
             let is_missed = self.erased.is_none_or(|at| at.elapsed() > QUERY_TIMEOUT);
             if !is_missed || !is_complete || (done > last && !self.inner.cluster.is_current()) {
                 return Err("an address to be erased".to_owned());
@@ -157,7 +162,8 @@ impl Rounds<'_> {
 
     async fn discard(&self, origin: HostId, holding: Holding) {
         let inner = self.inner;
-        // The replicas may have changed, and rely on this host now.
+        // The check is repeated, because the replicas may have changed during the round, and may
+        // include this host now.
         if is_surplus(&inner.cluster.view(), inner.node, origin)
             && let Err(why) = inner.blocking(move |t| t.logs().discard(origin, &holding)).await
         {
@@ -166,7 +172,7 @@ impl Rounds<'_> {
     }
 }
 
-/// Complete this host's own trace log. Blocks.
+/// Brings this host's own trace log up to date with its trace. This function blocks.
 fn prepare(trace: &Trace, node: HostId, is_thorough: bool) -> Result<(), String> {
     let complete = || -> std::io::Result<bool> {
         trace.share(node)?;
@@ -184,8 +190,8 @@ fn prepare(trace: &Trace, node: HostId, is_thorough: bool) -> Result<(), String>
     }
 }
 
-/// Whether `node` can delete the trace log of `origin` once its replicas have it. A host that is
-/// out of service deletes nothing: it may be needed again.
+/// Returns whether `node` can delete the trace log of `origin` once the replicas have it. A host
+/// that is out of service deletes nothing, because it may be needed again.
 fn is_surplus(state: &State, node: HostId, origin: HostId) -> bool {
     let serves = state.hosts().get(node).is_some_and(Host::is_in_service);
     let is_needed = origin == node || state.trace_log().replicas(origin).contains(&node);

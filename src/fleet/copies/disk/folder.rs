@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mxfleet_spool::{SpoolFile, SpoolFs, read_file, write_file};
 
-/// It is created with its first file.
+/// A folder of small files. The folder is created when its first file is written.
 #[derive(Clone)]
 pub(crate) struct Folder {
     pub(crate) fs: Arc<dyn SpoolFs>,
@@ -19,7 +19,7 @@ impl Folder {
         Self { fs: Arc::new(mxfleet_spool::OsFs), path: path.to_owned() }
     }
 
-    /// A folder inside of this one.
+    /// Returns the subfolder `name`.
     pub(crate) fn join(&self, name: &str) -> Self {
         Self { fs: Arc::clone(&self.fs), path: self.path.join(name) }
     }
@@ -32,13 +32,13 @@ impl Folder {
         read_file(&*self.fs, &self.path.join(name))
     }
 
-    /// Replace a file atomically and durably.
+    /// Replaces a file atomically and durably.
     pub(crate) fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         self.fs.create_dir(&self.path)?;
         write_file(&*self.fs, &self.path.join(name), bytes)
     }
 
-    /// Open a file for writing. A missing one is created durably.
+    /// Opens a file for writing. A missing file is created durably.
     pub(crate) fn open(&self, name: &str) -> io::Result<Arc<dyn SpoolFile>> {
         let path = self.path.join(name);
         match self.fs.open_write(&path) {

@@ -10,24 +10,26 @@ use super::folder::Folder;
 /// The size of an entry: time, host, two bytes of padding, and CRC-32.
 pub(crate) const BYTES: usize = 16;
 
-/// A file that is open for writing. All calls block.
+/// An append-only file of queue IDs that is open for writing. All methods block.
 pub(crate) struct IdLog {
     file: Arc<dyn SpoolFile>,
-    /// The end of its entries.
+    /// The offset in the file at which the next entry is written.
     pub(crate) bytes: u64,
 }
 
 impl IdLog {
-    /// Open a file, or create it. Also returns its IDs, and the number of damaged entries.
+    /// Opens or creates a file, and returns it with its valid IDs and the number of damaged
+    /// entries.
     pub(crate) fn open(dir: &Folder, name: &str) -> io::Result<(Self, Vec<EntryId>, u64)> {
         let (file, content) = (dir.open(name)?, dir.read(name)?);
         let (entries, ids) = (content.as_chunks::<BYTES>().0, search(&content, |_| true));
-        // Zeros are what a power loss leaves of a write.
+        // An entry of zeros does not count as damaged, because that is what a power loss leaves of
+        // a write.
         let damaged = entries.iter().filter(|entry| **entry != [0; BYTES]).count() - ids.len();
         Ok((Self { file, bytes: (entries.len() * BYTES) as u64 }, ids, damaged as u64))
     }
 
-    /// Write entries to stable storage. After an error, the next ones take their place.
+    /// Appends `ids` and syncs the file. After an error, the next call overwrites these entries.
     pub(crate) fn append(&mut self, ids: &[EntryId]) -> io::Result<()> {
         let entries: Vec<u8> = ids.iter().flat_map(|id| encode(*id)).collect();
         self.file.write_at(self.bytes, &entries)?;
@@ -37,7 +39,8 @@ impl IdLog {
     }
 }
 
-/// The valid IDs in the content of a file that are wanted. Only their checksums are computed.
+/// Returns the valid IDs in the content of a file that `is_wanted` accepts. Checksums are computed
+/// only for the wanted IDs.
 pub(crate) fn search(file: &[u8], is_wanted: impl Fn(EntryId) -> bool) -> Vec<EntryId> {
     let wanted = |entry| peek(entry).filter(|id| is_wanted(*id) && encode(*id) == *entry);
     file.as_chunks().0.iter().filter_map(wanted).collect()
@@ -52,7 +55,7 @@ fn encode(id: EntryId) -> [u8; BYTES] {
     bytes
 }
 
-/// The queue ID that an entry names, which may be invalid.
+/// Returns the queue ID in an entry, without verifying the checksum.
 fn peek(bytes: &[u8; BYTES]) -> Option<EntryId> {
     EntryId::new(
         u64::from_le_bytes(*bytes.first_chunk()?),

@@ -1,4 +1,5 @@
-//! The files that copies need beside the spool.
+//! The files that are kept outside of the spool for message copies: tombstones, losses and
+//! takeovers.
 
 pub(super) mod folder;
 mod id_log;

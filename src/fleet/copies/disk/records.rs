@@ -9,12 +9,13 @@ use serde::de::DeserializeOwned;
 use super::folder::Folder;
 use crate::copies::messages::Takeover;
 
-/// The content of such a file.
+/// A value that is stored in a JSON file of its own, under a fixed name.
 pub(crate) trait JsonFile: Serialize + DeserializeOwned + Default + Send + 'static {
     const NAME: &str;
 }
 
-/// `Tracker::losses`.
+/// The file for `Tracker::losses`: the first and the last Raft index at which this host was
+/// declared lost.
 impl JsonFile for Option<(u64, u64)> {
     const NAME: &str = "losses.json";
 }
@@ -24,7 +25,8 @@ impl JsonFile for Vec<Takeover> {
 }
 
 impl Folder {
-    /// The default if the file is missing or cannot be read. Blocks.
+    /// Reads the JSON file of `T`, or returns the default if the file is missing or cannot be read.
+    /// This function blocks.
     pub(crate) fn load<T: JsonFile>(&self) -> T {
         let read = self.read(T::NAME).and_then(|json| Ok(serde_json::from_slice(&json)?));
         read.unwrap_or_else(|error| {
@@ -35,7 +37,7 @@ impl Folder {
         })
     }
 
-    /// Replace a file. Returns whether it is on stable storage.
+    /// Replaces the JSON file of `T`. Returns whether the new content is on stable storage.
     pub(crate) async fn save<T: JsonFile>(&self, content: T) -> bool {
         let dir = self.clone();
         let saved =

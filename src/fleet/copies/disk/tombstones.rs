@@ -1,8 +1,8 @@
 //! The tombstones of messages that have ended: the evidence on which a copy is released.
 //!
-//! A host has those of its own messages, and those that other hosts have reported. A tombstone is
-//! true forever and on every host, so an old one is as good as a new one. Missing or damaged ones
-//! cause marked duplicates, but no loss.
+//! A host has the tombstones of its own messages, and those that other hosts have reported. A
+//! tombstone is true forever and on every host, so its age does not matter. Missing or damaged
+//! tombstones cause marked duplicates, but no loss.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -15,34 +15,38 @@ use tokio::sync::Notify;
 use super::folder::Folder;
 use super::id_log::{self, IdLog};
 
-/// There is this number of files, so that the oldest part can be deleted.
+/// The number of files across which the tombstones are split, so that the oldest file can be
+/// deleted.
 const FILES_MAX: usize = 32;
-/// Tombstones that wait for a full or failing disk, 16 MiB. Further ones are dropped.
+/// The most tombstones that wait in memory (16 MiB) while the disk is full or failing. Further
+/// tombstones are dropped.
 const UNWRITTEN_MAX: usize = 1 << 20;
-/// The resolution of the index. A search reads only the files with messages from the same periods.
+/// The length of the periods by which tombstone files are indexed. A search reads only the files
+/// with messages from the periods of the wanted IDs.
 const PERIOD_US: u64 = 60_000_000;
 
-/// The tombstones on one host.
+/// The IDs of the messages that this host knows to have ended, stored in a series of files.
 pub(crate) struct Tombstones {
     dir: Folder,
     file_bytes_max: u64,
     unwritten: Mutex<Vec<EntryId>>,
-    /// There is something to write.
+    /// Notified when there are new tombstones to write.
     pub(crate) added: Notify,
-    /// `None` until the directory was read. Locked before `unwritten`, and during I/O.
+    /// The index of the files; `None` until the directory was read. This lock is taken before
+    /// `unwritten`, and is held during I/O.
     files: Mutex<Option<Files>>,
 }
 
 #[derive(Default)]
 struct Files {
-    /// The periods in which the messages of each file arrived, by its number.
+    /// For each file number, the periods in which the messages of that file arrived.
     periods: BTreeMap<u64, BTreeSet<u64>>,
     /// The file with the highest number, unless it cannot be opened.
     last: Option<IdLog>,
 }
 
 impl Tombstones {
-    /// The tombstones in `dir`, which is read at the first use.
+    /// Creates the store for the tombstones in `dir`, which is read at the first use.
     pub(crate) fn new(dir: Folder, bytes_max: u64) -> Self {
         let (unwritten, added, files) = Default::default();
         Self { dir, file_bytes_max: bytes_max / FILES_MAX as u64, unwritten, added, files }
@@ -55,7 +59,7 @@ impl Tombstones {
         }
     }
 
-    /// Write the new ones to stable storage. Blocks.
+    /// Writes the new tombstones to stable storage. This function blocks.
     pub(crate) fn write(&self) -> io::Result<()> {
         self.with_files(|files| {
             let ids = self.unwritten.lock().clone();
@@ -67,7 +71,7 @@ impl Tombstones {
         })
     }
 
-    /// The messages among `ids` that have ended. Blocks.
+    /// Returns the messages among `ids` that have a tombstone. This function blocks.
     pub(crate) fn find(&self, ids: &[EntryId]) -> HashSet<EntryId> {
         let (wanted, periods) = (BTreeSet::from_iter(ids), periods_of(ids));
         let range = wanted.first().copied()..=wanted.last().copied();
@@ -89,7 +93,7 @@ impl Tombstones {
         work(self.files.lock().get_or_insert_with(|| self.check()))
     }
 
-    /// Read all files, and report what is invalid.
+    /// Reads and indexes all tombstone files, and logs damaged entries.
     fn check(&self) -> Files {
         let names = self.dir.list().into_iter().flatten();
         let numbers = names.filter_map(|name| Some((name.parse::<u32>().ok()?.into(), [].into())));
@@ -135,7 +139,8 @@ impl Tombstones {
         self.dir.path.join(name(number)).display().to_string()
     }
 
-    /// A file that cannot be read is reported, and is no evidence.
+    /// Returns what was read from a tombstone file, or logs and counts the error. An unreadable
+    /// file is no evidence that a message has ended.
     fn readable<T>(&self, number: u64, read: io::Result<T>) -> Option<T> {
         if let Err(error) = &read {
             let path = self.path(number);

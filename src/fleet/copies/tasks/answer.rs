@@ -65,11 +65,13 @@ impl Responder {
         assurance: Assurance,
     ) -> Result<Merged, CopyRefusal> {
         let cx = &self.cx;
-        // Before the records are read: a takeover that this state rules out is then in them.
+        // The state is read before the records, so that the records include every takeover that
+        // this state no longer permits.
         let state = cx.cluster.view();
         self.store_records(rows, assurance).await?;
         let mut replies = Vec::from_iter(rows.iter().map(|row| self.reply(caller, row, assurance)));
-        // In this order, because a message has a tombstone when it has left the spool.
+        // The tombstones are searched after the spool, because a message has a tombstone once it
+        // has left the spool.
         let missing = rows.iter().zip(&replies).filter(|(_, reply)| **reply == RowReply::Missing);
         let ended = cx.ended(missing.map(|(row, _)| row.0).collect()).await;
         let mut with_outcome = Vec::new();
@@ -91,7 +93,8 @@ impl Responder {
         assurance: Assurance,
     ) -> Result<(), CopyRefusal> {
         let spool = &self.cx.spool;
-        // An end may have left the index already, and not be synced yet.
+        // An ended message needs a sync too: it may have left the index already without its end
+        // being synced.
         let is_concerned = rows
             .iter()
             .any(|(id, record, _)| *record == MessageRecord::Ended || spool.hold_of(*id).is_some());
@@ -123,13 +126,15 @@ impl Responder {
 
     fn reply(&self, caller: HostId, (id, theirs, _): &RecordRow, assurance: Assurance) -> RowReply {
         self.cx.track(|tracker| {
-            // In this order, because an entry is in the index before its storing ends.
+            // `is_storing` is read first, because an entry enters the index before its storing
+            // ends.
             let (is_storing, ours) = (self.cx.spool.is_storing(*id), self.cx.spool.record_of(*id));
             tracker.note_copy(caller, *id, ours.as_ref().and_then(MessageRecord::ownership));
             match ours {
                 Some(ours) if tracker.is_tentative(*id, &ours) => RowReply::Busy,
                 Some(ours) if !theirs.includes(&ours) => RowReply::Newer(ours),
-                // The verification needs the record that the caller is about to delete.
+                // This host has not verified the message yet, and for that it needs the record that
+                // the caller is about to delete.
                 Some(_)
                     if assurance == Assurance::Intact && tracker.unverified.contains_key(id) =>
                 {
@@ -142,7 +147,8 @@ impl Responder {
         })
     }
 
-    /// Read a message to its end. If it is damaged, that moves it to the quarantine.
+    /// Reads the whole text of a message to verify it. Reading moves a damaged message to the
+    /// quarantine.
     async fn read_text(&self, id: EntryId) -> Result<(), ReadError> {
         let Some(message) = self.queue.read(id).await? else { return Ok(()) };
         let mut text = message.text();

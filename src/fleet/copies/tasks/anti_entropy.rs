@@ -1,5 +1,5 @@
-//! Keeps in touch with each other host. Heartbeats carry digests, so a difference between the records
-//! of two hosts is found whatever has caused it.
+//! Sends heartbeats to every other host. The answers carry digests, so a difference between the
+//! message records of two hosts is found whatever has caused it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,10 +20,11 @@ use crate::copies::peer::{LANES, Lane};
 
 /// The pause between two heartbeats to a host.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
-/// The same while a host that should answer does not, or its records are being compared.
+/// The pause between two heartbeats while a host that should answer is silent, or while its records
+/// are being compared.
 const HEARTBEAT_SOON: Duration = Duration::from_millis(500);
 
-/// Run the tasks for each other host until the node stops.
+/// Runs a task for every other host, which sends heartbeats and records, until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     let (mut links, mut changes, first) = (BTreeMap::new(), cx.cluster.watch(), cx.members());
     loop {
@@ -31,13 +32,15 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
         links.retain(|host, _| members.contains(host));
         let exists =
             |host| matches!(state.hosts().presence(host), Presence::Member | Presence::Unknown);
-        // The takeover from a removed host needs to know when their records were compared.
+        // A removed host stays among the peers while it owns copies here, because the takeover
+        // needs to know when the records were last compared.
         let owners = cx.spool.owners();
         cx.track(|tracker| tracker.peers.retain(|host, _| exists(*host) || owners.contains(host)));
         cx.wake.progress.notify_waiters();
         for host in members {
             links.entry(host).or_insert_with(|| {
-                // A new host may have the disk of a removed one, with results that nobody has got.
+                // A new host may have the disk of a removed host, with delivery results that no
+                // other host has received.
                 if !first.contains(&host) {
                     compare(cx, host, cx.own(Ownership::has_moved));
                 }
@@ -76,7 +79,8 @@ fn answered(cx: &Context, queue: &QueueManager, host: HostId, status: &Status) {
     if is_back || !buckets.is_empty() {
         let shared = cx.spool.select(|id, it| match it.partner_of(cx.node) {
             Some(partner) => partner == host && buckets.may_contain(id),
-            // No digest has a surplus copy, and it may be the only text by now.
+            // Digests do not cover surplus copies, and such a copy may be the only text by now. So
+            // it is compared when its owner is back.
             None => is_back && it.owner() == host,
         });
         compare(cx, host, shared.into_iter().map(|(id, _)| id).collect());

@@ -1,4 +1,4 @@
-//! Reads many messages in few blocking calls. On a busy host, each call waits for its turn.
+//! Reads many messages in few blocking calls, because on a busy host each call waits for its turn.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +12,14 @@ use crate::copies::context::{CALL_TIMEOUT, Context};
 use crate::copies::trace::TraceSink;
 use crate::copies::tracker::{Cause, Jobs};
 
-/// Messages in one blocking call, which a shutdown waits for.
+/// The most messages that are read in one blocking call. A shutdown has to wait for the call.
 const MESSAGES_AT_ONCE: usize = 1000;
-/// Recipients whose states are in memory, or whose events wait for the trace, which drops a surplus.
+/// The most recipients whose states are in memory, or whose events wait for the trace. The trace
+/// drops events if too many wait.
 const RECIPIENTS_AT_ONCE: usize = 5000;
 
-/// Split messages into parts of bounded work. One message can have a thousand recipients.
+/// Splits `ids` into batches of about `RECIPIENTS_AT_ONCE` recipients. One message can have a
+/// thousand recipients.
 pub(crate) fn parts<'a>(cx: &Context, ids: &'a [EntryId]) -> Vec<&'a [EntryId]> {
     let mut recipients = 0;
     let is_last = |id: &EntryId| {
@@ -30,8 +32,8 @@ pub(crate) fn parts<'a>(cx: &Context, ids: &'a [EntryId]) -> Vec<&'a [EntryId]> 
     ids.split_inclusive(is_last).collect()
 }
 
-/// Pass messages to `work`, which may write to the trace. Returns its results, and the messages that
-/// cannot be read at the moment.
+/// Loads each message and passes it to `work`, which may write to the trace. Returns the results of
+/// `work`, and the messages that cannot be read at the moment.
 pub(crate) async fn read<T: Send + 'static>(
     cx: &Context,
     ids: &[EntryId],
@@ -71,7 +73,7 @@ fn flush(trace: &dyn TraceSink) {
     }
 }
 
-/// Schedule messages of this host. Those that cannot be read are tried again later.
+/// Schedules this host's messages for delivery. Messages that cannot be read are tried again later.
 pub(crate) async fn schedule(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let queue = queue.clone();
     let adopt = move |message: Message| message.hold.is_ours().then(|| queue.adopt(&message));
@@ -80,7 +82,8 @@ pub(crate) async fn schedule(cx: &Context, queue: &QueueManager, ids: &[EntryId]
     }
 }
 
-/// Mark messages as possible duplicates, on stable storage. Returns those that cannot be read now.
+/// Marks messages as possible duplicates, on stable storage. Returns the messages that cannot be
+/// read now.
 pub(crate) async fn mark(
     cx: &Context,
     queue: &QueueManager,
@@ -96,7 +99,7 @@ pub(crate) async fn mark(
     unread
 }
 
-/// Wait until the trace has written its marks.
+/// Waits until the trace has written the marks of possible duplicates.
 pub(crate) async fn write_marks(cx: &Context) {
     let trace = Arc::clone(&cx.trace);
     let _ = spawn_blocking(move || flush(&*trace)).await; // or the node stops

@@ -18,15 +18,18 @@ use crate::copies::context::{Context, count};
 use crate::copies::peer::Lane;
 use crate::copies::texts::SentMessage;
 
-/// Hosts that are tried for one message even if they seem to fail. Each may cost a timeout.
+/// The number of hosts that are tried for one copy even if they seem to fail. Each may cost a
+/// timeout.
 const TRIES: usize = 2;
 /// How often a long transfer checks whether its message is still queued.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// The ends that travel with one copy. More have a call of their own.
+/// The most ended messages that are reported together with one copy. Further ones get a call of
+/// their own.
 const ENDS_MAX: usize = 4;
 
 impl Context {
-    /// Copy a new message, first to the holder that its record names. Returns whether a host has it.
+    /// Copies a new message to another host, trying first the holder that its record names. Returns
+    /// whether a host has the copy.
     pub(super) fn copy_new(
         self: Arc<Self>,
         queued: &Queued,
@@ -39,7 +42,8 @@ impl Context {
             let Some(first) = ownership.holder() else { return false };
             let copy = async {
                 let stored = if text.is_none() { self.load(message.id).await } else { None };
-                // A stream may have failed only because the client was slow.
+                // The host that got the stream may be tried again, because a stream can fail merely
+                // from a slow client.
                 let tried = Vec::from_iter(stream.is_none().then_some(first));
                 let mut source = || match (&text, stream.take()) {
                     (Some(text), _) => Some(Source::Memory(text.clone())),
@@ -59,10 +63,12 @@ impl Context {
         }
     }
 
-    /// Give a message another holder, or none if it needs no copy. Returns whether that was done.
+    /// Gives a message another holder, unless it needs no copy. Returns `false` if the copy is
+    /// still missing.
     pub(crate) async fn replace_copy(&self, id: EntryId) -> bool {
         let Some(before) = self.spool.ownership_of(id).map(Ownership::holder) else { return false };
-        // A host that may be lost must not go around the one that may be taking over.
+        // A host that may be lost must not replace a holder, because that holder may be taking the
+        // message over.
         let is_permitted = || {
             self.track(|it| it.owned(&self.spool, id).is_some())
                 && (before.is_none() || self.is_sole_owner())
@@ -96,7 +102,7 @@ impl Context {
         self.while_queued(id, copy).await.is_some()
     }
 
-    /// Write the holder into the record of a message, unless it has another owner by now.
+    /// Writes `holder` into the record of a message, unless the message has another owner by now.
     pub(super) fn name_holder(&self, id: EntryId, holder: Option<HostId>) {
         self.track(|tracker| {
             tracker.uncopied.remove(&id);
@@ -107,7 +113,7 @@ impl Context {
         });
     }
 
-    /// Make one `copy` of a message at a time, and give it up if the message leaves the queue.
+    /// Runs `copy` under the lock of the message, and abandons it if the message leaves the queue.
     async fn while_queued<T>(
         &self,
         id: EntryId,
@@ -127,8 +133,8 @@ impl Context {
         bulk::read(self, &[id], |message| Some(Arc::new(message))).await.0.pop()
     }
 
-    /// Try hosts other than those that were `tried`, and after `tries` of them only those that
-    /// seem to work. Returns the one with the copy.
+    /// Copies a message to a host that is not in `tried`, and returns that host. After `tries`
+    /// attempts, only hosts that seem to work are tried.
     async fn copy_to_any(
         &self,
         message: &SentMessage,
@@ -153,7 +159,7 @@ impl Context {
         None
     }
 
-    /// Store a copy on a host.
+    /// Stores a copy on `holder`, and requests a test of that host if it is slow or fails.
     pub(super) async fn copy_to(
         &self,
         holder: HostId,
@@ -162,7 +168,8 @@ impl Context {
     ) -> Result<(), NotStored> {
         let (id, start, is_small) = (message.id, Instant::now(), message.bytes <= BATCH_BYTES_MAX);
         let is_named = message.ownership.holder() == Some(holder);
-        // Even a call that fails may store the copy, so the host must learn of the end.
+        // Even a call that fails may store the copy, so the host must be notified when the message
+        // ends.
         self.track(|tracker| tracker.note_copy(holder, id, Some(message.ownership)));
         let mut ends = Parcel::take(self, holder, Lane::Ends, if is_small { ENDS_MAX } else { 0 });
         let stored = self.batcher.store_at(holder, message, ends.ends(), source).await;
@@ -193,7 +200,7 @@ impl Context {
         stored
     }
 
-    /// The best holder for a new copy, of those that were not `tried`.
+    /// Returns the best holder for a new copy among the hosts that are not in `tried`.
     pub(crate) fn choose_holder(&self, tried: &[HostId], rule: CopyRule) -> Option<HostId> {
         let hosts = self.candidates();
         self.track(|tracker| tracker.placement.choose_holder(&hosts, tried, rule))

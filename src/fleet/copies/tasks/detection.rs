@@ -15,18 +15,20 @@ use tokio::time::timeout;
 use crate::copies::context::{Context, STATUS_TIMEOUT};
 use crate::copies::messages::Call;
 
-/// A host that has answered this recently is not called.
+/// A host that has answered a heartbeat within this time counts as up, without another call.
 const UP_FOR: Duration = Duration::from_secs(3);
 /// How often the leader checks the other hosts.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A slow disk or an election interrupts the quorum. A longer gap ends what this host has observed.
+/// The longest interruption of the quorum, as by a slow disk or an election, after which this host
+/// still remembers how long other hosts have been silent.
 const LAPSE_MAX: Duration = Duration::from_secs(10);
 const SMTP_PORT: u16 = 25;
-/// For the audit log.
+/// The actor that the audit log shows when a host is declared lost.
 const ACTOR: &str = "fleet";
 
 impl Context {
-    /// As the leader, declare hosts lost that no host can reach.
+    /// Tracks how long each host has been silent. On the leader, declares a host lost when no host
+    /// can reach it.
     pub(crate) async fn watch_hosts(&self) {
         let mut silent_since: HashMap<HostId, Instant> = HashMap::new();
         let (mut checks, mut lapsed) = (Ticks::new(CHECK_EVERY), None);
@@ -42,7 +44,8 @@ impl Context {
                 lapsed.get_or_insert_with(Instant::now);
                 continue;
             }
-            // Time without a quorum does not count: a host that starts waits for one before it answers.
+            // Time without a quorum does not count as silence, because a starting host waits for a
+            // quorum before it answers.
             match lapsed.take().map(|since| since.elapsed()) {
                 Some(lapse) if lapse > LAPSE_MAX => silent_since.clear(),
                 Some(lapse) => silent_since.values_mut().for_each(|since| *since += lapse),
@@ -52,10 +55,12 @@ impl Context {
             let is_watched = |host: &&Host| {
                 host.id != self.node && !is_retired(host) && state.losses().epoch(host.id).is_none()
             };
-            // Hosts fail together, and each call to one of them takes its whole timeout.
+            // The hosts are checked concurrently: they may fail together, and each call to a failed
+            // host takes its whole timeout.
             let check = async |host: &Host| {
                 let since = silent_since.get(&host.id).copied().unwrap_or_else(Instant::now);
-                // A follower keeps the time too, so that the wait does not begin again with each leader.
+                // A follower measures the silence too, so that the wait does not begin again with
+                // each new leader.
                 let is_silent = match leads {
                     true => self.check(host, since + lost_after).await,
                     false => self.track(|tracker| tracker.peer(host.id).is_silent()),
@@ -67,8 +72,8 @@ impl Context {
         }
     }
 
-    /// Declare a host lost if it is still silent after `deadline`. Returns whether the wait for it
-    /// goes on.
+    /// Declares a host lost if it is still silent after `deadline`. Returns whether the host is
+    /// silent but not lost yet.
     async fn check(&self, host: &Host, deadline: Instant) -> bool {
         let answered = || self.track(|tracker| tracker.peer(host.id).answered_at);
         let is_up = || answered().is_some_and(|at| at.elapsed() < UP_FOR);
@@ -86,7 +91,7 @@ impl Context {
     }
 
     async fn declare_lost(&self, host: &Host) {
-        // During the timeouts, a new host may have replaced this one under the same name.
+        // During the timeouts, a new host may have replaced the silent host under the same name.
         if self.cluster.view().hosts().get(host.id).is_none() {
             return;
         }
@@ -99,7 +104,7 @@ impl Context {
         }
     }
 
-    /// Whether this host or another one can reach a host.
+    /// Returns whether this host or any other can reach `host`.
     async fn is_reached_by_any(&self, host: &Host) -> bool {
         let state = self.cluster.view();
         let others = state.hosts().iter().filter(|other| ![host.id, self.node].contains(&other.id));
@@ -109,8 +114,8 @@ impl Context {
         is_reached || answers.iter().any(|it| matches!(it, Ok(true)))
     }
 
-    /// Whether the node of a host answers here, or greets on port 25. One that refuses calls does
-    /// not count: it may be failing to start, again and again.
+    /// Returns whether a host answers a heartbeat from this host, or greets on port 25. A node that
+    /// refuses calls does not count: it may be failing to start, again and again.
     pub(crate) async fn reaches(&self, id: HostId) -> bool {
         if self.status_of(id).await.is_some() {
             return true;
@@ -122,8 +127,8 @@ impl Context {
     }
 }
 
-/// Whether a server is ready for mail (RFC 5321 section 4.3.1). An open port shows nothing: the
-/// kernel accepts connections for a process that hangs, and systemd for one that is dead.
+/// Returns whether a server greets with 220 (RFC 5321 section 4.3.1). An open port shows nothing:
+/// the kernel accepts connections for a process that hangs, and systemd for one that is dead.
 async fn greets(server: SocketAddr) -> bool {
     let greeting = async {
         let mut code = [0; 3];

@@ -1,4 +1,4 @@
-//! The one operation of the protocol: two hosts merge their records of some messages.
+//! The basic operation of the protocol for copies: two hosts merge their records of some messages.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -15,14 +15,16 @@ use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow, RowReply
 use crate::copies::rules::{Replies, Reply};
 use crate::copies::tracker::{Cause, Jobs, Tracker};
 
-/// How long a host may take to read the texts of one call.
+/// How long another host may take to read and verify the message texts of one call.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a poll repeats its call to a host that is not down. It outlasts one timeout.
+/// How long a failed exchange of records is retried with a host that is not down. This is longer
+/// than the timeout of one call.
 const POLL_FOR: Duration = timers::round_trips(35);
-/// The pause before it does.
+/// The pause before a failed exchange of records is retried.
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 
-/// The replies of several hosts. Each also has one for the messages about which it is silent.
+/// The replies of several hosts about a set of messages. Each host also has a default reply, for
+/// the messages about which it has not answered.
 pub(crate) struct Poll(BTreeMap<HostId, (HashMap<EntryId, Reply>, Reply)>);
 
 impl Poll {
@@ -32,8 +34,9 @@ impl Poll {
 }
 
 impl Context {
-    /// Merge a record into that of this host. This is the only way in which other hosts change it.
-    /// `states` are those of [`RecordRow`]. Fails if a copy cannot be changed now.
+    /// Merges another host's record of a message into the local record. This is the only way in
+    /// which other hosts change a record. `states` are those of [`RecordRow`]. Fails if a copy
+    /// cannot be changed now.
     pub(crate) fn learn(
         &self,
         id: EntryId,
@@ -60,7 +63,8 @@ impl Context {
                 let is_current = !was_ours && merged.ownership() == theirs.ownership();
                 return self.spool.merge(id, theirs, if is_current { states } else { &[] });
             }
-            // Only the envelope leads to the jobs of a message, so its entry stays until they are gone.
+            // The scheduled jobs of a message can be found only through its envelope, so its spool
+            // entry stays until the jobs are withdrawn.
             if jobs.map_or(was_ours, |jobs| jobs != Jobs::Withdrawn) {
                 self.tombstones.add([id]);
                 return Ok(());
@@ -70,7 +74,8 @@ impl Context {
         })
     }
 
-    /// The records of the messages that are in the spool, and that other hosts may see.
+    /// Returns the records of those messages among `ids` that are in the spool, and that other
+    /// hosts may see.
     pub(crate) fn rows(&self, ids: &[EntryId]) -> Vec<RecordRow> {
         let row = |tracker: &mut Tracker, id| {
             let record = self.spool.record_of(id).filter(|it| !tracker.is_tentative(id, it));
@@ -79,7 +84,7 @@ impl Context {
         ids.iter().filter_map(|id| self.track(|tracker| row(tracker, *id))).collect()
     }
 
-    /// The messages among `ids` that have a tombstone on this host.
+    /// Returns the messages among `ids` that have a tombstone on this host.
     pub(crate) async fn ended(self: &Arc<Self>, ids: Vec<EntryId>) -> HashSet<EntryId> {
         if ids.is_empty() {
             return HashSet::new();
@@ -92,7 +97,8 @@ impl Context {
         }
     }
 
-    /// Merge records with a host. Its replies count only if it has applied the Raft index `since`.
+    /// Merges message records with `host`. The replies count only if that host has applied the Raft
+    /// index `since`.
     pub(crate) async fn exchange(
         &self,
         host: HostId,
@@ -127,7 +133,7 @@ impl Context {
         Ok(replies)
     }
 
-    /// Act on what a host has replied to the record that was `sent`.
+    /// Acts on a host's reply to the record `sent`, and converts the reply for the rules.
     fn replied(&self, host: HostId, id: EntryId, sent: &MessageRecord, reply: &RowReply) -> Reply {
         let result = match reply {
             RowReply::Same => Reply::Same,
@@ -154,7 +160,8 @@ impl Context {
         result
     }
 
-    /// Merge records with the tombstones on this host, and with those of `hosts` that are not down.
+    /// Merges `rows` with the tombstones on this host, and with the records of each of `hosts` that
+    /// is not down. Returns the replies.
     pub(crate) async fn poll(
         self: &Arc<Self>,
         hosts: &[HostId],
@@ -190,7 +197,7 @@ impl Context {
         Poll(answers.into_iter().filter_map(with_rest).collect())
     }
 
-    /// Repeat an exchange that the network has broken.
+    /// Exchanges records with `host`, and retries after network errors for up to `POLL_FOR`.
     async fn insist(
         &self,
         host: HostId,

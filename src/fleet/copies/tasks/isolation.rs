@@ -20,16 +20,17 @@ use crate::copies::peer::Lane;
 use crate::copies::tracker::{Cause, Jobs};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long a message waits for others, to be verified with them.
+/// How long an unverified message waits for further ones, so that they are verified together.
 const GATHER: Duration = Duration::from_millis(50);
-/// A host without contact waits for this part of `host.lost_after` before it suspends messages, so
-/// that it has done so when others take them over.
+/// A host without a quorum suspends its messages after `host.lost_after` divided by this number, so
+/// that it has done so before other hosts take them over.
 const PART: u32 = 3;
-/// For the audit log.
+/// The actor that the audit log shows when a lost host returns to the fleet.
 const ACTOR: &str = "node";
 
 impl Copies {
-    /// The queued messages that are not scheduled because others may have taken them over, in order.
+    /// Returns the queued messages that are not scheduled because other hosts may have taken them
+    /// over, in the order of their IDs.
     pub fn suspended(&self) -> Vec<EntryId> {
         self.cx.track(|tracker| {
             let withdrawn = tracker.unverified.iter().filter(|(_, it)| it.jobs == Jobs::Withdrawn);
@@ -37,16 +38,18 @@ impl Copies {
         })
     }
 
-    /// The number of these messages, unless they have only just begun to wait. Cheap.
+    /// Returns the number of messages that have been suspended for longer than usual because other
+    /// hosts may have taken them over. The count is cached.
     pub fn isolated(&self) -> usize {
         self.cx.track(|tracker| tracker.isolated.min(tracker.unverified.len()))
     }
 
-    /// Schedule suspended messages on the order of an operator. Their deliveries are marked as
+    /// Schedules suspended messages on the order of an operator. Their deliveries are marked as
     /// possible duplicates.
     pub async fn end_wait(&self, queue: &QueueManager, ids: Vec<EntryId>) {
         if self.isolated() > 0 && !ids.is_empty() {
-            // The command may be canceled, and a verification must not be.
+            // The verification has its own task, because it must finish even if the operator's
+            // command is canceled.
             let (cx, queue) = (Arc::clone(&self.cx), queue.clone());
             let verified = tokio::spawn(async move {
                 let _turn = cx.verifying.lock().await;
@@ -58,7 +61,8 @@ impl Copies {
     }
 }
 
-/// Decide which messages wait, and verify them, until the node stops.
+/// Suspends the messages that other hosts may have taken over, and verifies them, until the node
+/// stops.
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     let count = async {
         loop {
@@ -75,7 +79,8 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
         loop {
             let start = Instant::now();
             check(cx, queue).await;
-            // A large queue that waits must not keep the other hosts busy.
+            // The pause grows with the duration of a check, so that a large suspended queue does
+            // not keep the other hosts busy.
             tokio::select! {
                 () = doubted.notified() => sleep(GATHER).await,
                 () = cx.pause(start.elapsed().clamp(CHECK_EVERY, USUAL_WAIT)) => {}
@@ -108,7 +113,8 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
     let is_removed = |host: &&u16| state.hosts().presence(**host) == Presence::RemovedLost;
     let former =
         cx.writers.range(..cx.node).filter(is_removed).find(|host| state.loss(**host).is_some());
-    // After the return, only this disk shows that the messages are contested.
+    // The loss is saved before this host returns to the fleet, because afterward only this disk
+    // shows that other hosts may have taken the messages over.
     if let Some(epoch) = loss {
         if cx.cluster.is_current() && (is_settled || cx.dir.save(losses).await) {
             announce(cx, LossCommand::Return { name, epoch }).await;
@@ -122,7 +128,8 @@ async fn check(cx: &Arc<Context>, queue: &QueueManager) {
     }
 }
 
-/// This host was declared lost at this Raft index.
+/// Notes that this host was declared lost at the Raft index `index`, so that its messages with a
+/// copy must be verified.
 fn note_loss(cx: &Context, index: u64) {
     let losses = cx.track(|tracker| tracker.losses);
     if losses.is_none_or(|(_, last)| last != index) {
@@ -142,7 +149,8 @@ fn note_loss(cx: &Context, index: u64) {
     }
 }
 
-/// This host has no quorum. It suspends the messages whose holders do not confirm them.
+/// Suspends the messages whose holders do not confirm them, once this host has been without a
+/// quorum for long enough.
 fn note_isolation(cx: &Context) {
     let (now, since) = cx.track(|tracker| (tracker.uptime, tracker.current_at));
     if now < since + cx.cluster.view().settings().get(settings::host::LOST_AFTER) / PART {
@@ -162,10 +170,11 @@ fn note_isolation(cx: &Context) {
     }
 }
 
-/// The messages of this host that may have a copy, unless their holder is one of `except`.
+/// Returns the messages of this host that may have a copy, unless their holder is one of `except`.
 fn copied(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
     let mut own = cx.spool.select(|_, it| it.owner() == cx.node);
-    // A call without an answer may have stored one. New mail still gets its first attempt.
+    // A call without an answer may have stored a copy. That counts only for parked messages, so
+    // that new mail still gets its first attempt.
     let was_sent = |id| cx.track(|it| it.peers.values().any(|peer| peer.surplus.contains(&id)));
     own.retain(|(id, it)| match it.holder() {
         Some(holder) => !except.contains(&holder),
@@ -174,7 +183,8 @@ fn copied(cx: &Context, except: &[HostId]) -> Vec<EntryId> {
     own.into_iter().map(|(id, _)| id).collect()
 }
 
-/// While the disk fails, jobs that were withdrawn could not be scheduled again.
+/// Returns the state for the jobs of a message that must wait. While the disk fails, the jobs stay
+/// scheduled, because withdrawn jobs could not be scheduled again.
 fn suspension(cx: &Context) -> Jobs {
     if cx.spool.is_writable() { Jobs::Suspended } else { Jobs::Scheduled }
 }

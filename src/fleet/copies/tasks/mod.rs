@@ -1,4 +1,5 @@
-//! The loops and calls of copies. They do the I/O for `rules` and `tracker`.
+//! The background loops and the calls between hosts that maintain message copies. They do the I/O
+//! for `rules` and `tracker`.
 
 mod answer;
 pub(super) mod anti_entropy;
@@ -38,12 +39,13 @@ pub(crate) struct Responder {
     pub(crate) cx: Arc<Context>,
     queue: QueueManager,
     texts: Mutex<HashMap<(HostId, EntryId), EarlyText>>,
-    /// The messages whose texts are being written.
+    /// The locks of the messages whose texts are being received and written.
     arriving: Arc<Exclusive>,
     text_arrived: Notify,
 }
 
-/// The complete text of a message that has not been stored yet.
+/// The complete text of a message that was streamed with `Call::Text`, and waits for its
+/// `Call::Store`.
 struct EarlyText {
     draft: Draft,
     bytes: u64,

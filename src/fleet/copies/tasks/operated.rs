@@ -1,5 +1,5 @@
-//! What an operator does to messages reaches the other hosts before the command returns. Otherwise
-//! one of them would deliver a message that was held or deleted, if this host were lost.
+//! Sends an operator's changes of messages to the other hosts before the command returns. Without
+//! this, another host would deliver a message that was held or deleted, if this host were lost.
 
 use std::collections::HashSet;
 
@@ -15,8 +15,8 @@ use crate::copies::error::CopyError;
 use crate::copies::messages::{Assurance, RecordRow};
 
 impl Copies {
-    /// Store the present records of messages here and on the other hosts. Returns the number of
-    /// those for which that has failed; a holder learns of them when it answers again.
+    /// Stores the current records of messages here and on the other hosts. Returns the number of
+    /// messages for which that has failed; their holder receives the records when it answers again.
     pub async fn confirm(&self, ids: &[EntryId]) -> u64 {
         let cx = &self.cx;
         if !ids.is_empty() && cx.spool.flush().await.is_err() {
@@ -35,8 +35,9 @@ impl Copies {
         (ids.len() - confirmed) as u64
     }
 
-    /// The number of messages whose records are on all `hosts` that may have them; `None` if one of
-    /// them refuses, or none answers. Those that are `silent` are not called again.
+    /// Sends one batch of records, and returns the number of messages whose records are on all
+    /// `hosts` that may have them; `None` if a host refuses, or none answers. The hosts in `silent`
+    /// are not called again.
     async fn confirm_part(
         &self,
         ids: &[EntryId],
@@ -53,7 +54,7 @@ impl Copies {
                 .map(|id| (id, MessageRecord::Ended, Vec::new())),
         );
         let exchange = async |host: &HostId| {
-            // Somebody waits for the answer.
+            // An operator waits for the answer, so the call to a silent host is abandoned early.
             let silence = async {
                 sleep(timers::ANSWER).await;
                 cx.until(|tracker| tracker.peer(*host).is_silent()).await;
@@ -79,7 +80,8 @@ impl Copies {
             may_be_lost || cx.track(|it| it.unverified.contains_key(&id) || it.peer(host).lacks(id))
         };
         rows.retain(|row| !silent.iter().any(|host| may_lack(*host, row.0)));
-        // Another host may have had a later order, or own the message and be delivering it.
+        // A change is not confirmed if another host has had a later command for the message, or
+        // owns the message and may be delivering it.
         let is_confirmed = |(id, record, _): &&RecordRow| {
             let versions = record.ownership().zip(cx.spool.ownership_of(*id));
             versions

@@ -1,7 +1,9 @@
-//! Parks the messages that wait, and unparks them before a delivery.
+//! Parks waiting messages, which records a promise that they are not being sent, and unparks them
+//! before a delivery.
 //!
-//! **Invariant:** when a delivery begins, neither this disk nor that of the holder has the message as
-//! parked. Otherwise the message has a mark, or the holder will not rely on its record.
+//! **Invariant:** when a delivery begins, neither this disk nor the holder's has the message as
+//! parked. If that cannot be ensured, the message is marked as a possible duplicate, or the holder
+//! will not rely on its record.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,9 +24,10 @@ use crate::copies::messages::Call;
 use crate::copies::peer::Lane;
 use crate::copies::tracker::{Active, Cause, Jobs, Stage, Tracker};
 
-/// A message is parked when it has had no attempt for this long. Most have ended by then.
+/// A message is parked when it has had no delivery attempt for this long. Most messages have left
+/// the queue by then.
 const PARK_AFTER: Duration = Duration::from_secs(1);
-/// How often messages are parked. They share a sync and a call.
+/// How often idle messages are parked. The messages of one round share a sync and a call.
 const PARK_EVERY: Duration = Duration::from_millis(500);
 /// The most messages of each lane of a destination that are unparked ahead of their delivery.
 const AHEAD_MAX: usize = 1000;
@@ -56,7 +59,8 @@ impl Holders for Copies {
     }
 }
 
-/// Let a delivery begin if its message has reached the stage `least`.
+/// Lets a delivery begin if its message is verified and has reached the stage `least`. Returns
+/// whether the delivery may begin.
 fn begin(tracker: &mut Tracker, id: EntryId, to: &Destination, least: Stage) -> bool {
     let is_verified = !tracker.unverified.contains_key(&id);
     let Some(active) = tracker.active.get_mut(&id).filter(|it| is_verified && it.stage >= least)
@@ -68,7 +72,8 @@ fn begin(tracker: &mut Tracker, id: EntryId, to: &Destination, least: Stage) -> 
     true
 }
 
-/// Withdraw the promise not to send a message. Returns whether it may be sent.
+/// Unparks a message here and at its holder, which withdraws the promise not to send it. Returns
+/// whether the message may be sent.
 async fn prepare(cx: &Arc<Context>, queue: &QueueManager, id: EntryId, to: &Destination) -> bool {
     let is_decided =
         |it: &mut Tracker| it.unverified.get(&id).is_none_or(|it| it.jobs != Jobs::Scheduled);
@@ -82,14 +87,16 @@ async fn prepare(cx: &Arc<Context>, queue: &QueueManager, id: EntryId, to: &Dest
     let is_synced = unpark(cx, queue, id, to).await;
     let mut is_confirmed = await_holder(cx, id).await;
     if !is_confirmed && cx.is_sole_owner() {
-        // A new holder corrects the old one, which asks all hosts before a takeover.
+        // A holder that does not confirm is replaced. Before a takeover it asks all hosts, and so
+        // gets the current record from the new holder.
         is_confirmed =
             timeout(WAIT_MAX, cx.replace_copy(id)).await == Ok(true) && await_holder(cx, id).await;
     }
     let (is_overdue, is_marked) =
         cx.track(|it| (it.overdue.contains(&id), it.marked.contains(&id)));
     let is_exposed = is_overdue || !is_confirmed && cx.can_be_outvoted();
-    // A host that has just been cut off still takes its state for current.
+    // The quorum is confirmed anew, because a host that has just been cut off still considers its
+    // state current.
     let has_quorum = async || cx.is_sole_owner() && cx.cluster.confirm_quorum(CALL_TIMEOUT).await;
     if is_exposed && !is_overdue && !has_quorum().await
         || !is_confirmed && !is_overdue && !cx.is_sole_owner()
@@ -106,8 +113,8 @@ async fn prepare(cx: &Arc<Context>, queue: &QueueManager, id: EntryId, to: &Dest
     true
 }
 
-/// Unpark a message, together with those that its destination will probably take in the next
-/// seconds. Returns whether that is on this disk.
+/// Unparks a message, together with those that its destination will probably take in the next
+/// seconds. Returns whether the change is synced to this disk.
 async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destination) -> bool {
     let (active, pace) = cx.track(|tracker| {
         tracker.active.entry(id).and_modify(|active| active.used = Instant::now());
@@ -143,14 +150,15 @@ async fn unpark(cx: &Context, queue: &QueueManager, id: EntryId, to: &Destinatio
     is_synced
 }
 
-/// Wait until the holder has the present record of a message, or fails. Returns whether no holder
-/// relies on an earlier one.
+/// Waits until the holder has the current record of a message, or calls to the holder fail. Returns
+/// whether no holder relies on an earlier record.
 async fn await_holder(cx: &Context, id: EntryId) -> bool {
     let lacking = |tracker: &mut Tracker| -> Option<HostId> {
         let holder = cx.spool.ownership_of(id)?.holder()?;
         tracker.peer(holder).outbox(Lane::Changes).contains(id).then_some(holder)
     };
-    // A host that is lost compares its records before it relies on them again.
+    // A lost holder need not confirm, because it compares its records before it relies on them
+    // again.
     let is_gone = |tracker: &mut Tracker, host| {
         !cx.members().contains(&host)
             || tracker.peer(host).is_silent() && !cx.others().contains(&host)
@@ -164,7 +172,7 @@ async fn await_holder(cx: &Context, id: EntryId) -> bool {
     })
 }
 
-/// Park the messages that wait, until the node stops.
+/// Periodically parks the messages that are not being delivered, until the node stops.
 pub(crate) async fn run(cx: &Context, queue: &QueueManager) {
     loop {
         let is_idle = cx.track(|tracker| tracker.active.is_empty());
@@ -184,7 +192,7 @@ pub(crate) async fn run(cx: &Context, queue: &QueueManager) {
     }
 }
 
-/// Park all messages before a stop, except those whose delivery was aborted.
+/// Parks all messages before the node stops, except those whose delivery was aborted.
 pub(crate) async fn finish(cx: &Context, queue: &QueueManager) {
     let aborted = queue.running();
     let parked = park(cx, |id, active| active.stage < Stage::Sent || !aborted.contains(&id));
@@ -198,7 +206,8 @@ pub(crate) async fn finish(cx: &Context, queue: &QueueManager) {
 async fn park(cx: &Context, is_idle: impl Fn(EntryId, Active) -> bool) {
     let mut idle = cx.track(|tracker| tracker.active.clone());
     idle.retain(|id, active| is_idle(*id, *active));
-    // The promise covers the results of the last attempts, and the marks of those without a reply.
+    // A parked record promises that all results are stored. So the results of the last attempts,
+    // and the duplicate marks of attempts without a reply, are synced first.
     if idle.is_empty() || cx.spool.flush().await.is_err() {
         return;
     }

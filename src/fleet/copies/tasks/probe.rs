@@ -1,4 +1,4 @@
-//! Tests the hosts that are doubted or avoided as holders.
+//! Tests whether hosts can store copies, after they have been slow or have failed as holders.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,21 +13,25 @@ use crate::copies::context::Context;
 use crate::copies::messages::Call;
 use crate::copies::placement::Fault;
 
-/// A host that takes longer for a small message is avoided, so that it does not delay all mail.
+/// A host that takes longer than this to store a small copy is avoided, so that it does not delay
+/// all mail.
 const SLOW: Duration = Duration::from_millis(500);
-/// The round trips that are added to that: one for the call, and two for lost packets.
+/// The round trips that are added to `SLOW`: one for the call, and two for lost packets.
 const SLOW_TRIPS: u32 = 3;
-/// The pause between tests.
+/// The pause between two rounds of testing holders.
 const TEST_EVERY: Duration = Duration::from_millis(250);
-/// The text of a test. It fills several packets, since some networks lose only large ones.
+/// The text that is sent to test a holder. It fills several packets, since some networks lose only
+/// large packets.
 static TEST_TEXT: [u8; 16 * 1024] = [0; 16 * 1024];
 
-/// Test until the node stops. No test waits for that of another host.
+/// Tests slow and avoided holders until the node stops. The tests of different hosts run
+/// concurrently.
 pub(crate) async fn run(cx: &Arc<Context>) {
     let (mut tests, mut changes) = (JoinSet::new(), cx.cluster.watch());
     loop {
         if tests.is_empty() && !cx.track(|tracker| tracker.placement.avoids_any(&cx.candidates())) {
-            // A host that is avoided becomes a candidate again when it returns.
+            // A change of the replicated state also ends the wait, because an avoided host becomes
+            // a candidate again when it returns.
             tokio::select! {
               () = cx.wake.probe.notified() => {}
               Ok(()) = changes.changed() => {}
@@ -41,7 +45,7 @@ pub(crate) async fn run(cx: &Arc<Context>) {
     }
 }
 
-/// Whether a small copy should have been stored within this time.
+/// Returns whether `took` is too long for storing a small copy on `holder`.
 pub(crate) fn is_slow(cx: &Context, holder: HostId, took: Duration) -> bool {
     took > SLOW && took > SLOW + SLOW_TRIPS * cx.round_trip(holder).unwrap_or_default()
 }

@@ -11,18 +11,20 @@ use tokio::time::{sleep, timeout};
 
 use crate::copies::context::{Context, copy_rules, wants_copies};
 
-/// How often the possible holders are checked.
+/// How often the set of possible holders is checked for changes.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The shortest pause between two rounds, since each one reads the whole index.
+/// The shortest pause between two rounds of repair, since each round reads the whole index of the
+/// spool.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause between two rounds while there is mail.
+/// The longest pause between two rounds of repair while there is mail.
 const ROUND_EVERY: Duration = Duration::from_secs(5);
-/// How long one round waits for its copies. Their transfers continue during the next one.
+/// How long one round of repair waits for its copies. Unfinished copies continue during the next
+/// round.
 const REPLACE_FOR: Duration = Duration::from_secs(4);
-/// Missing copies that are stored at the same time: new mail comes first.
+/// The most missing copies that are stored at the same time, so that new mail comes first.
 const REPLACED_AT_ONCE: usize = 16;
 
-/// Replace copies until the node stops.
+/// Replaces missing copies until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>) {
     let (mut copying, mut rules) = (JoinSet::new(), Vec::new());
     loop {
@@ -31,7 +33,7 @@ pub(crate) async fn run(cx: &Arc<Context>) {
         if std::mem::replace(&mut rules, now) != rules {
             cx.track(|tracker| tracker.exempt = HashSet::new());
         }
-        // A fleet of one host has nowhere to copy them.
+        // No copy is missing in a fleet of one host, which has nowhere to copy its messages.
         let mut lacking = match wants_copies(&state) && cx.has_others() {
             true => cx.own(|it| it.holder().is_none_or(|host| !hosts.contains(&host))),
             false => Vec::new(),
@@ -72,7 +74,8 @@ async fn replace(cx: &Arc<Context>, ids: Vec<EntryId>, copying: &mut JoinSet<boo
 }
 
 impl Context {
-    /// The hosts whose copies count.
+    /// Returns the other hosts that are in service and neither lost nor down. Copies on any other
+    /// host are replaced.
     pub(super) fn holders(&self) -> Vec<HostId> {
         let mut hosts = self.others();
         hosts.retain(|host| self.is_in_service(*host) && !self.track(|it| it.peer(*host).is_down));

@@ -18,7 +18,8 @@ use crate::copies::messages::Call;
 use crate::copies::texts::PIECES;
 use crate::copies::tracker::{Active, Stage};
 
-/// Large messages that are sent while they arrive. Others are sent when they are complete.
+/// The most large messages that are streamed to their holders while they arrive. Further messages
+/// are sent when they are complete.
 const STREAMS_MAX: usize = 16;
 /// How long an SMTP client or server waits for a copy. That is enough for 60 MB on the slowest
 /// supported path. RFC 5321 section 4.5.3.2 gives ten minutes, but some clients give up earlier.
@@ -27,7 +28,8 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_mins(2);
 /// Copies new messages before they are acknowledged.
 pub(crate) struct Replicator {
     cx: Arc<Context>,
-    /// Limits the messages that are sent while they arrive. Raft shares the connection.
+    /// Limits the messages that are streamed to their holders while they arrive, because Raft
+    /// shares the connection.
     streams: Arc<Semaphore>,
 }
 
@@ -98,7 +100,8 @@ impl Replica for Replicator {
                 cx.spool.flush().await?; // then the index has the message
                 cx.name_holder(id, None);
             }
-            // A fleet of one host has nowhere to copy them.
+            // In a fleet of one host, a missing copy is no failure, because there is nowhere to
+            // store it.
             if self.cx.has_others() {
                 cx.track(|tracker| tracker.uncopied.insert(id));
                 count("failed", 1);
@@ -113,7 +116,7 @@ impl Replica for Replicator {
     }
 }
 
-/// The strictest rule of the recipients' domains.
+/// Returns the strictest copy rule among the domains of the recipients.
 pub(super) fn rule_for(state: &State, envelope: &Envelope) -> CopyRule {
     let default = state.settings().get(settings::spool::COPIES);
     let domains = envelope.recipients.iter().map(|recipient| recipient.row());

@@ -1,4 +1,4 @@
-//! Sends each other host the records in its outboxes, and writes the tombstones.
+//! Sends changed message records to the other hosts, and writes the tombstones to disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +13,26 @@ use crate::copies::error::CopyError;
 use crate::copies::messages::{Assurance, Call, Ends, Merged, RecordRow};
 use crate::copies::peer::Lane;
 
-/// How long a change in the spool waits for others, to wake this task once.
+/// How long a change in the spool waits for further changes, so that they wake this task only once.
 const GATHER: Duration = Duration::from_millis(10);
-/// How long an end waits for a new copy to travel with. Its message is delivered again if this host
-/// is lost meanwhile.
+/// How long the report of an ended message waits to be sent along with a new copy. The message is
+/// delivered again if this host is lost meanwhile.
 const END_WAIT: Duration = Duration::from_millis(100);
-/// This number of ends gets a call at once.
+/// When this many ended messages wait to be reported to a host, they get a call of their own at
+/// once.
 const ENDS_ENOUGH: usize = 4;
-/// Messages in one call, so that it is answered in time.
+/// The most messages in one call, so that the call is answered in time.
 const IDS_MAX: usize = 1000;
 /// The pause after a call has failed.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a tombstone waits for others, to share their sync. Until then the spool has the end.
+/// How long a tombstone waits for further ones, so that they share a sync. Until then, the spool
+/// shows that the message has ended.
 const TOMBSTONE_WAIT: Duration = Duration::from_secs(1);
 /// How long the last report may delay the end of the process.
 const LAST_MAX: Duration = timers::round_trips(8);
 
-/// Pass on the changes in the spool until the node stops.
+/// Passes the changes in the spool to the outboxes for other hosts, and writes tombstones, until
+/// the node stops.
 pub(crate) async fn run(cx: &Arc<Context>) {
     let collect = async {
         loop {
@@ -51,8 +54,8 @@ pub(crate) async fn run(cx: &Arc<Context>) {
     tokio::join!(collect, write);
 }
 
-/// Wait until the other hosts have the last results, unless they are slow. Without them, they would
-/// deliver these messages again if this host did not return.
+/// Waits until the other hosts have the last delivery results, unless these hosts are slow. Without
+/// the results, they would deliver the messages again if this host did not return.
 pub(crate) async fn finish(cx: &Context) {
     cx.collect_changes();
     let others = cx.others();
@@ -62,7 +65,8 @@ pub(crate) async fn finish(cx: &Context) {
     }
 }
 
-/// Returns whether the tombstones are on stable storage. `is_logged`: whether a failure is.
+/// Writes the new tombstones, and returns whether they are on stable storage. A failure is logged
+/// only if `is_logged` is set.
 pub(crate) async fn write_tombstones(cx: &Arc<Context>, is_logged: bool) -> bool {
     cx.collect_changes();
     let cx = Arc::clone(cx);
@@ -73,7 +77,7 @@ pub(crate) async fn write_tombstones(cx: &Arc<Context>, is_logged: bool) -> bool
     matches!(written, Ok(Ok(())))
 }
 
-/// Empty one outbox whenever it has records.
+/// Sends the records in the outbox for `host` and `lane` whenever there are any.
 pub(super) async fn send(cx: &Context, host: HostId, lane: Lane) {
     let added = cx.track(|tracker| Arc::clone(&tracker.peer(host).outbox(lane).added));
     let filled = async |count| {
@@ -94,7 +98,8 @@ pub(super) async fn send(cx: &Context, host: HostId, lane: Lane) {
     }
 }
 
-/// The part of an outbox that is in a call. It goes back unless the call succeeds.
+/// The messages that were taken from an outbox for one call. When this value is dropped, they
+/// return to the outbox unless the call has succeeded.
 pub(super) struct Parcel<'a> {
     cx: &'a Context,
     host: HostId,
@@ -155,7 +160,8 @@ impl Drop for Parcel<'_> {
     }
 }
 
-/// The records of messages, with the states of those that have had their attempt.
+/// Returns the records of messages, with the recipient states of each message that is parked or has
+/// an outcome.
 pub(super) async fn with_states(cx: &Context, ids: &[EntryId]) -> Vec<RecordRow> {
     let mut rows = cx.rows(ids);
     let has_results = |row: &&RecordRow| {

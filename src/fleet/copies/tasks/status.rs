@@ -1,4 +1,5 @@
-//! What operators and customers see of copies: messages without one, and recent takeovers.
+//! The status of copies that operators and customers see: messages without a copy, and recent
+//! takeovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,12 +15,13 @@ use crate::copies::context::{Context, STATUS_TIMEOUT};
 use crate::copies::error::CopyError;
 use crate::copies::messages::{Call, Heartbeat, Status, Takeover};
 
-/// How long a takeover is shown.
+/// How long a takeover appears in the status.
 const SHOWN_FOR: Duration = days(1);
-/// Time for the answer of a host. Somebody waits for it.
+/// How long a host may take to report its status. The time is short because a person waits for the
+/// answer.
 const TIMEOUT: Duration = timers::round_trips(3);
 
-/// The copies of the hosts that answer.
+/// The missing copies and the recent takeovers of all hosts that have answered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyStatus {
     /// The number of queued messages that lack a copy, by the ID of their host.
@@ -29,7 +31,8 @@ pub struct CopyStatus {
 }
 
 impl Copies {
-    /// Ask all `members` that are not down. This takes about a second at most.
+    /// Collects the status of copies from all `members` that are not down. This takes about a
+    /// second at most.
     pub async fn status(&self, members: &[Member]) -> CopyStatus {
         let cx = &self.cx;
         let ask = |host| async move {
@@ -53,8 +56,13 @@ impl Copies {
         all
     }
 
-    /// The number of messages that only this host has: its own without a copy on a host that
-    /// answers now, and its copies of hosts that do not. The error states why that is unknown.
+    /// Returns the number of messages that exist only on `host`: its own messages without a copy on
+    /// a host that answers now, and its copies for hosts that do not answer.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `host` is another host and does not answer, refuses the call, or sends an invalid
+    /// answer.
     pub async fn exposure(&self, host: HostId) -> Result<u64, CopyError> {
         if host == self.cx.node {
             return Ok(exposure(&self.cx).await);
@@ -63,7 +71,7 @@ impl Copies {
     }
 }
 
-/// The number of messages that only this host has.
+/// Returns the number of messages that exist only on this host.
 pub(crate) async fn exposure(cx: &Context) -> u64 {
     // A host that has restarted since the last comparison may have lost data.
     let compared = async |host| {
@@ -89,7 +97,7 @@ impl Context {
         self.status(caller)
     }
 
-    /// The status of this host, for `caller`.
+    /// Returns the status with which this host answers a heartbeat from `caller`.
     pub(crate) fn status(&self, caller: HostId) -> Status {
         let (room_bytes, queued) = (self.spool.room_bytes(), self.spool.stats().messages);
         let is_recent = |takeover: &&Takeover| wall_time() - takeover.at < SHOWN_FOR;
@@ -105,7 +113,7 @@ impl Context {
         })
     }
 
-    /// The status of a host; `None` if it does not answer.
+    /// Sends a heartbeat to `host` and returns its status; `None` if the host does not answer.
     pub(crate) async fn status_of(&self, host: HostId) -> Option<Status> {
         let call = Call::Status(Heartbeat { position: self.spool.position(), ..self.start });
         let status = call.send(&self.cluster, host, None, STATUS_TIMEOUT).await.ok()?;

@@ -16,17 +16,18 @@ use crate::copies::exclusive::Guard;
 use crate::copies::messages::{Copied, Refusals};
 use crate::copies::texts::{SentMessage, Texts};
 
-/// How long a message waits for an earlier call that has brought it too.
+/// How long a copy waits for an earlier call that is still storing the same message.
 const REPEATED_TIMEOUT: Duration = timers::round_trips(2);
 /// How often abandoned texts are deleted, and the gauges are set.
 const TIDY_EVERY: Duration = Duration::from_secs(1);
-/// How long a message waits for the beginning of its text, which another call brings.
+/// How long `Call::Store` waits for the beginning of a text that is sent with `Call::Text`.
 const TEXT_TIMEOUT: Duration = timers::round_trips(12);
-/// How long a text waits for its message. The client may have given up.
+/// How long a streamed text waits for its `Call::Store`, which never comes if the client has given
+/// up.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Responder {
-    /// Check that this host can store copies of this owner.
+    /// Checks that this host can store copies for `owner`.
     fn check_ready(&self, owner: HostId) -> Result<(), CopyRefusal> {
         let state = self.cx.cluster.view();
         if state.hosts().get(owner).is_none() {
@@ -42,14 +43,16 @@ impl Responder {
         }
     }
 
-    /// Answer `Call::Test`.
+    /// Answers `Call::Test`: checks that this host accepts copies from `owner` and can write to its
+    /// disk.
     pub(super) async fn test(&self, owner: HostId, texts: Texts) -> Result<(), CopyRefusal> {
         texts.skip().await;
         self.check_ready(owner)?;
         Ok(self.cx.spool.test_disk().await?)
     }
 
-    /// Store copies. One that fails does not affect the others.
+    /// Stores copies for `owner`, and returns those that were refused. A copy that fails does not
+    /// affect the others.
     pub(super) async fn store(
         &self,
         owner: HostId,
@@ -65,7 +68,8 @@ impl Responder {
             let guard = timeout(REPEATED_TIMEOUT, self.arriving.lock(id))
                 .await
                 .map_err(|_| CopyRefusal::Conflict)?;
-            // Chunks have only the ID of their message, so an older text must go first.
+            // Chunks in the spool carry only the ID of their message, so an older text with this ID
+            // must be discarded first.
             drop(self.texts.lock().remove(&(owner, id)));
             let draft = match early {
                 Some(draft) => draft,
@@ -75,12 +79,13 @@ impl Responder {
                 .push(async move { Some((id, commit(&cx, message, draft, guard).await.err()?)) });
         }
         texts.end().await?;
-        // They share a sync. A commit that ended with its call would remove the entry at a later time.
+        // The commits run together to share a sync. They have their own task, because a commit that
+        // was canceled with its call would remove the entry at a later time.
         let failed = tokio::spawn(join_all(commits)).await.map_err(|_| CopyRefusal::Stopping)?;
         Ok(failed.into_iter().flatten().inspect(|_| count("refused", 1)).collect())
     }
 
-    /// Receive the text of a message that is still arriving at its owner.
+    /// Receives the text of a message that is still arriving at its owner.
     pub(crate) async fn keep_text(
         &self,
         owner: HostId,
@@ -119,7 +124,8 @@ impl Responder {
         (text.bytes == bytes).then_some(text.draft).ok_or(CopyRefusal::Text)
     }
 
-    /// Delete texts whose message was not stored, and update the metrics, until the node stops.
+    /// Deletes streamed texts whose message was never stored, and updates the metrics, until the
+    /// node stops.
     pub(crate) async fn tidy_up(&self) {
         let mut is_zero = false;
         loop {
@@ -139,7 +145,7 @@ impl Responder {
     }
 }
 
-/// Store a copy, or merge its record if this host has the text already.
+/// Stores a copy, or only merges its record if this host has the text already.
 async fn commit(
     cx: &Context,
     message: SentMessage,

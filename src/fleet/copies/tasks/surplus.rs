@@ -1,4 +1,5 @@
-//! A host deletes the copies whose records do not name it any more.
+//! Deletes surplus copies: those whose records name this host neither as the owner nor as the
+//! holder.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -14,15 +15,15 @@ use crate::copies::context::{Context, copy_rules, count};
 use crate::copies::messages::Assurance;
 use crate::copies::rules;
 
-/// A surplus copy stays at least this long, unless its host leaves service. Its record rejects the
-/// calls that are still on their way, and its text is at hand if the fault is not over.
+/// A surplus copy stays at least this long, unless this host leaves service. Its record rejects
+/// outdated calls that are still on their way, and its text is available if the fault is not over.
 const GRACE: Duration = Duration::from_mins(1);
 /// How often a host that leaves service tries to delete its copies.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Messages in one call. The other hosts read their texts.
+/// The most messages in one call. The called hosts read the whole text of each message.
 const BATCH: usize = 64;
 
-/// Delete surplus copies until the node stops.
+/// Deletes surplus copies until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>) {
     let (mut known, mut swept) = (HashSet::new(), Instant::now());
     loop {
@@ -50,7 +51,8 @@ pub(crate) async fn run(cx: &Arc<Context>) {
     }
 }
 
-/// The copies that get no replacement: no other host is left, or their domains want none.
+/// Returns the copies that will get no replacement, because no host but the owner is left or their
+/// domains want no copies.
 async fn dispensable(cx: &Context) -> HashSet<EntryId> {
     let (state, copies) = (cx.cluster.view(), cx.spool.select(|_, it| it.owner() != cx.node));
     let ids = Vec::from_iter(copies.into_iter().map(|(id, _)| id));

@@ -1,7 +1,8 @@
 //! A host takes over the messages whose owner is lost, is gone, or lacks them.
 //!
-//! It merges their records with all hosts, and then writes the next epoch. Like any new owner, it
-//! verifies them before a delivery, so of two hosts that do this at the same time, one yields.
+//! The host merges the records of these messages with all hosts, and then writes the next epoch
+//! with itself as the owner. Like any new owner, it verifies the messages before a delivery, so if
+//! two hosts take over at the same time, one yields.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,12 +21,12 @@ use crate::copies::tracker::{Cause, Jobs};
 
 /// How often a host with copies checks whether their owners are lost.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long the mail of a lost host waits for a third one that is silent, but not lost.
+/// How long the takeover of a lost host's mail waits for a third host that is silent, but not lost.
 const THIRD_HOST_WAIT: Duration = timers::STALL;
-/// The most takeovers that a host shows.
+/// The most takeovers that a host shows in its status.
 const SHOWN_MAX: usize = 20;
 
-/// Take over messages until the node stops.
+/// Takes over the messages that have lost their owner, until the node stops.
 pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     let mut vacant_since = HashMap::new();
     loop {
@@ -43,7 +44,7 @@ pub(crate) async fn run(cx: &Arc<Context>, queue: &QueueManager) {
     }
 }
 
-/// The copies that may have no owner, by the one that their record names.
+/// Returns the copies that may have lost their owner, grouped by the owner that their record names.
 fn vacant(cx: &Context) -> BTreeMap<HostId, Vec<EntryId>> {
     let (others, mut vacant) = (cx.others(), BTreeMap::<_, Vec<_>>::new());
     let disowned = cx.track(|tracker| {
@@ -60,7 +61,8 @@ fn vacant(cx: &Context) -> BTreeMap<HostId, Vec<EntryId>> {
     vacant
 }
 
-/// Take over those copies of `owner` that the rules permit after this host has `waited`.
+/// Takes over the messages `ids` of `owner`, as far as the rules permit. `waited` is how long they
+/// have been without an owner.
 pub(crate) async fn take_over(
     cx: &Arc<Context>,
     queue: &QueueManager,
@@ -72,7 +74,8 @@ pub(crate) async fn take_over(
     for ids in bulk::parts(cx, ids) {
         let loss = cx.cluster.view().loss(owner);
         let (taken, marked) = decide(cx, (owner, loss), ids, waited).await;
-        // Marks come first: after a crash, these would look like any other queued message.
+        // Possible duplicates are marked before the owner changes, because after a crash they would
+        // look like any other queued message.
         let (queue, host, possible) = (queue.clone(), from.clone(), marked.clone());
         let log = move |message: Message| {
             queue.log_takeover(&message, &host, possible.contains(&message.id));
@@ -92,7 +95,8 @@ pub(crate) async fn take_over(
     }
 }
 
-/// Returns the messages to take over with their records, and those of them that need a mark.
+/// Asks the other hosts, and returns the messages to take over with their records, and the subset
+/// to mark as possible duplicates.
 async fn decide(
     cx: &Arc<Context>,
     (owner, loss): (HostId, Option<u64>),
@@ -137,7 +141,8 @@ async fn decide(
     (taken, marked)
 }
 
-/// Write the next epoch, unless the record or the `loss` of its owner has changed since the poll.
+/// Makes this host the owner of a message, unless the record or the `loss` of its owner has changed
+/// since the other hosts were asked. Returns whether this host is the owner now.
 fn acquire(cx: &Context, id: EntryId, record: Ownership, loss: Option<u64>) -> bool {
     cx.track(|tracker| {
         let is_unchanged = cx.spool.ownership_of(id) == Some(record)
@@ -145,7 +150,8 @@ fn acquire(cx: &Context, id: EntryId, record: Ownership, loss: Option<u64>) -> b
         if is_unchanged {
             tracker.revise(&cx.spool, id, |it| it.with_owner(cx.node));
             tracker.doubt(id, Cause::Record, Jobs::Withdrawn);
-            // The owner had synced the message if it has parked it.
+            // An owner syncs a message before parking it, so an owner that lacks a parked message
+            // has lost data.
             let is_forgotten = tracker.disowned.remove(&id) && record.is_parked() && loss.is_none();
             tracker.peer(record.owner()).has_lost_data |=
                 is_forgotten && record.holder() == Some(cx.node);

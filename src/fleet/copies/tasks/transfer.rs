@@ -22,25 +22,26 @@ use crate::copies::context::{CALL_TIMEOUT, Context};
 use crate::copies::peer::Lane;
 use crate::copies::tracker::{Cause, Jobs, Tracker};
 
-/// How often this host checks for work.
+/// How often this host checks whether it has messages to transfer.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Messages that are handed over together.
+/// The number of messages that are transferred together.
 const BATCH: usize = 64;
-/// How long a host that did not take a message gets no other one.
+/// How long nothing is transferred to a host after it has failed to take a message.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// A request to transfer messages that this host cannot deliver.
 #[derive(Debug)]
 pub struct Move {
-    /// The messages.
+    /// The queue IDs of the messages to transfer.
     pub ids: Vec<EntryId>,
-    /// Each goes to one of these hosts.
+    /// The hosts that may receive the messages.
     pub hosts: Vec<HostId>,
-    /// Gets those that have left this host's queue. The others were busy, or no host took them.
+    /// Receives the IDs of the messages that have left this host's queue. The other messages were
+    /// busy, or no host took them.
     pub moved: oneshot::Sender<Vec<EntryId>>,
 }
 
-/// The transfers of a host.
+/// The task that transfers this host's messages to other hosts.
 pub(crate) struct Transfer<'a> {
     cx: &'a Arc<Context>,
     queue: &'a QueueManager,
@@ -52,7 +53,7 @@ impl<'a> Transfer<'a> {
         Self { cx, queue, paused_until: HashMap::new() }
     }
 
-    /// Transfer all messages while this host `is_leaving`, and those of `moves`.
+    /// Transfers the messages that `moves` requests, and all messages while this host `is_leaving`.
     pub(crate) async fn run(
         mut self,
         is_leaving: impl Fn() -> bool,
@@ -77,7 +78,8 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Returns the messages that have another owner now. `is_logged`: their trace shows the move.
+    /// Transfers messages to any of `hosts`, and returns those that have another owner now. With
+    /// `is_logged`, the trace shows each transfer.
     async fn transfer(
         &mut self,
         ids: &[EntryId],
@@ -105,7 +107,8 @@ impl<'a> Transfer<'a> {
                 Err(why) => self.pause(to, &why),
             }
         }
-        // After a crash, this host must not take itself for the owner of what another one delivers.
+        // The new ownership is synced before it is sent, so that after a crash this host does not
+        // consider itself the owner of mail that another host delivers.
         while !gone.is_empty()
             && let Err(error) = cx.spool.flush().await
         {
@@ -115,7 +118,8 @@ impl<'a> Transfer<'a> {
         METRICS.messages_transferred_total.with_label_values(&["sent"]).inc_by(gone.len() as u64);
         cx.track(|tracker| {
             for id in std::mem::take(&mut tracker.transferring) {
-                // Only changed records: a delivery waits as long as its message is in an outbox.
+                // Only the changed records are sent, because a delivery waits as long as its
+                // message is in an outbox.
                 if let Some(record) = cx.spool.ownership_of(id).filter(|it| it.owner() != cx.node) {
                     tracker.publish(id, record);
                 }
@@ -139,7 +143,7 @@ impl<'a> Transfer<'a> {
         self.paused_until.get(&host).is_some_and(|until| *until > Instant::now())
     }
 
-    /// The hosts that get the queue of one that leaves.
+    /// Returns the hosts that may receive the queue when this host leaves service.
     fn successors(&self) -> Vec<HostId> {
         let (state, now, others) = (self.cx.cluster.view(), wall_time(), self.cx.others());
         let serves = |host: &&Host| host.is_in_service() && others.contains(&host.id);
@@ -150,7 +154,8 @@ impl<'a> Transfer<'a> {
         hosts.filter(|host| !has_allowed || is_allowed(host)).map(|host| host.id).collect()
     }
 
-    /// Begin the transfer of a message: to its holder if possible, or else to the shortest queue.
+    /// Chooses the receiver of a message, and marks the message as being transferred. The receiver
+    /// is the holder if possible, or else the host with the shortest queue.
     fn choose(&self, id: EntryId, hosts: &[HostId]) -> Option<HostId> {
         let (cx, mut ready) = (self.cx, self.cx.others());
         cx.track(|tracker| {
@@ -172,7 +177,8 @@ impl<'a> Transfer<'a> {
     }
 }
 
-/// Store the text of a message at a host, and stop its deliveries. `None`: it is busy or gone.
+/// Stops the deliveries of a message, and stores its text on the host `to`. Returns `None` if the
+/// message is busy or gone.
 async fn prepare(
     cx: &Context,
     queue: &QueueManager,
@@ -189,7 +195,8 @@ async fn prepare(
     Ok(Some(message))
 }
 
-/// Write the next epoch, or let the message be scheduled again if its owner is in doubt by now.
+/// Makes `to` the owner of a message, and returns `true`. If this host's ownership is in doubt by
+/// now, the message is verified and scheduled again instead.
 fn hand_over(cx: &Context, tracker: &mut Tracker, id: EntryId, to: HostId) -> bool {
     let is_owner = tracker.owned(&cx.spool, id).is_some() && cx.is_sole_owner();
     if is_owner {

@@ -22,10 +22,10 @@ use crate::copies::tracker::{Cause, Jobs, Tracker, Unverified};
 /// it is shown, `queue retry` ends it, and it counts toward `spool.isolation_wait`.
 pub(super) const USUAL_WAIT: Duration = timers::round_trips(7);
 
-/// A message that this host may deliver.
+/// A message whose verification has shown that this host may deliver it.
 struct Verified {
     id: EntryId,
-    /// The version that the other hosts have replied to.
+    /// The version of the message's record to which the other hosts have replied.
     record: Ownership,
     replies: Replies,
     state: Unverified,
@@ -33,7 +33,8 @@ struct Verified {
     mark: Option<DuplicateCause>,
 }
 
-/// Verify all messages that need it, as far as that is possible now. The caller holds `verifying`.
+/// Verifies all unverified messages, as far as that is possible now. The caller holds the lock
+/// `verifying`.
 pub(super) async fn all(cx: &Arc<Context>, queue: &QueueManager) {
     let mut ids = cx.track(|tracker| Vec::from_iter(tracker.unverified.keys().copied()));
     ids.retain(|id| !cx.spool.is_storing(*id));
@@ -45,7 +46,8 @@ pub(super) async fn all(cx: &Arc<Context>, queue: &QueueManager) {
     }
 }
 
-/// Take jobs out of the schedule, and forget the messages that this host does not own.
+/// Takes the jobs of unverified messages out of the schedule, and forgets the messages that this
+/// host does not own.
 async fn withdraw(cx: &Context, queue: &QueueManager, ids: &[EntryId]) {
     let advance = |id: &EntryId, from, to| {
         cx.track(|tracker| {
@@ -102,7 +104,7 @@ async fn verify(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
     let unread = bulk::mark(cx, queue, marks).await;
     verified.retain(|it| !unread.contains(&it.id) && cx.track(|tracker| accept(cx, tracker, it)));
     cx.wake.progress.notify_waiters();
-    // Possible duplicates come last: most of them have arrived already.
+    // Possible duplicates are scheduled last, because most of them have been delivered already.
     verified.sort_by_key(|it| it.mark.is_some());
     let withdrawn = verified.iter().filter(|it| it.state.jobs == Jobs::Withdrawn);
     bulk::schedule(cx, queue, &Vec::from_iter(withdrawn.map(|it| it.id))).await;
@@ -110,7 +112,8 @@ async fn verify(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
         verified.iter().filter(|it| it.state.cause == Cause::Transfer)
     {
         METRICS.messages_transferred_total.with_label_values(&["received"]).inc();
-        // A host in service sends only mail that it cannot deliver, so its deferrals mean nothing.
+        // A host in service transfers only mail that it cannot deliver itself, so its deferrals
+        // mean nothing here, and the message is retried at once.
         if let Some(sender) = record.holder().filter(|host| cx.is_in_service(*host)) {
             let by = format!("the move from {}", cx.name_of(sender));
             let _ = queue.retry(*id, &by).await; // it may be in delivery, or delivered
@@ -118,7 +121,8 @@ async fn verify(cx: &Arc<Context>, queue: &QueueManager, ids: &[EntryId]) {
     }
 }
 
-/// `None` if the message must wait.
+/// Decides from the replies of the other hosts whether a message may be delivered; `None` if it
+/// must wait.
 fn decide(
     cx: &Context,
     tracker: &mut Tracker,
@@ -134,7 +138,8 @@ fn decide(
         may_be_lost,
         is_overdue: tracker.uptime >= state.since + wait || tracker.overdue.contains(&id),
     };
-    // This process knows the results of its own deliveries.
+    // A message that is active in this process counts as parked, because the process knows the
+    // results of its own deliveries.
     let known = if tracker.active.contains_key(&id) { record.with_parked(true) } else { record };
     let went_back = tracker.has_lost_data && matches!(state.cause, Cause::Start | Cause::Transfer);
     let mark = match rules::verify(known, claim, &replies) {
@@ -154,7 +159,8 @@ fn decide(
     Some(Verified { id, record, replies, state, claim, mark })
 }
 
-/// Let a message be delivered. Returns `false` if it has changed since the decision.
+/// Releases a verified message for delivery. Returns `false` if the message has changed since the
+/// decision.
 fn accept(cx: &Context, tracker: &mut Tracker, verified: &Verified) -> bool {
     let (id, holder) = (verified.id, holder_reply(verified.record, &verified.replies));
     if tracker.unverified.get(&id) != Some(&verified.state) || tracker.transferring.contains(&id) {

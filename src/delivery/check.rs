@@ -12,23 +12,23 @@ use crate::client::Client;
 use crate::health::problem_kind;
 use crate::route::{RouteFailure, Router};
 
-/// Time for the connection, the greeting and EHLO. A delivery waits longer.
+/// The time that a check allows for the connection, the greeting and EHLO. A delivery waits longer.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Further connections of a patient check.
+/// How often `check_patiently` reconnects to a server that fails at once.
 const RETRIES: u32 = 3;
 
-/// Connects to customers' servers.
+/// Checks whether the servers of a customer's domain accept a connection and greet this host.
 #[derive(Clone)]
 pub struct ServerCheck {
     /// Finds the servers of a domain.
     pub router: Router,
-    /// Connects to them.
+    /// The SMTP client that connects to the servers.
     pub client: Arc<Client>,
 }
 
 impl ServerCheck {
-    /// Like [`ServerCheck::check`], but a server that fails at once is asked again for `patience`, at
-    /// most for as long as it may take to greet. So a restart is no finding.
+    /// Repeats a failed [`ServerCheck::check`] for `patience`, but no longer than a server may take
+    /// to greet. So the restart of a server does not count as a problem.
     pub async fn check_patiently(&self, destination: &Destination, patience: Duration) -> Finding {
         let (began, patience) = (Instant::now(), patience.min(TIMEOUT));
         loop {
@@ -40,7 +40,7 @@ impl ServerCheck {
         }
     }
 
-    /// Whether a server of the domain greets this host.
+    /// Checks whether any server of the destination greets this host.
     pub async fn check(&self, destination: &Destination) -> Finding {
         let since = wall_time();
         let fails = |failure: &Failure, reply| {
@@ -57,7 +57,8 @@ impl ServerCheck {
                     connection.quit().await;
                     return Finding::Greets { at: since };
                 }
-                // The servers before it are the cause, and those after it get no mail.
+                // This hop leads back to the fleet. So the failure of the servers before it is the
+                // cause, and the servers after it get no mail.
                 Ok(Err(failure)) if failure.cause == Cause::Loop && last.is_some() => break,
                 Ok(Err(failure)) => failure,
                 Err(_) => {

@@ -1,13 +1,13 @@
-//! From the spool to the customer's server.
+//! Delivers mail from the spool to the customers' servers.
 //!
 //! 1. [`schedule`] decides which message is due next, for each destination.
 //! 2. [`route`] finds the servers of a domain.
 //! 3. [`client`] speaks SMTP with one of them, and [`attempt`] sends it one message.
 //! 4. [`verdict`] judges the response for each recipient.
-//! 5. [`memory`] concludes from the verdicts what they mean for the server and for other mail.
+//! 5. [`health`] concludes from the verdicts what they mean for the server and for other mail.
 //!
-//! [`worker`] runs these steps, and [`queue`] describes what is waiting. Operators select from that
-//! with a [`matcher`].
+//! [`worker`] runs these steps, and [`queue`] describes the waiting mail. Operators select queued
+//! messages with a [`matcher`].
 
 pub mod attempt;
 pub mod check;

@@ -1,4 +1,4 @@
-//! Selects queued messages by their envelope. Pure.
+//! Selects queued messages by their envelope.
 
 use std::net::IpAddr;
 
@@ -7,19 +7,19 @@ use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::smtp::{Address, Destination, Envelope, Recipient};
 use mxfleet_spool::Message;
 
-/// An address or a domain that an operator has named.
+/// An address or a domain by which an operator selects messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AddressPattern {
-    /// The null reverse-path, written `<>`.
+    /// Matches the null reverse-path, written `<>`.
     Null,
-    /// One address, in any spelling.
+    /// Matches one address, in any spelling.
     Address(Address),
-    /// All addresses in a domain, written with or without `@`.
+    /// Matches all addresses in a domain, which is written with or without `@`.
     Domain(String),
 }
 
 impl AddressPattern {
-    /// `None` if the text is neither an address nor a domain.
+    /// Parses `<>`, an address or a domain; `None` if the text is none of these.
     pub fn parse(text: &str) -> Option<Self> {
         match text.strip_prefix('@').unwrap_or(text) {
             "<>" => Some(Self::Null),
@@ -39,26 +39,28 @@ impl AddressPattern {
     }
 }
 
-/// Conditions that must all hold. The default selects everything.
+/// Conditions that a queued message must all meet to be selected. The default selects everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Matcher {
-    /// The destination of a recipient that has no result yet.
+    /// Selects messages with a pending recipient at this destination.
     pub destination: Option<Destination>,
-    /// The address of MAIL FROM.
+    /// Selects messages whose envelope sender (MAIL FROM) matches.
     pub from: Option<AddressPattern>,
-    /// A recipient that has no result yet.
+    /// Selects messages with a pending recipient whose address matches.
     pub to: Option<AddressPattern>,
-    /// The network of the client.
+    /// Selects messages that came from a client in this network.
     pub client: Option<IpNet>,
 }
 
 impl Matcher {
-    /// Whether it has other conditions than the destination, for which messages must be read.
+    /// Returns whether there are conditions other than the destination, for which envelopes must be
+    /// read from the spool.
     pub fn needs_envelope(&self) -> bool {
         self.from.is_some() || self.to.is_some() || self.client.is_some()
     }
 
-    /// Whether it selects a message.
+    /// Returns whether the sender, the client and at least one pending recipient of `message` meet
+    /// the conditions.
     pub fn matches(&self, message: &Message) -> bool {
         let Envelope { mail_from, origin, recipients, .. } = &*message.envelope;
         let mut waiting =
@@ -72,8 +74,8 @@ impl Matcher {
             && self.client.is_none_or(|network| client.is_some_and(|ip| network.contains(&ip)))
     }
 
-    /// Whether a recipient of a selected message is meant, by its own address or the one in an
-    /// alias domain.
+    /// Returns whether a recipient meets the conditions on address and destination. Its original
+    /// address in an alias domain counts too.
     pub fn includes(&self, envelope: &Envelope, to: &Recipient) -> bool {
         self.includes_recipient(to, || envelope.destination(to))
     }

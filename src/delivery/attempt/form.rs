@@ -9,20 +9,22 @@ use super::LoadedMessage;
 use crate::client::Text;
 use crate::verdict::names_a_recipient;
 
-/// Deferrals of a text after which its long lines are the suspected cause. Greylisting ends sooner.
+/// The number of deferrals of a message's text after which long lines are the suspected cause.
+/// Greylisting ends sooner.
 const DEFERRALS_MAX: u32 = 3;
 
-/// How a message is offered to one server. It changes at most twice.
+/// How a message is offered to one server: unchanged, with long lines folded, or separately for
+/// each mailbox. The form changes at most twice.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Form {
-    /// The bytes that folding adds, once it is used.
+    /// The number of bytes that folding long lines adds; `None` until folding is tried.
     growth: Option<u64>,
-    /// Each mailbox gets a transaction of its own.
+    /// Whether each mailbox gets a transaction of its own.
     pub(crate) is_separate: bool,
 }
 
 impl Form {
-    /// The text in this form, and its size.
+    /// Returns the text of `message` in this form, and its size in bytes.
     pub(super) fn text(self, message: &LoadedMessage) -> (Text, u64) {
         match self.growth {
             None | Some(0) => (message.text(), message.bytes),
@@ -30,8 +32,8 @@ impl Form {
         }
     }
 
-    /// Some servers hang up at a long line, or defer it without a reason. That shows only in the
-    /// earlier attempts for a `recipient`.
+    /// Folds long lines if the earlier attempts for `recipient` suggest it. Some servers hang up at
+    /// a long line, or defer the message without a reason.
     pub(super) async fn recall(&mut self, message: &LoadedMessage, recipient: u32) {
         let last = message.last_failure(recipient).filter(|last| last.stage >= Stage::Data);
         let has_waited = message.attempts(recipient) >= DEFERRALS_MAX;
@@ -40,8 +42,8 @@ impl Form {
         }
     }
 
-    /// Change to a form that may pass after the text has failed for this number of `mailboxes`.
-    /// Returns `false` if there is none.
+    /// Changes to a form that the server may accept, after it has refused the text for this number
+    /// of `mailboxes`. Returns `false` if there is no such form.
     pub(super) async fn adapt(
         &mut self,
         message: &LoadedMessage,
@@ -59,7 +61,8 @@ impl Form {
         separates
     }
 
-    /// Returns whether that changes the text. The attempt reports one that cannot be read.
+    /// Turns on the folding of long lines, and returns whether that changes the text. A read error
+    /// is ignored here, because the attempt reports it.
     async fn fold(&mut self, message: &LoadedMessage) -> bool {
         self.growth.is_none()
             && *self.growth.insert(message.text().growth_by_folding().await.unwrap_or(0)) > 0

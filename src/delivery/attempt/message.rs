@@ -12,17 +12,18 @@ use crate::client::{Text, TextError, TextSource};
 
 /// The part of a text that is searched for the end of its header.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
-/// A longer text is sent in pieces, so that it is not copied, and the fence is checked near its end.
+/// A text that is longer than this is sent in pieces, so that it is not copied, and so that the
+/// ownership of the message is checked near its end.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// A message that can be sent.
+/// A queued message that is ready to be sent, with its envelope and access to its text.
 pub struct LoadedMessage {
     pub envelope: Arc<Envelope>,
     /// The state of each recipient when the message was read.
     pub states: Vec<RecipientState>,
-    /// Size in bytes as it is sent, with the added fields.
+    /// The size of the message as it is sent, including the added header fields.
     pub bytes: u64,
-    /// Fields that are added to the stored text.
+    /// The header fields that are added to the stored text when it is sent.
     added: Inserter,
     body: Body,
 }
@@ -33,7 +34,7 @@ enum Body {
 }
 
 impl LoadedMessage {
-    /// A message whose text of `bytes` bytes is in memory.
+    /// Creates a message whose stored text, with a size of `bytes`, is in memory.
     pub fn in_memory(
         envelope: Arc<Envelope>,
         states: Vec<RecipientState>,
@@ -45,7 +46,7 @@ impl LoadedMessage {
         Self { envelope, states, bytes, added, body: Body::Memory(text) }
     }
 
-    /// A message whose text is read from the spool when it is needed.
+    /// Creates a message whose text is read from the spool when it is needed.
     pub fn from_spool(message: Message) -> Self {
         let added = message.envelope.inserter();
         Self {
@@ -57,12 +58,18 @@ impl LoadedMessage {
         }
     }
 
-    /// Whether the text is in memory.
+    /// Returns whether the text is in memory, so that sending it needs no read from the spool.
     pub(crate) fn is_in_memory(&self) -> bool {
         matches!(self.body, Body::Memory(_))
     }
 
-    /// Pass the stored text to `see` in pieces, up to `bytes_max` bytes.
+    /// Passes the stored text to `see` in pieces, up to `bytes_max` bytes.
+    ///
+    /// # Errors
+    ///
+    /// Returns `ReadError::Io` if the spool cannot be read, perhaps temporarily, and
+    /// `ReadError::Quarantined` if the text is damaged. `see` may have received a part of the text
+    /// by then.
     pub async fn read(
         &self,
         bytes_max: usize,
@@ -86,48 +93,50 @@ impl LoadedMessage {
         Ok(())
     }
 
-    /// Size of the stored text in bytes.
+    /// Returns the size of the stored text, without the added header fields.
     pub fn stored_bytes(&self) -> u64 {
         self.bytes - size(&self.added)
     }
 
-    /// The state of a recipient when the message was read.
+    /// Returns the state that a recipient had when the message was read.
     pub fn state(&self, recipient: u32) -> Option<&RecipientState> {
         self.states.get(recipient as usize)
     }
 
-    /// The number of attempts for a recipient.
+    /// Returns the number of earlier delivery attempts for a recipient.
     pub fn attempts(&self, recipient: u32) -> u32 {
         self.state(recipient).map_or(0, |state| state.attempts)
     }
 
-    /// When a recipient is offered. Those with the fewest attempts come first, because the last
-    /// attempt may have ended before them. Google takes only one domain in a transaction.
+    /// Returns the sort key for the order in which recipients are offered. Those with the fewest
+    /// attempts come first, because the last attempt may have ended before them. The domain
+    /// follows, because Google takes only one domain in a transaction.
     pub(crate) fn rank(&self, recipient: u32) -> (u32, Option<&str>) {
         let to = self.envelope.recipients.get(recipient as usize);
         (self.attempts(recipient), to.map(|to| to.address.domain()))
     }
 
-    /// The key of a recipient without the extension that one of the `delimiters` begins.
+    /// Returns the key of a recipient's mailbox: the address without the extension that begins with
+    /// one of the `delimiters`.
     pub(crate) fn mailbox(&self, recipient: u32, delimiters: &str) -> Option<String> {
         let to = self.envelope.recipients.get(recipient as usize)?;
         Some(to.mailbox(delimiters).map_or_else(|| to.key(), |mailbox| mailbox.key()))
     }
 
-    /// Whether TLS may have prevented the last attempt for one of these recipients.
+    /// Returns whether TLS may have broken the last attempt for one of these recipients.
     pub fn broke_over_tls(&self, recipients: &[u32]) -> bool {
         let mut last = recipients.iter().filter_map(|one| self.last_failure(*one));
         last.any(|failure| failure.cause == Cause::BrokenOverTls)
     }
 
-    /// How the last attempt for a recipient failed.
+    /// Returns how the last attempt for a recipient failed.
     pub fn last_failure(&self, recipient: u32) -> Option<FailureKind> {
         self.state(recipient)?.failure
     }
 
-    /// The envelope without the label SMTPUTF8 if the message does not need it. Some clients set it
-    /// always, but only addresses and header fields need it (RFC 6531 section 3.4), and servers
-    /// without SMTPUTF8 accept the message without the label.
+    /// Returns `envelope` without the SMTPUTF8 flag if the message does not need it. Some clients
+    /// always set the flag, but only addresses and header fields need it (RFC 6531 section 3.4),
+    /// and servers without SMTPUTF8 accept the message without it.
     pub async fn envelope_for<'a>(&self, envelope: &'a Envelope) -> Cow<'a, Envelope> {
         let is_needed = || {
             let sender = envelope.mail_from.as_ref();
@@ -143,13 +152,13 @@ impl LoadedMessage {
     async fn has_ascii_header(&self) -> bool {
         let mut start = b"\r\n".to_vec();
         let read = self.read(HEADER_BYTES_MAX, |piece| start.extend_from_slice(piece));
-        // A read error is reported by the attempt.
+        // A read error is ignored here, because sending the text reports it.
         let is_read = read.await.is_ok();
         let end = memchr::memmem::find(&start, b"\r\n\r\n").unwrap_or(start.len());
         is_read && start[..end].is_ascii()
     }
 
-    /// The text as it is sent.
+    /// Returns the text as it is sent, with the added header fields.
     pub fn text(&self) -> Text {
         let added = self.added.clone();
         let rest = match &self.body {
@@ -169,7 +178,7 @@ fn size(added: &Inserter) -> u64 {
 
 struct LargeText {
     added: Inserter,
-    /// What is left of the last chunk.
+    /// The part of the last chunk of stored text that has not been returned yet.
     chunk: Bytes,
     rest: Unread,
 }

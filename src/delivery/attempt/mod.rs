@@ -25,28 +25,30 @@ pub use send::{ReturnPaths, send};
 /// An attempt to deliver a message to the recipients at one destination.
 #[derive(Clone)]
 pub struct Attempt {
-    /// The queue ID.
+    /// The queue ID of the message.
     pub id: EntryId,
     pub message: Arc<LoadedMessage>,
     /// The server, as `name[ip]:port`; `None` if none was reached.
     pub relay: Option<Arc<str>>,
     /// The customer's domain, if one of its servers was asked about mail from a client.
     pub domain: Option<Arc<str>>,
-    /// The server sends DSNs itself (RFC 3461).
+    /// Whether the server sends DSNs itself (RFC 3461).
     pub offers_dsn: bool,
-    /// The server is the smarthost.
+    /// Whether the server is the smarthost.
     pub is_smarthost: bool,
-    /// What was known about the server before it was asked. A delivery on another connection
-    /// meanwhile may follow a repair that came too late for this attempt.
+    /// What was known about the server before this attempt. Later knowledge would mislead: a
+    /// delivery on another connection may follow a repair of the server that came too late for this
+    /// attempt.
     pub(crate) standing: Standing,
-    /// What the server did with the control envelope.
+    /// How the server answered the control envelope, a neutral MAIL and RCPT that shows whether it
+    /// refuses this relay.
     pub control: Option<Control>,
-    /// How long each step took.
+    /// How long each step of the attempt took.
     pub delays: Delays,
 }
 
 impl Attempt {
-    /// A result without an attempt, for a message of this age.
+    /// Creates an attempt in which no server was contacted, for a message of this age.
     pub(crate) fn without_server(id: EntryId, message: Arc<LoadedMessage>, age: Duration) -> Self {
         let delays = Delays { due_us: micros(age), ..Delays::default() };
         Self {
@@ -68,19 +70,19 @@ impl Attempt {
 pub struct RecipientResult {
     /// The recipient's index in the envelope.
     pub recipient: u32,
-    /// What the reply means.
+    /// Whether the recipient is delivered, deferred or failed, with the reply or the reason.
     pub verdict: Verdict,
     /// Why the sender receives no bounce, if delivery failed.
     pub no_bounce: Option<&'static str>,
 }
 
 impl RecipientResult {
-    /// A result whose sender has not been notified.
+    /// Creates a result whose bounce, if one is due, is not suppressed.
     pub fn new(recipient: u32, verdict: Verdict) -> Self {
         Self { recipient, verdict, no_bounce: None }
     }
 
-    /// The final outcome; `None` if there will be another attempt.
+    /// Returns the final outcome for the recipient; `None` if there will be another attempt.
     pub fn outcome(&self) -> Option<Outcome> {
         match (&self.verdict, self.no_bounce) {
             (Verdict::Delivered { .. }, _) => Some(Outcome::Delivered),
@@ -90,17 +92,17 @@ impl RecipientResult {
         }
     }
 
-    /// The server accepted the message.
+    /// Returns whether the server accepted the message for this recipient.
     pub fn is_delivered(&self) -> bool {
         matches!(self.verdict, Verdict::Delivered { .. })
     }
 
-    /// The server received the message and did not confirm it.
+    /// Returns whether the server received the whole message, but did not confirm it.
     pub(crate) fn is_unconfirmed(&self) -> bool {
         self.verdict.scope() == Some(Scope::Unconfirmed)
     }
 
-    /// The server deferred this recipient, and may accept others.
+    /// Returns whether the server deferred this recipient at RCPT, and may accept others.
     fn is_deferred(&self) -> bool {
         self.verdict.failure().is_some_and(|failure| {
             let is_transient = failure.reply.as_ref().is_some_and(Reply::is_transient);
@@ -108,13 +110,14 @@ impl RecipientResult {
         })
     }
 
-    /// The server closed the connection, and may accept other recipients on a new one.
+    /// Returns whether the server closed the connection. It may accept other recipients on a new
+    /// connection.
     fn is_hang_up(&self) -> bool {
         self.verdict.failure().is_some_and(Failure::ends_connection)
     }
 
-    /// Whether the other recipients wait for the next attempt: the server turns this relay away, or
-    /// each of them could take as long as this timeout.
+    /// Returns whether the other recipients must wait for the next attempt, because the server
+    /// rejects this relay, or has timed out and could do so for each of them.
     fn stops_others(&self, control: Option<Control>) -> bool {
         let is_timeout = self.verdict.failure().is_some_and(|it| it.cause == Cause::Timeout);
         is_timeout
@@ -125,23 +128,25 @@ impl RecipientResult {
 /// The results of an attempt so far.
 #[derive(Default)]
 pub struct AttemptResults {
-    /// The recipients that a server was asked about.
+    /// The results for the recipients that a server was asked about.
     pub results: Vec<RecipientResult>,
-    /// The others.
+    /// The indexes in the envelope of the recipients that no server was asked about.
     pub untried: Vec<u32>,
-    /// Untried recipients need not wait, even if none of `results` is final.
+    /// Whether the untried recipients can be tried without a wait, even if none of `results` is
+    /// final.
     pub has_progress: bool,
-    /// The attempt was to go on, but got no connection. The schedule knows already that the server
-    /// of the last transaction works.
+    /// Whether the attempt should have continued, but got no new connection. The schedule knows
+    /// already that the server of the last transaction works.
     pub is_interrupted: bool,
-    /// Each of the untried mailboxes needs a transaction of its own.
+    /// Whether each of the untried mailboxes needs a transaction of its own.
     pub is_separate: bool,
     /// Messages that a local delivery wrote, to be queued once the results are recorded.
     pub generated: Vec<Queued>,
 }
 
 impl AttemptResults {
-    /// Judge the responses of one server, with the facts about each recipient.
+    /// Turns the responses of one server into verdicts. `facts` supplies the context for each
+    /// failed recipient.
     pub fn judge(
         responses: Vec<(u32, Response)>,
         facts: impl Fn(u32, &Failure) -> FailureContext,
@@ -164,13 +169,13 @@ impl AttemptResults {
         judged
     }
 
-    /// The same verdict for all recipients.
+    /// Creates results that give all `recipients` the same verdict.
     pub fn same(recipients: &[u32], verdict: &Verdict) -> Self {
         let result = |recipient: &u32| RecipientResult::new(*recipient, verdict.clone());
         Self { results: recipients.iter().map(result).collect(), ..Self::default() }
     }
 
-    /// Add the deferrals of earlier transactions for recipients that have no result here.
+    /// Adds the deferrals of earlier transactions for recipients that have no result in `self`.
     pub fn merge(&mut self, earlier: Self) {
         for earlier in earlier.results {
             if !self.results.iter().any(|result| result.recipient == earlier.recipient) {

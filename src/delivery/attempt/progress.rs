@@ -1,4 +1,5 @@
-//! Decides which recipients are offered to which server during one attempt. Pure.
+//! Decides which recipients are offered to which server during one attempt. This module does no
+//! I/O.
 
 use std::collections::BTreeSet;
 
@@ -7,31 +8,33 @@ use crate::verdict::{Control, Scope};
 
 /// The most servers that may reject this relay before the attempt ends.
 const REJECTIONS_MAX: u32 = 2;
-/// Recipients in a row at which a server may close the connection in one attempt. If it does so at
-/// more, it is probably overloaded.
+/// The most recipients in a row at which a server may close the connection in one attempt. A server
+/// that does so more often is probably overloaded.
 const HANG_UPS_MAX: u32 = 5;
 
 /// What follows a transaction in the same attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NextStep {
-    /// Offer the message to the same server for the other recipients.
+    /// The message is offered to the same server for the remaining recipients.
     SameServer,
-    /// Offer it to the next server for the recipients that this one did not accept.
+    /// The message is offered to the next server, for the recipients that the current server did
+    /// not accept.
     NextServer,
-    /// Nothing: another server cannot help, or could deliver the message twice.
+    /// The attempt ends, because another server cannot help, or could deliver the message twice.
     Finish,
 }
 
-/// How far an attempt has come.
+/// The state of an attempt across its transactions and servers: which recipients remain, and what
+/// the servers have replied.
 #[derive(Debug)]
 pub struct Progress {
     /// The recipients without a final result, in the order in which servers are asked about them.
     open: Vec<u32>,
     /// The recipients that the current server is asked about next.
     left: Vec<u32>,
-    /// Those that some server has deferred, and may accept later.
+    /// The recipients that some server has deferred, and may accept later.
     deferred: BTreeSet<u32>,
-    /// Servers that have rejected this relay.
+    /// The number of servers that have rejected this relay in this attempt.
     rejections: u32,
     server: Observed,
 }
@@ -39,20 +42,22 @@ pub struct Progress {
 /// What the replies of the current server have shown.
 #[derive(Debug, Default)]
 struct Observed {
-    /// Its position in the route.
+    /// The position of the server in the route.
     position: usize,
-    /// How many recipients it accepts in one transaction.
+    /// How many recipients the server accepts in one transaction, if it has shown a limit.
     recipients_max: Option<usize>,
-    /// It has deferred recipients before it was asked about all. They are not offered again,
-    /// because they would again use up the rejections that one connection may have.
+    /// Whether the server has deferred some recipients before it was asked about all. The deferred
+    /// recipients are not offered again, because they would again use up the rejections that one
+    /// connection may have.
     has_skipped: bool,
-    /// Recipients at which it has closed the connection since its last final reply.
+    /// The number of recipients at which the server has closed the connection since its last final
+    /// reply.
     hang_ups: u32,
     form: Form,
 }
 
 impl Progress {
-    /// An attempt for these recipients. They are offered in the order of their `rank`.
+    /// Begins an attempt for `recipients`, which are offered in the order of their `rank`.
     pub fn new<R: Ord>(recipients: &[u32], rank: impl Fn(u32) -> R) -> Self {
         let mut open = recipients.to_vec();
         open.sort_by_key(|recipient| rank(*recipient));
@@ -65,8 +70,8 @@ impl Progress {
         }
     }
 
-    /// The recipients of the next transaction with the server at this position of the route, and
-    /// those that follow later.
+    /// Returns the recipients of the next transaction with the server at this position of the
+    /// route, and the recipients that follow later.
     pub fn recipients(&mut self, position: usize) -> (&[u32], &[u32]) {
         if position != self.server.position {
             self.server = Observed { position, ..Observed::default() };
@@ -75,22 +80,24 @@ impl Progress {
         self.left.split_at(self.left.len().min(self.server.recipients_max.unwrap_or(usize::MAX)))
     }
 
-    /// The form in which the current server gets the message.
+    /// Returns the form in which the current server gets the message.
     pub fn form(&mut self) -> &mut Form {
         &mut self.server.form
     }
 
-    /// Whether a server that was asked about a recipient may accept it later.
+    /// Returns whether a server has deferred this recipient in this attempt, and may accept it
+    /// later.
     pub fn is_deferred(&self, recipient: u32) -> bool {
         self.deferred.contains(&recipient)
     }
 
-    /// Whether a new attempt would go on where this one is, because every reply was final.
+    /// Returns whether every reply so far was final, so that a new attempt would continue where
+    /// this attempt stops.
     pub fn can_pause(&self) -> bool {
         self.deferred.is_empty()
     }
 
-    /// Decide what follows a transaction.
+    /// Records the results of a transaction, and decides how the attempt continues.
     pub fn advance(&mut self, judged: &AttemptResults, control: Option<Control>) -> NextStep {
         self.server.recipients_max = recipients_max(judged).or(self.server.recipients_max);
         let mut rejects_relay = false;
@@ -137,8 +144,9 @@ impl Progress {
     }
 }
 
-/// How many recipients the server seems to accept in one transaction: it accepted some, and
-/// deferred all others after them. Some servers reply `451` instead of `452 4.5.3` for that.
+/// Returns how many recipients the server seems to accept in one transaction, if it accepted some
+/// and deferred all others after them. Some servers reply `451` instead of `452 4.5.3` at their
+/// limit.
 fn recipients_max(judged: &AttemptResults) -> Option<usize> {
     let accepted = judged.results.iter().filter(|result| result.is_delivered()).count();
     (accepted > 0 && judged.results.last().is_some_and(RecipientResult::is_deferred))

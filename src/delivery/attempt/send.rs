@@ -11,10 +11,11 @@ use crate::client::{Connection, Outgoing, Request};
 
 /// Replaces the return path of messages to domains whose servers send bounces later (VERP).
 pub trait ReturnPaths: Send + Sync + 'static {
-    /// Whether the message gets a return path of its own for each recipient.
+    /// Returns whether the message gets a return path of its own for each recipient.
     fn applies(&self, message: &LoadedMessage) -> bool;
 
-    /// The envelope for one recipient.
+    /// Returns an envelope for only this recipient, with a return path that identifies the message
+    /// and the recipient.
     fn envelope<'a>(
         &'a self,
         id: EntryId,
@@ -22,18 +23,18 @@ pub trait ReturnPaths: Send + Sync + 'static {
         recipient: u32,
     ) -> BoxFuture<'a, Envelope>;
 
-    /// A server accepted the message with this envelope.
+    /// Notes that a server has accepted the message with the envelope `sent`.
     fn delivered(&self, id: EntryId, recipient: u32, sent: &Envelope);
 }
 
-/// Send a message to several recipients. Returns the response for each, with those that were not
-/// tried at the end.
+/// Sends a message to several recipients. Returns the response for each, with the untried
+/// recipients at the end.
 ///
-/// A server that accepts fewer in one transaction receives the others in the next one. The loop
-/// ends after a delivery, so that it is recorded before the next transaction and a crash repeats
-/// nothing. If the server refuses the text, the `form` changes as long as another one may pass. Once
-/// each mailbox gets its own text, the loop ends after each, so that other mail can go first.
-/// `delimiters` begin the extension of a mailbox.
+/// A server that limits the recipients of a transaction receives the others in the next
+/// transaction. The function returns after a delivery, so that it is recorded before the next
+/// transaction and a crash repeats nothing. If the server refuses the text, `form` changes as long
+/// as another form may pass. Once each mailbox gets its own text, the function returns after each,
+/// so that other mail can go first. `delimiters` begin the extension of a mailbox.
 pub async fn send(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,
@@ -59,7 +60,8 @@ pub async fn send(
         };
         let mut envelope = message.envelope_for(own.as_ref().unwrap_or(&message.envelope)).await;
         if let Some(target) = &connection.hop().alias_of {
-            // Those of other destinations are not sent.
+            // Rewriting all recipients is harmless, because the recipients of other destinations
+            // are not sent.
             envelope.to_mut().recipients.iter_mut().for_each(|to| to.rewrite(target));
         }
         form.recall(message, first).await;
@@ -97,8 +99,8 @@ pub async fn send(
     responses
 }
 
-/// Move the recipients that have the same `mailbox` as the first one to the front. Returns their
-/// number.
+/// Moves the recipients that have the same `mailbox` as the first recipient to the front. Returns
+/// their number.
 fn gather_first<M: Eq>(recipients: &mut Vec<u32>, mailbox: impl Fn(&u32) -> M) -> usize {
     let first = recipients.first().map(&mailbox);
     let same: Vec<u32> = recipients.extract_if(.., |to| Some(mailbox(to)) == first).collect();
@@ -111,8 +113,9 @@ fn is_refused_text(response: &Response) -> bool {
     response.failure().is_some_and(|failure| failure.stage >= Stage::Data)
 }
 
-/// If another form may pass, change to it, and withdraw the refusals of the text for these
-/// `mailboxes`.
+/// Changes `form` if the server may accept the refused text in another form, and resets the
+/// refusals to `NotTried`. `mailboxes` is the number of refused mailboxes. Returns whether the form
+/// has changed.
 async fn adapt(
     form: &mut Form,
     id: EntryId,
@@ -132,8 +135,8 @@ async fn adapt(
     true
 }
 
-/// Let the envelope of a message follow the next text. Messages whose envelope [`send`] would
-/// change wait for their own round trip.
+/// Arranges that the envelope of `message` is pipelined right behind the next text on the
+/// connection. Messages whose envelope [`send`] would change wait for their own round trip.
 pub(crate) fn plan(
     connection: &mut Connection,
     return_paths: &dyn ReturnPaths,

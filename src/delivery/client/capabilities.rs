@@ -3,39 +3,42 @@
 use mxfleet_base::smtp::Reply;
 use mxfleet_cluster::{Extension, Extensions};
 
-/// The extensions that we use. A server without EHLO has none.
+/// The SMTP extensions that a server offers, as far as this client uses them. A server without EHLO
+/// has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Capabilities {
-    /// RFC 2920.
+    /// Whether the server offers PIPELINING (RFC 2920).
     pub(crate) pipelining: bool,
-    /// RFC 1870: the largest message that the server accepts; 0 if there is no limit.
+    /// The largest message that the server accepts (SIZE, RFC 1870); 0 if there is no limit, and
+    /// `None` without the extension.
     pub(crate) size: Option<u64>,
-    /// RFC 6152.
+    /// Whether the server offers 8BITMIME (RFC 6152).
     pub(crate) eight_bit_mime: bool,
-    /// RFC 6531.
+    /// Whether the server offers SMTPUTF8 (RFC 6531).
     pub(crate) smtputf8: bool,
-    /// RFC 3207.
+    /// Whether the server offers STARTTLS (RFC 3207).
     pub(crate) starttls: bool,
-    /// RFC 3461.
+    /// Whether the server offers delivery status notifications (RFC 3461).
     pub(crate) dsn: bool,
-    /// RFC 2034.
+    /// Whether the server offers ENHANCEDSTATUSCODES (RFC 2034).
     pub(crate) enhanced_status_codes: bool,
-    /// RFC 4954, with the mechanisms that we know.
+    /// Whether the server offers AUTH (RFC 4954) with the mechanism PLAIN.
     pub(crate) auth_plain: bool,
     pub(crate) auth_login: bool,
-    /// The attributes of XCLIENT, a Postfix extension.
+    /// The attributes that the server accepts in XCLIENT, a Postfix extension.
     pub(crate) xclient: Option<String>,
-    /// RFC 9422, RCPTMAX: recipients in one transaction.
+    /// The most recipients in one transaction (RCPTMAX, RFC 9422).
     pub(crate) recipients_max: Option<usize>,
-    /// RFC 9422, MAILMAX: transactions on one connection.
+    /// The most transactions on one connection (MAILMAX, RFC 9422).
     pub(crate) transactions_max: Option<u32>,
-    /// The server deferred EHLO and accepted HELO, so it may have extensions at other times.
+    /// Whether the server deferred EHLO and accepted HELO, so that it may have extensions at other
+    /// times.
     pub(crate) are_unknown: bool,
 }
 
 impl Capabilities {
-    /// Parse the reply to EHLO. The first line is the server's name. Unknown extensions and invalid
-    /// values are ignored.
+    /// Parses the reply to EHLO. The first line is the server's name. Unknown extensions and
+    /// invalid values are ignored.
     pub(crate) fn parse(reply: &Reply) -> Self {
         let mut found = Self::default();
         for line in reply.lines.iter().skip(1) {
@@ -63,7 +66,7 @@ impl Capabilities {
         found
     }
 
-    /// The same without some extensions.
+    /// Returns these capabilities with `extensions` turned off.
     pub(crate) fn without(mut self, extensions: Extensions) -> Self {
         for extension in extensions.iter() {
             match extension {
@@ -79,7 +82,8 @@ impl Capabilities {
         self
     }
 
-    /// A limit of zero would forbid all mail, so it is ignored as a mistake (RFC 9422 section 5).
+    /// Parses one `NAME=VALUE` of the LIMITS extension. A limit of zero would forbid all mail, so
+    /// it is ignored as a mistake (RFC 9422 section 5).
     fn add_limit(&mut self, limit: &str) {
         match limit.split_once('=') {
             Some((name, n)) if name.eq_ignore_ascii_case("RCPTMAX") => {

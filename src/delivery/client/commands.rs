@@ -17,15 +17,15 @@ const PARAMETER_BYTES_MAX: usize = 500;
 /// The message and recipients of a transaction.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Request<'a> {
-    /// The message's envelope.
     pub(crate) envelope: &'a Envelope,
-    /// Indexes into its recipients.
+    /// The indexes in the envelope of the recipients of this transaction.
     pub(crate) recipients: &'a [u32],
-    /// The size to declare.
+    /// The size of the message, for the SIZE parameter of MAIL; 0 for a callout.
     pub(crate) bytes: u64,
 }
 
-/// Check that the server supports the message as it is.
+/// Checks that the server accepts the size of the message, and offers SMTPUTF8 if the message needs
+/// it.
 pub(crate) fn check_fit(request: &Request<'_>, server: &Capabilities) -> Result<(), Failure> {
     let unsupported =
         |enhanced, text: &str| Err(Failure::new(Stage::Mail, Cause::Unsupported, enhanced, text));
@@ -42,13 +42,14 @@ pub(crate) fn check_fit(request: &Request<'_>, server: &Capabilities) -> Result<
     }
 }
 
-/// Whether this recipient's address needs SMTPUTF8 and the server lacks it (RFC 6531 section 3.4).
-/// Other recipients may still get the message.
+/// Returns whether this recipient's address needs SMTPUTF8 and the server lacks it (RFC 6531
+/// section 3.4). Other recipients may still get the message.
 pub(crate) fn is_unspeakable(envelope: &Envelope, index: u32, server: &Capabilities) -> bool {
     !server.smtputf8 && recipient(envelope, index).is_some_and(is_utf8)
 }
 
-/// The failure of messages and recipients that need SMTPUTF8.
+/// Returns the failure for a message or a recipient that needs SMTPUTF8, which the server does not
+/// offer.
 pub(crate) fn needs_smtputf8(server: &Capabilities) -> Failure {
     let (class, text) = match server.are_unknown {
         true => (4, "the message needs SMTPUTF8, and the server deferred EHLO"),
@@ -57,7 +58,8 @@ pub(crate) fn needs_smtputf8(server: &Capabilities) -> Failure {
     Failure::new(Stage::Mail, Cause::Unsupported, Enhanced(class, 6, 7), text)
 }
 
-/// The address with the domain as A-label.
+/// Returns whether an address needs SMTPUTF8. Only the local part matters, because the domain is
+/// sent as A-labels.
 fn is_utf8(recipient: &Recipient) -> bool {
     !recipient.address.local_part().is_ascii()
 }
@@ -71,8 +73,8 @@ fn recipient(envelope: &Envelope, index: u32) -> Option<&Recipient> {
     envelope.recipients.get(usize::try_from(index).ok()?)
 }
 
-/// The extensions whose parameters [`write_mail`] or [`write_rcpt`] sends, if the message can be
-/// sent without them.
+/// Returns the extensions whose parameters [`write_mail`] or [`write_rcpt`] sends at `stage`,
+/// except those that the message cannot do without.
 pub(crate) fn parameters(request: &Request<'_>, server: &Capabilities, stage: Stage) -> Extensions {
     let envelope = request.envelope;
     let used: &[(bool, Extension)] = match stage {
@@ -93,19 +95,21 @@ pub(crate) fn parameters(request: &Request<'_>, server: &Capabilities, stage: St
     used.fold(Extensions::default(), |all, (_, extension)| all.with(*extension))
 }
 
-/// Text with 8-bit characters is sent unchanged to servers without 8BITMIME: nearly all of them
-/// accept it, and a conversion would break DKIM signatures. Exim does the same.
+/// Returns whether MAIL gets `BODY=8BITMIME`. Text with 8-bit characters is sent unchanged to
+/// servers without 8BITMIME: nearly all of them accept it, and a conversion would break DKIM
+/// signatures. Exim does the same.
 fn is_declared_eight_bit(envelope: &Envelope, server: &Capabilities) -> bool {
     server.eight_bit_mime && envelope.body == BodyType::EightBitMime
 }
 
-/// Append MAIL FROM.
+/// Appends the MAIL FROM command to `out`, with the parameters that the server supports.
 pub(crate) fn write_mail(request: &Request<'_>, server: &Capabilities, out: &mut Vec<u8>) {
     let envelope = request.envelope;
     out.extend_from_slice(b"MAIL FROM:<");
     match &envelope.mail_from {
-        // The client did not use SMTPUTF8. If we did, the message would be lost at the first server
-        // that does not offer it. Without it, only the bounces of later servers are lost.
+        // The client sent a non-ASCII sender without SMTPUTF8, so these characters are replaced.
+        // With SMTPUTF8, the message would be lost at the first server that does not offer it. This
+        // way, only the bounces of later servers are lost.
         Some(sender) if !envelope.smtputf8 && !sender.is_ascii() => {
             let ascii = |c: char| u8::try_from(c).ok().filter(u8::is_ascii).unwrap_or(b'?');
             out.extend(sender.mailbox().chars().map(ascii));
@@ -114,7 +118,7 @@ pub(crate) fn write_mail(request: &Request<'_>, server: &Capabilities, out: &mut
         None => {}
     }
     out.push(b'>');
-    // A callout has no size.
+    // A callout sends no message, so it declares no size.
     if server.size.is_some() && request.bytes > 0 {
         out.extend_from_slice(b" SIZE=");
         write_number(request.bytes, out);
@@ -137,8 +141,8 @@ pub(crate) fn write_mail(request: &Request<'_>, server: &Capabilities, out: &mut
     out.extend_from_slice(b"\r\n");
 }
 
-/// Append RCPT TO for the recipient at `index` of the envelope. For an invalid index the address is
-/// empty, so that the server rejects it and the caller notices.
+/// Appends RCPT TO for the recipient at `index` of the envelope. For an invalid index the address
+/// is empty, so that the server rejects it and the caller notices.
 pub(crate) fn write_rcpt(
     envelope: &Envelope,
     index: Option<&u32>,
@@ -177,7 +181,7 @@ fn write_notify(notify: Notify, out: &mut Vec<u8>) {
     }
 }
 
-/// Append a parameter if its value is one word without control characters.
+/// Appends a parameter of MAIL or RCPT if its value is one word without control characters.
 fn write_parameter(name: &[u8], value: Option<&str>, utf8: bool, out: &mut Vec<u8>) {
     let fits = |value: &&str| {
         (1..=PARAMETER_BYTES_MAX).contains(&value.len())

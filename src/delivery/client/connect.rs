@@ -21,19 +21,20 @@ use super::wire::Wire;
 use super::{Client, Hop};
 use crate::health::Workarounds;
 
-/// The pause that shows that a server with late replies has sent all of them.
+/// How long a server that sends extra replies late must be silent before all of them count as
+/// received.
 const SILENCE: Duration = Duration::from_secs(1);
-/// The most late replies after one command.
+/// The most extra replies that are awaited after the banner or the reply to EHLO.
 const LATE_REPLIES_MAX: usize = 50;
 
 /// Why a connection could not be opened.
 pub(super) enum OpenError {
-    /// The failure of every recipient.
+    /// The connection has failed in a way that applies to every recipient.
     Final(Failure),
     /// EHLO failed. The client retries with HELO, which old servers and firewalls support.
     Ehlo(Failure),
-    /// STARTTLS failed. The client retries with old versions and ciphers of TLS, and with
-    /// opportunistic TLS without any.
+    /// STARTTLS failed. The client retries with old versions and ciphers of TLS, and then in
+    /// plaintext if TLS is opportunistic.
     Tls(TlsFault),
 }
 
@@ -57,15 +58,15 @@ pub(super) struct Opened {
     pub(super) wire: Wire,
     pub(super) capabilities: Capabilities,
     pub(super) workarounds: Workarounds,
-    /// Some workarounds are new, and not proven to help.
+    /// Whether some of the workarounds are new, and not yet proven to help.
     pub(super) is_trial: bool,
     /// Why the connection is not encrypted although the server offers TLS.
     pub(super) no_tls: Option<String>,
 }
 
-/// A step of opening a connection.
+/// An event while a connection is being opened, as it is reported to an observer.
 pub(super) enum Progress<'a> {
-    /// We sent a line.
+    /// The client has sent this command line.
     Sent(&'a str),
     /// The server replied.
     Received(&'a Reply),
@@ -73,7 +74,7 @@ pub(super) enum Progress<'a> {
     Connected,
     /// The server sent its banner.
     Banner(&'a Reply),
-    /// The extensions before TLS.
+    /// The server has offered these extensions before STARTTLS.
     Extensions(&'a Capabilities),
     /// The connection is encrypted.
     Encrypted(&'a Wire),
@@ -81,21 +82,22 @@ pub(super) enum Progress<'a> {
     TlsFailed(&'a str),
 }
 
-/// Observes the steps.
+/// A callback that receives each event while a connection is being opened.
 pub(super) type Observer<'w> = &'w (dyn Fn(Progress<'_>) + Sync);
 
-/// Ignores the steps.
+/// An observer that ignores all events of opening a connection.
 pub(super) const IGNORE: Observer<'static> = &|_| ();
 
 impl Client {
-    /// What helped with this server before, perhaps for a domain with another TLS policy.
+    /// Returns the workarounds that have helped with this server before. They may come from a
+    /// domain with another TLS policy, so EHLO stays on if this hop requires TLS.
     pub(super) fn known_workarounds(&self, hop: &Hop) -> Workarounds {
         let known = self.known(hop).map(|(known, _)| known).unwrap_or_default();
         if hop.tls == TlsPolicy::Opportunistic { known } else { known.with(Ehlo) }
     }
 
-    /// Connect with these workarounds, and others that prove necessary. `client`: the original
-    /// client, for servers that want its address.
+    /// Connects with the workarounds `first`, and adds others that prove necessary. `client` is the
+    /// original client, for servers that want its address.
     pub(super) fn open_any<'a>(
         &'a self,
         hop: &'a Hop,
@@ -116,7 +118,8 @@ impl Client {
                         no_ehlo = Some(failure);
                         workarounds = workarounds.without(Ehlo);
                     }
-                    // EHLO may have failed only once, and some servers do not accept HELO.
+                    // HELO has failed, so EHLO is tried again: it may have failed only once, and
+                    // some servers do not accept HELO.
                     Err(OpenError::Final(Failure { stage: Stage::Helo, .. }))
                         if workarounds.lacks(Ehlo) && no_ehlo.is_none() =>
                     {
@@ -124,7 +127,8 @@ impl Client {
                         workarounds = workarounds.with(Ehlo);
                     }
                     Err(OpenError::Final(failure) | OpenError::Ehlo(failure)) => {
-                        // Some servers allow one connection, and notice late that the last one ended.
+                        // Some servers allow only one connection, and notice late that the last one
+                        // has ended. So the untried workarounds are kept for the next attempt.
                         let is_new = client.is_none() && workarounds != self.known_workarounds(hop);
                         if failure.stage <= Stage::Banner && is_new {
                             self.health.suppose(&hop.key(), workarounds, clock::now());
@@ -144,7 +148,7 @@ impl Client {
                             workarounds =
                                 Workarounds { old_tls: false, ..workarounds.without(StartTls) };
                         } else {
-                            // Next time, begin with the best version again.
+                            // The next attempt begins with the best TLS version again.
                             self.health.forget_workarounds(&hop.key());
                             return Err(tls_required(hop, Enhanced(4, 7, 5), &why));
                         }
@@ -155,7 +159,7 @@ impl Client {
         })
     }
 
-    /// One attempt.
+    /// Opens one connection with exactly these workarounds, up to the point where MAIL can be sent.
     pub(super) async fn open(
         &self,
         hop: &Hop,
@@ -215,7 +219,8 @@ impl Client {
         Ok(Opened { wire, capabilities, workarounds, is_trial: false, no_tls: None })
     }
 
-    /// Connect, and do what comes before the banner.
+    /// Opens the TCP connection, and does what comes before the banner: the PROXY header and
+    /// implicit TLS.
     async fn begin(
         &self,
         hop: &Hop,
@@ -233,7 +238,7 @@ impl Client {
         if !hop.has_implicit_tls() {
             return Ok(wire);
         }
-        // This port has no plaintext to fall back to.
+        // With implicit TLS, there is no plaintext to fall back to.
         self.secure(wire, hop, false)
             .await
             .map_err(|fault| tls_required(hop, Enhanced(4, 7, 5), &fault.why))
@@ -247,7 +252,8 @@ impl Client {
             }
             let from = self.sources.as_ref().and_then(|sources| source_for(&sources.0, address));
             let stream = connect(from, address).await?;
-            // Batches of commands and texts are written as a whole.
+            // Nagle's algorithm is turned off, because batches of commands and texts are written as
+            // a whole.
             stream.set_nodelay(true)?;
             Ok(Socket::Plain(stream))
         };
@@ -260,7 +266,7 @@ impl Client {
         }
     }
 
-    /// Send EHLO, or HELO if the server does not support it (RFC 5321 section 3.2).
+    /// Sends EHLO, or HELO if the server does not support EHLO (RFC 5321 section 3.2).
     pub(super) async fn greet(
         &self,
         wire: &mut Wire,
@@ -313,7 +319,7 @@ impl Client {
         }
     }
 
-    /// The TLS handshake after STARTTLS was accepted.
+    /// Performs the TLS handshake, after STARTTLS or for implicit TLS.
     async fn secure(&self, wire: Wire, hop: &Hop, is_old: bool) -> Result<Wire, TlsFault> {
         let socket = wire.into_socket().map_err(str::to_owned)?;
         let Socket::Plain(stream) = socket else {
@@ -351,7 +357,8 @@ impl Client {
     ) -> Result<Reply, Failure> {
         let within = self.limits.reply_timeout;
         let mut reply = wire.read_reply(within).await.map_err(|error| error.at(stage))?;
-        // Replies that arrive before the handshake could be injected, so they are not accepted.
+        // Further replies that have already arrived are joined to this one, except after STARTTLS:
+        // data before the handshake could be injected.
         while stage != Stage::StartTls
             && let Some(more) = wire.received()
         {
@@ -369,8 +376,8 @@ impl Client {
     }
 }
 
-/// The domain requires TLS, so the message waits. RFC 3463 section 3.8: 4.7.4 is an unsupported
-/// feature, 4.7.5 a cryptographic failure.
+/// Returns the temporary failure for a hop that requires TLS and cannot get it. In RFC 3463 section
+/// 3.8, 4.7.4 is an unsupported feature, and 4.7.5 a cryptographic failure.
 fn tls_required(hop: &Hop, enhanced: Enhanced, why: &str) -> Failure {
     let what = if hop.is_smarthost { "the smarthost" } else { "this domain" };
     let text = format!("TLS is required for {what}: {why}");

@@ -34,19 +34,20 @@ pub struct Connection {
     capabilities: Capabilities,
     limits: Arc<Limits>,
     workarounds: Workarounds,
-    /// The workarounds are new, and not proven to help.
+    /// Whether the workarounds are new, and not yet proven to help.
     is_trial: bool,
     before: Before,
     ahead: Ahead,
     transactions: u32,
-    /// Number of rejections on this connection.
+    /// The number of commands that the server has rejected or deferred on this connection.
     refusals: usize,
     closed: bool,
-    /// The server accepted a message on this connection.
+    /// Whether the server has accepted a message on this connection.
     has_delivered: bool,
     /// How the last transaction ended.
     ending: Ending,
-    /// The original client that the connection belongs to.
+    /// The original client that the server sees on this connection, through XCLIENT or the PROXY
+    /// protocol.
     introduced: Option<Introduction>,
     has_sent_xclient: bool,
     /// Why the connection is not encrypted although the server offers TLS.
@@ -57,7 +58,13 @@ pub struct Connection {
 }
 
 impl Client {
-    /// Connect to a hop. An `Err` is the failure of every recipient of the message.
+    /// Connects to a hop, with the workarounds that its server needs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server cannot be reached, rejects the greeting or the login, is a host of the
+    /// fleet, or lacks the TLS or XCLIENT that the hop requires. The failure applies to every
+    /// recipient of the message.
     pub async fn connect(&self, hop: &Hop) -> Result<Connection, Failure> {
         self.health.recall().await;
         let verified = self.login_for(hop).map(|_| Hop { tls: TlsPolicy::Require, ..hop.clone() });
@@ -75,7 +82,7 @@ impl Client {
 }
 
 impl Connection {
-    /// The server at the other end.
+    /// Returns the server at the other end of the connection.
     pub fn hop(&self) -> &Hop {
         &self.hop
     }
@@ -105,14 +112,14 @@ impl Connection {
         }
     }
 
-    /// Deliver one message. There is a response for each recipient, in the order of the request.
-    /// `NotTried` recipients were not sent to the server, or only on a connection that it had
-    /// closed. They can go into another transaction at once, on another connection if this one is
-    /// no longer usable.
+    /// Delivers one message, and returns a response for each recipient, in the order of the
+    /// request. `NotTried` recipients were not sent to the server, or only on a connection that it
+    /// had closed. They can go into another transaction at once, on another connection if this one
+    /// is no longer usable.
     pub async fn deliver(&mut self, outgoing: Outgoing<'_>) -> Vec<Response> {
         let Outgoing { envelope, recipients, bytes, text, broke_over_tls } = outgoing;
         let (request, mut text) = (Request { envelope, recipients, bytes }, Some(text));
-        // In a box: this future is large, and rarely needed.
+        // The future of `try_plaintext` is boxed, because it is large and rarely needed.
         if broke_over_tls
             && let Some(responses) = Box::pin(self.try_plaintext(request, &mut text)).await
         {
@@ -121,13 +128,14 @@ impl Connection {
         self.transact(request, text).await
     }
 
-    /// Ask whether the server accepts mail for a recipient: MAIL FROM:<> and RCPT TO. `NotTried` as
-    /// in [`Connection::deliver`].
+    /// Asks whether the server accepts mail for a recipient, with `MAIL FROM:<>` and RCPT TO.
+    /// `NotTried` has the same meaning as in [`Connection::deliver`].
     pub async fn verify(&mut self, recipient: &Address) -> Response {
         self.verify_from(None, recipient).await
     }
 
-    /// The same for mail from the postmaster of this host, on a new connection if necessary.
+    /// Asks whether the server accepts mail for `recipient` from the postmaster of this host.
+    /// Reconnects if necessary.
     pub(crate) async fn verify_as_postmaster(&mut self, recipient: &Address) -> Response {
         let sender = Address::parse(&format!("postmaster@{}", self.client.hostname), false).ok();
         self.cancel_plan();
@@ -144,7 +152,8 @@ impl Connection {
         }
     }
 
-    /// The same for mail from this sender.
+    /// Asks whether the server accepts mail for `recipient` from `sender`, without sending a
+    /// message.
     pub(super) async fn verify_from(
         &mut self,
         sender: Option<Address>,
@@ -163,7 +172,8 @@ impl Connection {
         text: &mut Option<Text>,
     ) -> Vec<Response> {
         let (batch_max, before) = (self.limits.pipelined_commands_max, self.before);
-        // If the caller drops this future, the state of the connection is unknown.
+        // The connection counts as closed until the transaction ends, because its state is unknown
+        // if the caller drops this future.
         let was_closed = std::mem::replace(&mut self.closed, true);
         self.ending = Ending::Clean;
         let capabilities = self.capabilities.clone();
@@ -193,14 +203,14 @@ impl Connection {
         }
     }
 
-    /// Limit a transaction to the rejections that this connection may still have.
+    /// Limits a transaction to the number of rejections that this connection may still have.
     fn cautious<'a>(&self, transaction: Transaction<'a>) -> Transaction<'a> {
         let refusals_left = self.limits.rejections_per_connection_max.saturating_sub(self.refusals);
         transaction.cautious(refusals_left.max(1), self.refusals > 0)
     }
 
-    /// Whether another message can be sent: the connection is open and in sync, and below its
-    /// limits of transactions and rejections.
+    /// Returns whether another message can be sent: the connection is open and in sync, and below
+    /// its limits of transactions and rejections.
     pub fn is_usable(&mut self) -> bool {
         let max = self.workarounds.transactions_max.or(self.capabilities.transactions_max);
         let worn = max.is_some_and(|max| self.transactions >= max)
@@ -209,23 +219,24 @@ impl Connection {
         !self.closed && !worn && !self.wire.is_in_doubt() && (is_ahead || self.wire.is_quiet())
     }
 
-    /// The server as logs show it: `name[ip]:port`.
+    /// Returns the server as logs show it: `name[ip]:port`.
     pub fn relay(&self) -> String {
         self.hop.relay()
     }
 
-    /// Whether the server sends DSNs itself (RFC 3461). If not, the sender who asked for a DSN of
-    /// success gets one from us ("relayed").
+    /// Returns whether the server sends DSNs itself (RFC 3461). If not, a sender who asked for a
+    /// DSN of success gets one from this relay ("relayed").
     pub fn offers_dsn(&self) -> bool {
         self.capabilities.dsn
     }
 
-    /// Whether the server is the smarthost.
+    /// Returns whether the server is the smarthost from the setting `delivery.smarthost`.
     pub fn is_smarthost(&self) -> bool {
         self.hop.is_smarthost
     }
 
-    /// Send QUIT and close, without waiting long for the reply. Returns whether it came.
+    /// Sends QUIT and closes the connection, without waiting long. Returns whether the server
+    /// confirmed QUIT.
     pub async fn quit(mut self) -> bool {
         let answered = self.send_quit().await;
         self.wire.close().await;
@@ -245,7 +256,7 @@ impl Connection {
     }
 }
 
-/// Counts open connections in the gauge.
+/// Counts one open connection in the gauge `delivery_connections` until it is dropped.
 #[derive(Debug)]
 struct Counted(());
 

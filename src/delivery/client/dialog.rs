@@ -1,4 +1,5 @@
-//! The dialog of one mail transaction. Pure: it takes replies, and returns commands and steps.
+//! The state machine of one SMTP transaction. It does no I/O: it takes replies, and returns
+//! commands and actions.
 //!
 //! With PIPELINING all commands up to DATA are sent in one write, and replies are matched to them
 //! in order (RFC 2920 section 3.1). Without it they are sent one at a time.
@@ -10,49 +11,50 @@ use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
 use super::capabilities::Capabilities;
 use super::commands::{self, Request};
 
-/// The most surplus replies that are read before the connection is given up.
+/// The most extra replies, which belong to no command, that are read before the connection is given
+/// up.
 const SURPLUS_MAX: usize = 50;
 
-/// Why no reply of a transaction counts.
+/// The failure text for a transaction whose replies cannot be matched to its commands.
 pub(crate) const MISMATCH: &str = "the server's replies do not match the commands";
 
 /// What the connection does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Write the commands in the buffer.
+    /// The connection writes the commands in the buffer.
     Send,
-    /// Read one reply and pass it to [`Transaction::answer`].
+    /// The connection reads one reply and passes it to [`Transaction::answer`].
     Read(Stage),
-    /// Read a further reply, if there is one soon, and pass it to [`Transaction::surplus`]. After a
-    /// deferral, missing one does no harm.
+    /// The connection reads a further reply, if one comes soon, and passes it to
+    /// [`Transaction::surplus`]. After a deferral, missing that reply does no harm.
     ReadSurplus { is_deferred: bool },
-    /// Write the text and the final dot.
+    /// The connection writes the text of the message and the final dot.
     SendText,
-    /// Nothing. [`Transaction::finish`] returns the responses.
+    /// The transaction is over, and [`Transaction::finish`] returns the responses.
     Done,
 }
 
 /// The state of the connection before a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Before {
-    /// New.
+    /// The connection has had no transaction yet.
     Fresh,
-    /// Used before. The server may have closed it since, which is no failure.
+    /// The connection was used before. The server may have closed it since, which is no failure.
     Kept,
-    /// Used before, and the server still has an open transaction.
+    /// The connection was used before, and the server still has an open transaction.
     Unfinished,
 }
 
 /// The state of the connection after a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// Ready for the next MAIL.
+    /// The connection is ready for the next MAIL.
     Clean,
     /// The server still has an open transaction, so RSET must come before the next MAIL.
     NeedsReset,
-    /// Closed, or no longer in sync.
+    /// The connection is closed, or no longer in sync.
     Closed,
-    /// Closed by the server at this recipient of the request.
+    /// The server closed the connection at the recipient with this index in the request.
     ClosedAt(usize),
     /// The server sent more or fewer replies than it received commands.
     OutOfStep,
@@ -66,7 +68,7 @@ enum Command {
     Mail,
     Rcpt(usize),
     Data,
-    /// Text and final dot.
+    /// The client sends the text of the message and the final dot.
     Text,
 }
 
@@ -91,36 +93,36 @@ pub(crate) struct Transaction<'a> {
     batch_max: usize,
     /// Commands that are not sent yet, in order.
     script: VecDeque<Command>,
-    /// Sent commands without a reply.
+    /// The commands that were sent and have no reply yet, in order.
     pending: VecDeque<Command>,
-    /// For each recipient; `NotTried` until there is another one.
+    /// The response for each recipient of the request; `NotTried` until the recipient has a result.
     responses: Vec<Response>,
     accepted: Vec<bool>,
-    /// A callout, which ends after the replies to RCPT.
+    /// Whether the transaction is a callout, which ends after the replies to RCPT.
     is_question: bool,
     /// Number of rejections after which no more recipients are sent.
     refusals_max: usize,
-    /// Send DATA only after a recipient was accepted.
+    /// Whether DATA is sent only after a recipient was accepted, instead of being pipelined.
     hold_data: bool,
-    /// Rejections so far, of any command.
+    /// The number of commands of any kind that were rejected or deferred so far.
     refusals: usize,
     /// The rejection of MAIL, which applies to every recipient.
     mail_refused: Option<Reply>,
-    /// The server has an open transaction.
+    /// Whether the server has an open transaction.
     open: bool,
     closed: bool,
-    /// How it ends if it is closed.
+    /// The state that `finish` reports if the connection is closed.
     closing: Ending,
     /// A reply to DATA that may belong to an earlier command.
     doubtful: Option<Reply>,
-    /// Number of surplus replies.
+    /// The number of times that an extra reply was awaited after the reply to DATA.
     surplus: usize,
-    /// The text was written completely, with the final dot.
+    /// Whether the text was written completely, with the final dot.
     text_sent: bool,
 }
 
 impl<'a> Transaction<'a> {
-    /// Start a transaction. An `Err` means that the server does not support the message.
+    /// Starts a transaction. An `Err` means that the server does not support the message.
     pub(crate) fn new(
         request: Request<'a>,
         capabilities: &'a Capabilities,
@@ -166,7 +168,7 @@ impl<'a> Transaction<'a> {
         })
     }
 
-    /// Ask about the recipients without sending a message.
+    /// Starts a callout: a transaction that asks about the recipients without sending a message.
     pub(crate) fn question(
         request: Request<'a>,
         capabilities: &'a Capabilities,
@@ -179,27 +181,28 @@ impl<'a> Transaction<'a> {
         Ok(question)
     }
 
-    /// Stop sending recipients after `refusals_max` rejections. Servers slow down or disconnect
-    /// clients that try many unknown recipients, which would delay mail for the valid ones.
-    /// `was_refused`: there was a rejection on this connection, so DATA waits until a recipient is
-    /// accepted, because it would be another error.
+    /// Makes the transaction stop sending recipients after `refusals_max` rejections. Servers slow
+    /// down or disconnect clients that try many unknown recipients, which would delay mail for the
+    /// valid ones. If the connection `was_refused` before, DATA waits until a recipient is
+    /// accepted, to avoid another error.
     pub(crate) fn cautious(mut self, refusals_max: usize, was_refused: bool) -> Self {
         self.refusals_max = refusals_max;
         self.hold_data = was_refused;
         self
     }
 
-    /// Number of rejections so far.
+    /// Returns the number of commands that the server has rejected or deferred in this transaction.
     pub(crate) fn refusals(&self) -> usize {
         self.refusals
     }
 
-    /// Whether the server has accepted every recipient, with exactly one reply for each command.
+    /// Returns whether the server has accepted every recipient, with exactly one reply for each
+    /// command.
     pub(crate) fn has_accepted_all(&self) -> bool {
         self.surplus == 0 && !self.accepted.contains(&false)
     }
 
-    /// The next step. Commands are appended to `out`.
+    /// Returns what the connection must do next, and appends any commands to `out`.
     pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Action {
         if self.closed {
             return Action::Done;
@@ -245,7 +248,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Process the reply to the oldest pending command.
+    /// Processes the reply to the oldest pending command.
     pub(crate) fn answer(&mut self, reply: Reply) {
         let Some(command) = self.pending.pop_front() else { return };
         self.refusals += usize::from(reply.code >= 400);
@@ -257,12 +260,13 @@ impl<'a> Transaction<'a> {
             Command::Rset if !reply.is_positive() => self.closed = true,
             Command::Rset => self.open = false,
             Command::Mail if reply.is_positive() => self.open = true,
-            // It may be about the previous message, so it counts only on a new connection.
+            // This rejection of MAIL may be about the previous message, so it counts only on a new
+            // connection.
             Command::Mail if self.before != Before::Fresh && is_about_connection(&reply) => {
                 (self.closed, self.closing) = (true, Ending::Confused);
             }
             Command::Mail => self.mail_refused = Some(reply),
-            // This is the reply to DATA, so an earlier one is missing.
+            // A 354 is the reply to DATA, so the reply to an earlier command is missing.
             Command::Rcpt(_) if reply.code == 354 && self.before == Before::Kept => {
                 self.out_of_step(MISMATCH);
             }
@@ -275,19 +279,19 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Whether the replies to several commands are expected.
+    /// Returns whether the replies to several pipelined commands are outstanding.
     pub(crate) fn is_grouped(&self) -> bool {
         self.pending.len() > 1
     }
 
-    /// Process what followed a reply to DATA other than 354. If the server sent a surplus reply
-    /// before, all later ones were taken for the reply to the next command.
+    /// Processes what followed a reply to DATA other than 354. If the server has sent an extra
+    /// reply earlier, each later reply was mistaken for the reply to the next command.
     pub(crate) fn surplus(&mut self, next: Option<Reply>) {
         let Some(last) = self.doubtful.take() else { return };
         // 221 announces the end of the connection, and is no reply to a command.
         let next = next.filter(|reply| reply.code != 221);
         self.surplus += 1;
-        // Then it does not matter which reply belongs to which command.
+        // If nothing was rejected, it does not matter which reply belongs to which command.
         let all_accepted = self.refusals == 0 && self.accepted.contains(&true);
         match next {
             None if last.code >= 400 => self.settle_as(Failure::reply(Stage::Data, last)),
@@ -304,7 +308,8 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// It is unknown which reply belongs to which command, so none of them counts.
+    /// Fails the transaction because it is unknown which reply belongs to which command, so that no
+    /// reply counts.
     pub(crate) fn out_of_step(&mut self, why: &str) {
         let stage = self.pending.front().map_or(Stage::Data, |command| command.stage());
         (self.closed, self.closing, self.mail_refused) = (true, Ending::OutOfStep, None);
@@ -315,13 +320,15 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// The server closed the connection, or did not reply to a single command.
+    /// Fails the transaction because the server has closed the connection, or has not replied to
+    /// the only pending command.
     pub(crate) fn hang_up(&mut self, cause: Cause, why: &str) {
         self.note_recipient(self.pending.front().copied());
         self.fail(cause, why);
     }
 
-    /// The connection failed while a reply or the text was pending.
+    /// Fails the transaction because the connection has broken while a reply or the text was
+    /// pending.
     pub(crate) fn fail(&mut self, cause: Cause, why: &str) {
         let stage = match self.pending.front() {
             // Without the final dot the server cannot have accepted the message.
@@ -334,13 +341,14 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Stop because of a local error. The connection must be closed without a final dot.
+    /// Stops the transaction because of a local error. The connection must be closed without a
+    /// final dot.
     pub(crate) fn abandon(&mut self, enhanced: Enhanced, text: &str) {
         self.closed = true;
         self.settle_as(Failure::new(Stage::Data, Cause::Local, enhanced, text));
     }
 
-    /// The response for each recipient, in the order of the request, and the state of the
+    /// Returns the response for each recipient, in the order of the request, and the state of the
     /// connection.
     pub(crate) fn finish(mut self) -> (Vec<Response>, Ending) {
         if let Some(reply) = self.mail_refused.take() {
@@ -376,7 +384,8 @@ impl<'a> Transaction<'a> {
         } else if reply.is_positive() {
             self.accepted[index] = true;
         } else if is_too_many(&reply) && self.accepted.contains(&true) {
-            // RFC 5321 section 4.5.3.1.10: the others go into another transaction, at once.
+            // The server has reached its limit of recipients, so the remaining ones go into another
+            // transaction at once (RFC 5321 section 4.5.3.1.10).
             self.script.retain(|command| !matches!(command, Command::Rcpt(_)));
         } else {
             self.responses[index] = Response::reply(Stage::Rcpt, reply);
@@ -390,13 +399,14 @@ impl<'a> Transaction<'a> {
             // The server waits for a text, but rejected all recipients. RFC 2920 section 3.1 allows
             // an empty text, but some servers would deliver it to recipients of earlier messages.
             3 => self.closed = true,
-            // Without an accepted recipient the replies to RCPT count.
+            // Without an accepted recipient, the rejection of DATA is expected, and the replies to
+            // RCPT count.
             4 | 5 if !any => {}
             _ => self.doubtful = Some(reply),
         }
     }
 
-    /// 421: the server closes the connection (RFC 5321 section 3.8).
+    /// Handles a 421 reply, with which the server closes the connection (RFC 5321 section 3.8).
     fn close(&mut self, command: Command, reply: &Reply) {
         self.closed = true;
         self.note_recipient(Some(command));
@@ -406,7 +416,8 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// It may be one recipient too many.
+    /// Notes at which recipient the server has closed the connection, because that may be one
+    /// recipient too many.
     fn note_recipient(&mut self, last: Option<Command>) {
         if let Some(Command::Rcpt(index)) = last
             && self.mail_refused.is_none()
@@ -415,14 +426,14 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Whether the server closed an idle connection before it received MAIL. That means nothing
-    /// for the message or the server, so the caller uses a new connection.
+    /// Returns whether the server closed an idle connection before it received MAIL. That shows
+    /// nothing about the message or the server, so the caller uses a new connection.
     fn is_untouched(&self, stage: Stage) -> bool {
         self.before != Before::Fresh && stage == Stage::Mail
     }
 
-    /// Set the response of all recipients that have none yet. From DATA on it applies only to
-    /// accepted recipients.
+    /// Sets the response of all recipients that have none yet. From DATA on, the response applies
+    /// only to accepted recipients.
     fn settle(&mut self, stage: Stage, response: &Response) {
         for (slot, is_accepted) in self.responses.iter_mut().zip(&self.accepted) {
             if *slot == Response::NotTried && (stage < Stage::Data || *is_accepted) {
@@ -436,8 +447,8 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Whether a rejection of MAIL on a used connection may be about the connection instead of the
-/// message: the server expects RSET first, or limits the messages on one connection.
+/// Returns whether a rejection of MAIL on a used connection may be about the connection instead of
+/// the message: the server expects RSET first, or limits the messages on one connection.
 fn is_about_connection(reply: &Reply) -> bool {
     const WORDS: [&str; 6] =
         ["already", "nested", "reset", "rset", "this connection", "this session"];
@@ -445,7 +456,8 @@ fn is_about_connection(reply: &Reply) -> bool {
     matches!(reply.code, 500..=504) || WORDS.iter().any(|word| text.contains(word))
 }
 
-/// Whether the server limits the number of recipients: 452 4.5.3, its old form 552, or a text.
+/// Returns whether a reply means "too many recipients": 452 or its old form 552, with the status
+/// X.5.3 or with such a text.
 fn is_too_many(reply: &Reply) -> bool {
     let code = matches!(reply.code, 452 | 552);
     code && match reply.enhanced {

@@ -1,17 +1,19 @@
-//! Removes the addresses of an envelope from the replies that repeat them. Pure.
+//! Removes the addresses of an envelope from the server replies that repeat them.
 //!
-//! Strangers choose these addresses. With a sender such as `client/1@junk.example`, they would also
-//! choose the words by which a reply is classified.
+//! Strangers choose the addresses in an envelope. With a sender such as `client/1@junk.example`,
+//! they would also choose the words by which a reply is classified.
 
 use mxfleet_base::smtp::{Address, Response};
 
 use super::commands::Request;
 
-/// What stands for an address, and for a domain. Neither is a word of any phrase.
+/// The placeholder for an address in a reply. Like the placeholder for a domain, it occurs in no
+/// phrase by which replies are classified.
 const ADDRESS: &str = "x@x.invalid";
 const DOMAIN: &str = "x.invalid";
 
-/// Change the replies on which decisions depend. The texts for people stay as they are.
+/// Replaces the sender and the recipient by placeholders in the replies that will be classified.
+/// The failure texts that people see stay unchanged.
 pub(super) fn remove_addresses(request: Request<'_>, responses: &mut [Response]) {
     let envelope = request.envelope;
     for (response, index) in responses.iter_mut().zip(request.recipients) {
@@ -38,7 +40,7 @@ fn remove(line: &mut String, address: &Address) {
     replace(line, domain, DOMAIN);
 }
 
-/// Replace `old` in any case, except inside a longer word.
+/// Replaces `old` by `new` in `line`, ignoring case, except inside a longer word.
 fn replace(line: &mut String, old: &str, new: &str) {
     let lower = line.to_ascii_lowercase();
     for (start, _) in lower.rmatch_indices(&old.to_ascii_lowercase()) {

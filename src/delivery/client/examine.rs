@@ -18,34 +18,34 @@ use super::wire::Wire;
 use super::{Client, Hop};
 use crate::health::Workarounds;
 
-/// Maximum length of a reply that is shown.
+/// The most characters of a server's reply that a finding shows.
 const WORDS_MAX: usize = 300;
 
-/// The remark about a server that rejects MAIL FROM:<>.
+/// The remark about a server that rejects `MAIL FROM:<>`.
 pub(super) const BOUNCES_REJECTED: &str =
     "the server rejects bounces, which RFC 5321 section 4.5.5 does not allow";
 
-/// A step of the dialog.
+/// A step in the test of a mail server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DialogStep {
-    /// The DNS lookup.
+    /// The server is looked up in DNS.
     Resolve,
-    /// The TCP connection.
+    /// The TCP connection is opened.
     Connect,
     Banner,
-    /// EHLO.
+    /// The client sends EHLO or HELO.
     Helo,
-    /// STARTTLS and the TLS handshake.
+    /// The client sends STARTTLS and performs the TLS handshake.
     StartTls,
     Certificate,
-    /// MAIL FROM:<>.
+    /// The client sends `MAIL FROM:<>`.
     Mail,
     Rcpt,
     Quit,
 }
 
-/// The result of a step.
+/// What the result of a step in the test of a server means for mail.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -58,36 +58,36 @@ pub enum Grade {
     Bad,
 }
 
-/// The finding of one step.
+/// The result of one step in the test of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     pub step: DialogStep,
-    /// Its result.
+    /// What the result of the step means for mail.
     pub grade: Grade,
     /// The server's reply or a description, without control characters. It is not trusted.
     pub text: String,
 }
 
 impl Finding {
-    /// A finding. Long text is cut.
+    /// Creates a finding. Long text is truncated, and unprintable characters are replaced.
     pub fn new(step: DialogStep, grade: Grade, text: &str) -> Self {
         let plain = text.chars().take(WORDS_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
         Self { step, grade, text: plain.collect() }
     }
 }
 
-/// What an examination asks a server after the greeting.
+/// The recipient that the test of a server asks about, and how the response is graded.
 #[derive(Clone, Copy)]
 pub struct Question<'a> {
     /// The recipient of RCPT TO.
     pub recipient: &'a Address,
-    /// What a response means for mail, with a remark if the reply does not explain it.
+    /// Grades the server's response, and adds a remark if the reply does not explain the grade.
     pub judge: &'a (dyn Fn(&Response) -> (Grade, Option<&'static str>) + Sync),
 }
 
 impl Client {
-    /// Examine the server at `hop` within the time limit, and send each finding as soon as it is
-    /// known. It ends after RCPT TO, or when the receiver is dropped.
+    /// Examines the server at `hop` within the time limit, and sends each finding as soon as it is
+    /// known. The dialog ends after RCPT TO.
     pub async fn examine(
         &self,
         hop: &Hop,
@@ -120,7 +120,8 @@ impl Examination<'_> {
     }
 
     async fn run(&self, question: &Question<'_>) {
-        // Any certificate is accepted to continue, and examined separately.
+        // The connection accepts any certificate so that the test can continue. The certificate is
+        // examined separately.
         let any = Hop { tls: TlsPolicy::Opportunistic, ..self.hop.clone() };
         let mut workarounds = Workarounds::default();
         let opened = loop {
@@ -215,7 +216,7 @@ impl Examination<'_> {
         let mut response = connection.verify(question.recipient).await;
         let stage = |response: &Response| response.failure().map_or(Stage::Rcpt, |one| one.stage);
         if response.failure().is_some_and(rejects_sender) {
-            // Other mail may be accepted nevertheless.
+            // A server that rejects the null sender may still accept other mail.
             let sender = format!("postmaster@{}", self.client.hostname);
             if let Ok(sender) = Address::parse(&sender, false) {
                 let text = format!("{} ({BOUNCES_REJECTED})", response.text());
@@ -241,7 +242,7 @@ fn rejects_sender(failure: &Failure) -> bool {
     failure.stage == Stage::Mail && failure.reply.as_ref().is_some_and(Reply::is_permanent)
 }
 
-/// The grade of a reply. Temporary rejections are fair, because mail is delivered later.
+/// Returns the grade of a reply. Temporary rejections are fair, because mail is delivered later.
 pub(super) fn grade_of(reply: &Reply) -> Grade {
     match reply {
         reply if reply.is_positive() => Grade::Good,
@@ -250,7 +251,7 @@ pub(super) fn grade_of(reply: &Reply) -> Grade {
     }
 }
 
-/// The extensions that matter for mail.
+/// Grades and lists the offered extensions that matter for mail.
 fn extensions(capabilities: &Capabilities) -> (Grade, String) {
     let mut offers = Vec::new();
     for (offered, word) in [
@@ -280,7 +281,7 @@ fn step(stage: Stage) -> DialogStep {
     }
 }
 
-/// The TLS version.
+/// Returns the TLS version of the connection as text, or "no TLS".
 pub(super) fn version(wire: &Wire) -> String {
     wire.socket().tls_version().map_or("no TLS".to_owned(), |version| format!("TLS {version}"))
 }

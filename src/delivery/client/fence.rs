@@ -9,7 +9,8 @@ use futures_util::future::BoxFuture;
 use super::{Text, TextError, TextSource};
 
 impl Text {
-    /// The same text. It gets its final dot only if `is_owner` still holds at its last piece.
+    /// Wraps the text so that it gets its final dot only if `is_owner` still returns `true` after
+    /// the last piece.
     pub(crate) fn fenced(self, is_owner: impl Fn() -> bool + Send + 'static) -> Self {
         Self::Pieces(Box::new(Fenced { text: self, is_owner }))
     }

@@ -7,16 +7,17 @@ use super::{Text, TextError, TextSource};
 
 /// The longest line without its CRLF (RFC 5321 section 4.5.3.1.6).
 const LINE_BYTES_MAX: usize = 998;
-/// The space continues a header field, and keeps a dot from beginning a line.
+/// The bytes that break a long line. The space continues a header field, and keeps a dot from
+/// beginning a line.
 const FOLD: &[u8] = b"\r\n ";
 
 impl Text {
-    /// The same text without long lines. That breaks its DKIM signatures.
+    /// Returns the text with its long lines folded, which breaks its DKIM signatures.
     pub(crate) fn folded(self) -> Self {
         Self::Pieces(Box::new(Folded { text: self, column: 0 }))
     }
 
-    /// The number of bytes that [`Text::folded`] adds; 0 if no line is too long.
+    /// Returns the number of bytes that [`Text::folded`] adds; 0 if no line is too long.
     pub(crate) async fn growth_by_folding(mut self) -> Result<u64, TextError> {
         let (mut column, mut growth) = (0, 0);
         while let Some(piece) = self.next().await? {
@@ -39,11 +40,13 @@ impl TextSource for Folded {
     }
 }
 
-/// Fold a piece of a text. `column`: the bytes of the current line so far.
+/// Folds the long lines in a piece of text. `column` counts the bytes of the current line across
+/// pieces.
 fn fold(piece: &[u8], column: &mut usize) -> Vec<u8> {
     let mut folded = Vec::with_capacity(piece.len());
     for byte in piece.iter().copied() {
-        // The first byte of a UTF-8 character has its length, so that it stays in one line.
+        // The first byte of a UTF-8 character shows the character's length, so the line can be
+        // folded before the character instead of inside it.
         let width = match byte.leading_ones() {
             length @ 2..=4 => length as usize,
             _ => 1,

@@ -1,6 +1,6 @@
 //! Passes the address of the original client on to servers that trust us, so that their SPF checks,
-//! blocklists and rate limits apply to that client: XCLIENT (a Postfix extension) and the PROXY
-//! protocol of HAProxy. Pure.
+//! blocklists and rate limits apply to that client. This module formats XCLIENT (a Postfix
+//! extension) and the PROXY protocol of HAProxy, and does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -9,17 +9,18 @@ use mxfleet_cluster::SmtpOptions;
 
 /// Maximum length of a command with its line end (RFC 5321 section 4.5.3.1.4).
 const COMMAND_BYTES_MAX: usize = 512;
-/// The value of an attribute that the client does not have, or that is not stored.
+/// The value of an XCLIENT attribute that the client does not have, or that is not stored.
 const UNAVAILABLE: &str = "[UNAVAILABLE]";
 
-/// The constant beginning of a header of version 2.
+/// The constant beginning of a header of the PROXY protocol, version 2.
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 const LOCAL: u8 = 0x20;
 const PROXY: u8 = 0x21;
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
 
-/// The header before the SMTP dialog. Without a client, the connection is our own.
+/// Returns the PROXY header that precedes the SMTP dialog. Without a `client`, the header marks the
+/// connection as this host's own.
 pub(crate) fn proxy_header(client: Option<IpAddr>, server: SocketAddr) -> Vec<u8> {
     let mut header = SIGNATURE.to_vec();
     let Some(client) = client.map(|ip| ip.to_canonical()) else {
@@ -45,20 +46,21 @@ pub(crate) fn proxy_header(client: Option<IpAddr>, server: SocketAddr) -> Vec<u8
     header
 }
 
-/// What a server learns about a client. Messages share a connection only if it is the same.
+/// The identity of an original client, as XCLIENT or the PROXY protocol passes it to a server. Only
+/// messages with equal identities share a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Introduction {
     pub(crate) ip: IpAddr,
-    /// Its name at arrival.
+    /// The hostname of the client when its message arrived.
     pub(crate) name: Option<String>,
-    /// Its name in EHLO, if that can be repeated without encoding.
+    /// The name that the client sent in EHLO, if it can be repeated without encoding.
     helo: Option<String>,
 }
 
 /// The result of the lookup of a client's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClientName {
-    /// It leads back to the client.
+    /// The client has this name, which resolves back to its address.
     Confirmed(String),
     Missing,
     /// The lookup failed, so the server should not reject the client permanently for it.
@@ -66,7 +68,8 @@ pub(crate) enum ClientName {
 }
 
 impl Introduction {
-    /// `None` if the server wants none, or if the message is our own.
+    /// Returns the identity of the client in `origin`; `None` if the server wants none, or if this
+    /// relay generated the message.
     pub(crate) fn of(origin: &Origin, options: SmtpOptions) -> Option<Self> {
         let ip = origin.ip?.to_canonical();
         if !options.xclient {
@@ -76,7 +79,8 @@ impl Introduction {
         Some(Self { ip, name: origin.name.clone(), helo })
     }
 
-    /// The name in EHLO after XCLIENT. Postfix lets it replace the attribute HELO.
+    /// Returns the name to send in EHLO after XCLIENT. Postfix lets that name replace the attribute
+    /// HELO.
     pub(crate) fn helo(&self) -> String {
         self.helo.clone().unwrap_or_else(|| match self.ip {
             IpAddr::V4(ip) => format!("[{ip}]"),
@@ -84,8 +88,9 @@ impl Introduction {
         })
     }
 
-    /// The command XCLIENT (Postfix's `XCLIENT_README`). For an attribute that is left out, the
-    /// server keeps the value of our host, so all are sent that it supports and that fit.
+    /// Returns the XCLIENT command (Postfix's `XCLIENT_README`). For an attribute that is left out,
+    /// the server keeps the value of our host, so the command has all supported attributes that
+    /// fit.
     pub(crate) fn xclient(&self, name: &ClientName, attributes: &str) -> String {
         let name = match name {
             ClientName::Confirmed(name) if is_host_name(name) => name,
@@ -112,8 +117,8 @@ impl Introduction {
     }
 }
 
-/// The attributes of XCLIENT in a reply to EHLO. Without the address among them mail waits, because
-/// the server would apply its trust in us to a stranger.
+/// Returns the XCLIENT attributes that the server has offered, or a temporary failure if ADDR is
+/// not among them. Without ADDR, the server would apply its trust in this relay to a stranger.
 pub(crate) fn require_xclient(offered: Option<&str>) -> Result<&str, Failure> {
     offered.filter(|attributes| supports(attributes, "ADDR")).ok_or_else(|| {
         let text = "XCLIENT is required for this domain: the server does not offer it to this host";
@@ -126,13 +131,14 @@ fn supports(attributes: &str, attribute: &str) -> bool {
     attributes.split(' ').any(|known| known.eq_ignore_ascii_case(attribute))
 }
 
-/// Whether a name needs no encoding as xtext.
+/// Returns whether a name needs no encoding as xtext.
 fn is_plain(name: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._:[]".contains(&b);
     (1..=255).contains(&name.len()) && name.bytes().all(plain)
 }
 
-/// Whether Postfix accepts a name. It rejects the whole command for another one.
+/// Returns whether Postfix accepts `name` as a hostname. An invalid name makes it reject the whole
+/// XCLIENT command.
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         let is_valid = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');

@@ -17,22 +17,23 @@ use super::connect::IGNORE;
 use super::wire::Wire;
 use super::{Client, Hop};
 
-/// Far more than the API keys that providers use as passwords.
+/// The longest password, which is far longer than the API keys that providers use as passwords.
 const PASSWORD_BYTES_MAX: usize = 1024;
-/// A command with its line end (RFC 5321 section 4.5.3.1.4).
+/// The maximum length of a command with its line end (RFC 5321 section 4.5.3.1.4).
 const COMMAND_BYTES_MAX: usize = 512;
-/// The replies of RFC 4954 section 4.
+/// The reply code with which the server asks for the next line of AUTH (RFC 4954 section 4).
 const CHALLENGE: u16 = 334;
 const SUCCESS: u16 = 235;
 
 impl Client {
-    /// The login for a hop, if it is the smarthost that the configuration names.
+    /// Returns the login for a hop, if the hop is the smarthost that the configuration names.
     pub(super) fn login_for(&self, hop: &Hop) -> Option<&SmarthostLogin> {
         self.login.as_deref().filter(|login| hop.is_smarthost && login.server == hop.name)
     }
 
-    /// Log in if the hop needs that. A failure is temporary, and concerns the whole server: all
-    /// generated mail then waits for one attempt, so that the account is not locked.
+    /// Logs in if the hop is the configured smarthost. A failure is temporary, and concerns the
+    /// whole server: all generated mail then waits for one attempt, so that the account is not
+    /// locked.
     pub(super) async fn log_in(
         &self,
         wire: &mut Wire,
@@ -59,7 +60,7 @@ impl Client {
         login: &SmarthostLogin,
         offered: &Capabilities,
     ) -> Result<(), String> {
-        // It is read each time, so that a new password needs no restart.
+        // The password file is read at each login, so that a new password needs no restart.
         let password = read_password(&login.password_file)
             .map_err(|error| format!("smarthost.password_file: {error}"))?;
         let lines = dialog(offered, &login.user, &password)
@@ -68,7 +69,7 @@ impl Client {
         for line in &lines {
             let command = format!("{line}\r\n");
             let reply = self.ask(wire, &command, Stage::Helo, IGNORE).await;
-            // The text of a failure may quote what the server sent.
+            // The text of a failure may quote the server, which may have repeated the password.
             let reply = reply.map_err(|failure| hide(&failure.to_string(), &lines, &password))?;
             last = hide(&reply.to_string(), &lines, &password);
             match reply.code {
@@ -81,7 +82,8 @@ impl Client {
     }
 }
 
-/// The lines that we send; `None` if the server has no mechanism that we know.
+/// Returns the lines that the client sends to log in; `None` if the server offers neither PLAIN nor
+/// LOGIN.
 fn dialog(offered: &Capabilities, user: &str, password: &str) -> Option<Vec<String>> {
     let encode = |text: &str| BASE64.encode(text.as_bytes());
     if offered.auth_plain {
@@ -93,7 +95,8 @@ fn dialog(offered: &Capabilities, user: &str, password: &str) -> Option<Vec<Stri
     offered.auth_login.then(|| vec!["AUTH LOGIN".to_owned(), encode(user), encode(password)])
 }
 
-/// A server's text without the password. Some servers repeat a command that they reject.
+/// Returns a server's text with the password masked. Some servers repeat a command that they
+/// reject.
 fn hide(text: &str, lines: &[String], password: &str) -> String {
     let encoded = lines.last().and_then(|line| line.rsplit(' ').next());
     [encoded.unwrap_or(password), password]
@@ -101,10 +104,12 @@ fn hide(text: &str, lines: &[String], password: &str) -> String {
         .fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
 }
 
-/// The password in a file of one line.
+/// Reads a password from a file of one line.
 ///
 /// # Errors
-/// If the file cannot be read or has another form. The error does not quote it.
+///
+/// Fails if the file cannot be read, or is not one line of 1 to 1024 bytes without control
+/// characters. The error does not quote the content.
 pub fn read_password(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     std::fs::File::open(path)?.take(2 * PASSWORD_BYTES_MAX as u64).read_to_string(&mut text)?;

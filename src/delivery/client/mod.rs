@@ -55,18 +55,19 @@ pub use transcript::{Speaker, TranscriptLine};
 pub struct Hop {
     /// The name of the server, for TLS and logs.
     pub name: String,
-    /// Its address and port.
+    /// The IP address and port to connect to.
     pub address: SocketAddr,
-    /// The lowest of its addresses, which identifies the server.
+    /// The lowest of the server's addresses, which identifies a server that has several.
     pub server: SocketAddr,
     pub tls: TlsPolicy,
-    /// How it is addressed.
+    /// The options for the SMTP dialog with this server.
     pub smtp: SmtpOptions,
-    /// The domain that the server knows the recipients by, if their own is an alias of it. Mail
-    /// from clients is rewritten at RCPT. This is for generated mail, and for mail that was queued
-    /// before its domain became an alias.
+    /// The domain by which the server knows the recipients, if their own domain is an alias of it.
+    /// Mail from clients is already rewritten at RCPT, so this field matters for generated mail,
+    /// and for mail that was queued before its domain became an alias.
     pub alias_of: Option<Arc<str>>,
-    /// It comes from the setting `delivery.smarthost`, and not from a domain.
+    /// Whether the server comes from the setting `delivery.smarthost`, and not from the route of a
+    /// domain.
     pub is_smarthost: bool,
 }
 
@@ -74,7 +75,7 @@ pub struct Hop {
 const SUBMISSIONS_PORT: u16 = 465;
 
 impl Hop {
-    /// Whether the connection begins with the TLS handshake.
+    /// Returns whether the connection begins with the TLS handshake, without STARTTLS.
     fn has_implicit_tls(&self) -> bool {
         self.smtp.implicit_tls || self.address.port() == SUBMISSIONS_PORT
     }
@@ -83,25 +84,26 @@ impl Hop {
         (self.name.clone(), self.address)
     }
 
-    /// The hop as logs show it: `name[ip]:port`.
+    /// Returns the hop as logs show it: `name[ip]:port`.
     pub fn relay(&self) -> String {
         format!("{}[{}]:{}", self.name, self.address.ip(), self.address.port())
     }
 }
 
-/// The trusted root certificates.
+/// Where the trusted root certificates come from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Roots {
-    /// Those of the operating system.
+    /// The root certificates of the operating system are trusted.
     #[default]
     System,
-    /// A PEM file.
+    /// The root certificates in this PEM file are trusted.
     File(PathBuf),
 }
 
 #[cfg(any(test, feature = "testing"))]
 impl Roots {
-    /// Roots that are the same on every machine, and verify no server.
+    /// Returns root certificates for tests, which are the same on every machine and verify no
+    /// server.
     pub fn unrelated() -> Self {
         Self::File(mxfleet_base::testing::UNRELATED_ROOT.into())
     }
@@ -113,9 +115,9 @@ pub enum ClientError {
     /// The file with root certificates is invalid.
     #[error("{}: {why}", path.display())]
     Roots {
-        /// The file.
+        /// The path of the PEM file with the root certificates.
         path: PathBuf,
-        /// The error.
+        /// What is wrong with the file.
         why: String,
     },
     /// The TLS library rejected the configuration.
@@ -125,11 +127,12 @@ pub enum ClientError {
 
 /// Recognizes the hosts of the fleet, so that no mail is sent to them.
 pub trait LoopDetector: std::fmt::Debug + Send + Sync {
-    /// Whether the text of a `220` from this address is the greeting of a host of the fleet.
+    /// Returns whether the text of a `220` from this address is the greeting of a host of the
+    /// fleet.
     fn detect(&self, address: SocketAddr, greeting: &str) -> bool;
 }
 
-/// Knows the address from which this host connects.
+/// Looks up the source address for outgoing connections in the replicated state.
 #[derive(Clone)]
 struct Sources(Cluster);
 
@@ -139,26 +142,31 @@ impl std::fmt::Debug for Sources {
     }
 }
 
-/// Connects to servers. Clones share what they learn about servers.
+/// The SMTP client, which opens connections to servers. Clones share what they learn about servers.
 #[derive(Debug, Clone)]
 pub struct Client {
     hostname: Arc<str>,
     limits: Arc<Limits>,
     tls: Arc<tls::Tls>,
     health: Arc<ServerHealth>,
-    /// For domains whose servers ask for a certificate.
+    /// The TLS client certificate, for domains whose servers ask for one.
     certificate: Option<Arc<dyn ResolvesClientCert>>,
     loops: Option<Arc<dyn LoopDetector>>,
-    /// Finds the names of original clients.
+    /// The resolver that looks up the hostnames of original clients for XCLIENT.
     dns: Option<Dns>,
     sources: Option<Sources>,
     login: Option<Arc<SmarthostLogin>>,
 }
 
 impl Client {
-    /// Create a client that sends `hostname` in EHLO.
+    /// Creates a client that sends `hostname` in EHLO.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClientError::Roots`] if the file of `roots` is unreadable, invalid or empty, and
+    /// [`ClientError::Tls`] if a TLS library rejects the configuration.
     pub fn new(hostname: String, limits: Arc<Limits>, roots: &Roots) -> Result<Self, ClientError> {
-        // Make each series exist before the first handshake.
+        // Each series of the metric must exist before the first handshake.
         for (version, result) in [("1.2", "ok"), ("1.3", "ok"), ("none", "failed")] {
             METRICS.tls_handshakes_total.with_label_values(&["out", version, result]);
         }
@@ -176,77 +184,81 @@ impl Client {
         })
     }
 
-    /// Present this certificate to the servers of domains that want it.
+    /// Sets the TLS client certificate that is presented to the servers of domains that want one.
     #[must_use]
     pub fn with_certificate(self, certificate: Arc<dyn ResolvesClientCert>) -> Self {
         Self { certificate: Some(certificate), ..self }
     }
 
-    /// Keep what is learned about servers in this store.
+    /// Sets the store in which the workarounds for servers survive a restart.
     #[must_use]
     pub fn with_store(self, store: Store) -> Self {
         Self { health: Arc::new(ServerHealth::with_store(store)), ..self }
     }
 
-    /// End connections at the greeting if `loops` recognizes it.
+    /// Makes the client end a connection if `loops` recognizes the greeting of a host of the fleet.
     #[must_use]
     pub fn with_loop_detector(self, loops: impl LoopDetector + 'static) -> Self {
         Self { loops: Some(Arc::new(loops)), ..self }
     }
 
-    /// For XCLIENT, look up the names of clients that had none at arrival.
+    /// Sets the resolver that looks up, for XCLIENT, the names of clients that had none when their
+    /// mail arrived.
     #[must_use]
     pub fn with_resolver(self, dns: Dns) -> Self {
         Self { dns: Some(dns), ..self }
     }
 
-    /// Connect from the outbound addresses that this host has in the fleet.
+    /// Makes the client connect from the outbound addresses that this host has in the fleet.
     #[must_use]
     pub fn with_source_addresses(self, cluster: Cluster) -> Self {
         Self { sources: Some(Sources(cluster)), ..self }
     }
 
-    /// Log in at the smarthost, if it is the server of this login.
+    /// Sets the credentials for the smarthost. They are used only with the server that `login`
+    /// names.
     #[must_use]
     pub fn with_login(self, login: Option<SmarthostLogin>) -> Self {
         Self { login: login.map(Arc::new), ..self }
     }
 
-    /// What this client and its clones have learned about servers.
+    /// Returns what this client and its clones have learned about servers.
     pub fn health(&self) -> &ServerHealth {
         &self.health
     }
 
-    /// What this node has learned about a server, and how long it will use that.
+    /// Returns the workarounds that this node has learned for a server, and how much longer it will
+    /// use them.
     pub fn known(&self, hop: &Hop) -> Option<(Workarounds, Duration)> {
         let now = clock::now();
         self.health.workarounds(&hop.key(), now).map(|(found, until)| (found, until - now))
     }
 }
 
-/// A message for some of its recipients.
+/// A message to be sent in one transaction, to some of its recipients.
 #[derive(Debug)]
 pub struct Outgoing<'a> {
     pub envelope: &'a Envelope,
-    /// Indexes into its recipients.
+    /// The indexes in the envelope of the recipients of this transaction.
     pub recipients: &'a [u32],
-    /// The size to declare.
+    /// The size of the message, for the SIZE parameter of MAIL.
     pub bytes: u64,
     pub text: Text,
-    /// TLS may have prevented the last attempt, so plaintext is tried if the domain allows it.
+    /// Whether TLS may have broken the last attempt, so that plaintext is tried if the domain
+    /// allows it.
     pub broke_over_tls: bool,
 }
 
 /// The text of a message as it is sent: dot-stuffed, with CRLF, and without the final dot.
 pub enum Text {
-    /// The whole text.
+    /// The whole text is in memory.
     Whole(Bytes),
-    /// In pieces, so that a large text is never completely in memory.
+    /// The text is read in pieces, so that a large text is never completely in memory.
     Pieces(Box<dyn TextSource>),
 }
 
 impl Text {
-    /// The next piece; `None` after the last.
+    /// Returns the next piece of the text; `None` after the last.
     async fn next(&mut self) -> Result<Option<Bytes>, TextError> {
         match self {
             Self::Whole(bytes) => Ok((!bytes.is_empty()).then(|| std::mem::take(bytes))),
@@ -275,9 +287,14 @@ pub enum TextError {
     NotOwner,
 }
 
-/// Returns a text in pieces, like the reader of the spool.
+/// A source that yields the text of a message in pieces, such as the reader of the spool.
 pub trait TextSource: Send {
-    /// The next piece; `None` after the last. After an error the connection is closed without a
-    /// final dot, so that the server does not accept an incomplete message.
+    /// Returns the next piece of the text; `None` after the last.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spool cannot be read, or if this host no longer owns the message. The
+    /// connection is then closed without a final dot, so that the server does not accept an
+    /// incomplete message.
     fn next_piece(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TextError>>;
 }

@@ -13,11 +13,12 @@ use tokio_rustls::client::TlsStream;
 /// A connection with or without TLS.
 #[derive(Debug)]
 pub(crate) enum Socket {
-    /// Not encrypted.
+    /// The connection is not encrypted.
     Plain(TcpStream),
-    /// Encrypted. The certificate was checked as the TLS policy requires.
+    /// The connection is encrypted by rustls. The certificate was checked as the TLS policy
+    /// requires.
     Tls(Box<TlsStream<TcpStream>>),
-    /// Encrypted with an old version or cipher.
+    /// The connection is encrypted by OpenSSL, with an old version or cipher.
     OldTls(Box<SslStream<TcpStream>>),
     #[cfg(feature = "testing")]
     Simulated(Box<dyn mxfleet_cluster::simulation::Stream>),
@@ -38,7 +39,7 @@ impl Socket {
         })
     }
 
-    /// The version of TLS; `None` without TLS.
+    /// Returns the TLS version, such as "1.3"; `None` without TLS.
     pub(crate) fn tls_version(&self) -> Option<&'static str> {
         match self {
             Self::Plain(_) => None,
@@ -55,8 +56,9 @@ impl Socket {
         }
     }
 
-    /// Acknowledge received data now instead of with the next write. A server that writes each
-    /// reply separately waits for that (Nagle's algorithm), and the kernel would delay it by 40 ms.
+    /// Sends the TCP acknowledgment for received data now instead of with the next write. A server
+    /// that writes each reply separately waits for it (Nagle's algorithm), and the kernel would
+    /// delay it by 40 ms.
     pub(crate) fn acknowledge(&self) {
         let stream = match self {
             Self::Plain(stream) => stream,
@@ -65,7 +67,7 @@ impl Socket {
             #[cfg(feature = "testing")]
             Self::Simulated(_) => return,
         };
-        // An error only means that the server waits.
+        // An error is ignored, because it only delays the acknowledgment.
         let _ = stream.set_quickack(true);
     }
 }

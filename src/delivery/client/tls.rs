@@ -31,11 +31,12 @@ use super::socket::Socket;
 use super::{ClientError, Hop, Roots};
 
 const NO_ROOTS: &str = "no root certificates to verify the server with";
-/// Servers whose sessions are resumed, for each policy. Each takes some KiB.
+/// The most servers whose TLS sessions are kept for resumption, for each policy. Each server takes
+/// a few KiB.
 const RESUMED_SERVERS_MAX: usize = 2000;
-/// The same for one list of pinned names.
+/// The most servers whose TLS sessions are kept for resumption, for each list of pinned names.
 const PINNED_SERVERS_MAX: usize = 16;
-/// The sessions that rustls keeps of one server.
+/// The number of TLS sessions that rustls keeps for one server.
 const SESSIONS_PER_SERVER: usize = 8;
 
 /// One TLS configuration for each policy. They do not share sessions, so that an unverified session
@@ -44,9 +45,11 @@ pub(crate) struct Tls {
     old: OldTls,
     provider: Arc<CryptoProvider>,
     opportunistic: Arc<ClientConfig>,
-    /// `None` without root certificates: then nothing can be verified.
+    /// The configuration and the verifier for required TLS; `None` without root certificates, when
+    /// nothing can be verified.
     verified: Option<(Arc<ClientConfig>, Arc<WebPkiServerVerifier>)>,
-    /// By pinned names. A session is resumed only with the verifier that it began with.
+    /// One configuration for each list of pinned names, so that a session is resumed only with the
+    /// verifier that it began with.
     pinned: Mutex<HashMap<Vec<String>, Arc<ClientConfig>>>,
 }
 
@@ -69,7 +72,8 @@ impl Tls {
         Ok(Self { old, provider, opportunistic, verified, pinned: Mutex::default() })
     }
 
-    /// The TLS handshake. `is_old`: with a server that has only old versions or ciphers.
+    /// Performs the TLS handshake. `is_old` selects OpenSSL, for a server that has only old
+    /// versions or ciphers.
     pub(crate) async fn connect(
         &self,
         hop: &Hop,
@@ -125,8 +129,8 @@ impl Tls {
         }
     }
 
-    /// Verify a certificate chain for the name of a server, or one of its pinned names. Returns the
-    /// name, or why the certificate is not valid.
+    /// Verifies a certificate chain for the name of a server, or for one of its pinned names.
+    /// Returns the matching name, or why the certificate is not valid.
     pub(crate) fn verify<'a>(
         &self,
         chain: &[CertificateDer<'_>],
@@ -174,7 +178,12 @@ fn config(
     Ok(Arc::new(config))
 }
 
-/// A configuration that requires a valid certificate for the server's name.
+/// Returns a TLS configuration that requires a valid certificate for the server's name.
+///
+/// # Errors
+///
+/// Returns [`ClientError::Roots`] if the file of `roots` is unreadable, invalid or empty, and
+/// [`ClientError::Tls`] if rustls rejects the protocol versions.
 pub fn verified(roots: &Roots) -> Result<Arc<ClientConfig>, ClientError> {
     let provider = crypto::provider();
     let config = ClientConfig::builder_with_provider(provider)
@@ -185,7 +194,8 @@ pub fn verified(roots: &Roots) -> Result<Arc<ClientConfig>, ClientError> {
     Ok(Arc::new(config))
 }
 
-/// The root certificates of the system. Reading them takes a large part of a start.
+/// The root certificates of the system. They are read only once, because that takes a large part of
+/// the startup time.
 static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
@@ -203,7 +213,8 @@ fn load(roots: &Roots) -> Result<Arc<RootCertStore>, ClientError> {
     }
 }
 
-/// Every certificate in the file must be valid. If one was skipped, mail would fail much later.
+/// Reads root certificates from a PEM file. Every certificate must be valid: if one were skipped,
+/// mail would fail much later.
 fn read_file(path: &Path) -> Result<RootCertStore, ClientError> {
     let mut store = RootCertStore::empty();
     let bad = |why: String| ClientError::Roots { path: path.to_owned(), why };
@@ -216,21 +227,21 @@ fn read_file(path: &Path) -> Result<RootCertStore, ClientError> {
     if store.is_empty() { Err(bad("it contains no certificate".to_owned())) } else { Ok(store) }
 }
 
-/// Verifies certificates as `asks` demands. If any certificate is accepted, its key is not verified
-/// either: an attacker could send a certificate of his own, and the library rejects old formats and
-/// short keys (X.509 version 1, RSA with 1024 bits).
+/// Verifies certificates as `asks` demands. If every certificate is accepted, the server's key is
+/// not verified either: an attacker could send any certificate, and the library rejects old formats
+/// and short keys (X.509 version 1, RSA with 1024 bits).
 #[derive(Debug)]
 struct Verifier {
     asks: Asks,
     provider: Arc<CryptoProvider>,
 }
 
-/// What a certificate must fulfill.
+/// What a server's certificate must fulfill.
 #[derive(Debug)]
 enum Asks {
-    /// Anything is accepted (opportunistic TLS).
+    /// Any certificate is accepted (opportunistic TLS).
     Nothing,
-    /// A valid chain for one of the names.
+    /// The certificate must have a valid chain for one of these names.
     OneOf(Vec<ServerName<'static>>, Arc<WebPkiServerVerifier>),
 }
 

@@ -15,21 +15,21 @@ use super::{Client, Hop};
 /// Maximum number of recorded lines.
 const LINES_MAX: usize = 80;
 
-/// The author of a line.
+/// Who has written a line in the transcript of an SMTP dialog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Speaker {
-    /// This node, to the server.
+    /// This node sent the line to the server.
     Node,
     Server,
-    /// A comment about the connection.
+    /// The line is a comment about the connection, and was not sent.
     Note,
 }
 
-/// A line of a dialog.
+/// A line in the transcript of an SMTP dialog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TranscriptLine {
-    /// Its author.
+    /// Whether the line comes from this node or from the server, or is a comment.
     pub by: Speaker,
     /// The text without line end. It is not trusted, and may contain control characters.
     pub line: String,
@@ -38,8 +38,8 @@ pub struct TranscriptLine {
 }
 
 impl Client {
-    /// Run a dialog with the server at `hop` as for a delivery: connect like [`Client::connect`],
-    /// then MAIL FROM:<>, RCPT TO, and QUIT. No message is sent. `within` limits the total time.
+    /// Runs and records a dialog with the server at `hop`: connects like [`Client::connect`], then
+    /// sends `MAIL FROM:<>`, RCPT TO and QUIT. No message is sent. `within` limits the total time.
     pub async fn transcript(
         &self,
         hop: &Hop,
@@ -50,7 +50,7 @@ impl Client {
         let observer = |progress: Progress<'_>| dialog.observe(&progress);
         match timeout(within, self.talk(hop, question, &dialog, &observer)).await {
             Ok(Ok(())) => {}
-            // The reply is recorded already.
+            // The reply that caused the failure is already in the transcript.
             Ok(Err(Failure { reply: Some(_), .. })) => {}
             Ok(Err(failure)) => dialog.add(Speaker::Note, &failure.text, Some(Grade::Bad)),
             Err(_) => {
@@ -93,7 +93,7 @@ impl Client {
     }
 }
 
-/// The lines so far.
+/// Collects the lines of a transcript while the dialog runs.
 #[derive(Default)]
 struct Dialog {
     lines: Mutex<Vec<TranscriptLine>>,
@@ -123,7 +123,7 @@ impl Dialog {
         }
     }
 
-    /// Replace the grade of the last reply.
+    /// Replaces the grade of the last reply, and adds the remark as a note.
     fn judge(&self, (grade, remark): (Grade, Option<&'static str>)) {
         let mut lines = self.lines.lock();
         if let Some(last) = lines.last_mut() {

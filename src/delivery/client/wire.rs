@@ -17,9 +17,11 @@ use super::socket::Socket;
 
 /// Size of the receive buffer. The replies to one batch of commands fit into one read.
 const READ_BYTES: usize = 4096;
-/// Longest pause before the rest of a reply that is odd or whose code is known.
+/// How long the rest of an incomplete reply is awaited if the reply is malformed, or if it answers
+/// the final dot and its code is known.
 const REST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same after the final dot if the result is still open: the server may be scanning the text.
+/// How long the rest of an incomplete reply to the final dot is awaited if the result is still
+/// open. The server may be scanning the text.
 const RESULT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Why a read or write failed.
@@ -28,7 +30,7 @@ pub(crate) enum WireError {
     /// The server closed the connection.
     #[error("lost connection")]
     Closed,
-    /// A network or TLS error.
+    /// The network or TLS has failed.
     #[error("lost connection: {0}")]
     Io(io::Error),
     #[error("timed out")]
@@ -47,7 +49,7 @@ impl WireError {
         }
     }
 
-    /// The failure if this happened at `stage`.
+    /// Converts this error into a delivery failure at `stage`.
     pub(crate) fn at(&self, stage: Stage) -> Failure {
         Failure::broken(stage, self.cause(), self.to_string())
     }
@@ -61,8 +63,8 @@ pub(crate) struct Wire {
     inbox: BytesMut,
     /// Whether data has arrived since the last write, which would have acknowledged it.
     is_unacknowledged: bool,
-    /// The server may send session tickets after the TLS handshake, and more only when they are
-    /// acknowledged.
+    /// Whether the server may be sending session tickets after the TLS handshake. It sends more
+    /// data only when the tickets are acknowledged.
     has_tickets: bool,
     is_in_doubt: bool,
     has_ended: bool,
@@ -72,7 +74,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Wrap a socket.
+    /// Wraps a socket, with the limits on the size of replies from `limits`.
     pub(crate) fn new(socket: Socket, limits: &Limits) -> Self {
         Self {
             has_tickets: socket.tls_version().is_some(),
@@ -87,13 +89,14 @@ impl Wire {
         }
     }
 
-    /// The socket, for inspection.
+    /// Returns the socket, so that its TLS state can be inspected.
     pub(crate) fn socket(&self) -> &Socket {
         &self.socket
     }
 
-    /// The socket, for the upgrade to TLS. Data that arrived before the handshake is not protected
-    /// by it, so it means an attack or a broken server (CVE-2011-0411). Empty lines are dropped.
+    /// Returns the socket for the upgrade to TLS. Fails if data other than empty lines has arrived
+    /// before the handshake: such data is not protected, and means an attack or a broken server
+    /// (CVE-2011-0411).
     pub(crate) fn into_socket(self) -> Result<Socket, &'static str> {
         if self.inbox.trim_ascii().is_empty() && !self.parser.is_midway() {
             Ok(self.socket)
@@ -102,14 +105,14 @@ impl Wire {
         }
     }
 
-    /// Read one reply. The timeout covers the whole reply. One that the server does not complete
-    /// counts if its code is known.
+    /// Reads one reply. The timeout covers the whole reply. A reply that the server does not
+    /// complete counts if its code is known.
     pub(crate) async fn read_reply(&mut self, within: Duration) -> Result<Reply, WireError> {
         self.read(within, false).await
     }
 
-    /// Read one of several expected replies. A line without a code may be one of them, and then the
-    /// next reply belongs to the next command, so it is an error.
+    /// Reads the reply to one of several pipelined commands. A line without a code is an error: it
+    /// may be meant as a reply, and then the next reply belongs to the next command.
     pub(crate) async fn read_one_of_several(
         &mut self,
         within: Duration,
@@ -121,7 +124,7 @@ impl Wire {
         }
     }
 
-    /// Read the reply to the end of a text. An incomplete one has a shorter timeout.
+    /// Reads the reply to the final dot. The rest of an incomplete reply has a shorter timeout.
     pub(crate) async fn read_final_reply(&mut self, within: Duration) -> Result<Reply, WireError> {
         self.read(within, true).await
     }
@@ -163,7 +166,7 @@ impl Wire {
         }
     }
 
-    /// Write all of `bytes`.
+    /// Writes and flushes all of `bytes` within the timeout.
     pub(crate) async fn write(
         &mut self,
         mut bytes: impl Buf,
@@ -182,8 +185,8 @@ impl Wire {
         )
     }
 
-    /// Whether another command can be sent: there is no unread reply, and the connection is not
-    /// closed. Needs no system call unless the kernel has reported something.
+    /// Returns whether another command can be sent: there is no unread reply, and the connection is
+    /// not closed. The check needs no system call unless the kernel has reported something.
     pub(crate) fn is_quiet(&mut self) -> bool {
         loop {
             let blank = self.inbox.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
@@ -199,7 +202,8 @@ impl Wire {
         }
     }
 
-    /// Add data that has arrived to the inbox, without waiting. `false` if the server has closed.
+    /// Adds data that has arrived to the inbox, without waiting. Returns `Ready(false)` if the
+    /// server has closed the connection.
     fn receive_now(&mut self) -> Poll<bool> {
         let mut room = [0; 256];
         let mut room = ReadBuf::new(&mut room);
@@ -211,12 +215,13 @@ impl Wire {
         has_data
     }
 
-    /// A further reply that was received already. Some servers mark each line as the last one.
+    /// Returns a further reply that is already in the buffer. Some servers mark each line of a
+    /// reply as the last one.
     pub(crate) fn received(&mut self) -> Option<Reply> {
         self.parse().ok().flatten()
     }
 
-    /// Drop positive replies that belong to no command. Returns whether there was one.
+    /// Drops positive replies that belong to no command. Returns whether there were any.
     pub(crate) fn skip_surplus(&mut self) -> bool {
         while self.inbox.len() < READ_BYTES && self.receive_now() == Poll::Ready(true) {}
         let mut has_surplus = false;
@@ -227,12 +232,12 @@ impl Wire {
         has_surplus
     }
 
-    /// Whether [`Wire::skip_surplus`] has ever dropped a reply.
+    /// Returns whether [`Wire::skip_surplus`] has ever dropped a reply.
     pub(crate) fn has_had_surplus(&self) -> bool {
         self.has_had_surplus
     }
 
-    /// Drop complete lines that belong to no command, such as a welcome after the reply to EHLO.
+    /// Drops complete lines that belong to no command, such as a welcome after the reply to EHLO.
     /// Rejections are kept.
     pub(crate) fn skip_lines(&mut self) {
         self.parser.drop_lines();
@@ -244,7 +249,8 @@ impl Wire {
         }
     }
 
-    /// Why the connection is not quiet.
+    /// Returns why no command can be sent: the server has sent something unexpected, or has closed
+    /// the connection.
     pub(crate) fn disturbance(&mut self) -> (Cause, String) {
         match self.received() {
             Some(reply) => (Cause::Garbled, format!("unexpected reply: {reply}")),
@@ -253,17 +259,17 @@ impl Wire {
         }
     }
 
-    /// Whether a reply was incomplete, so that the next data may belong to it.
+    /// Returns whether a reply was incomplete, so that the next data may belong to it.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.is_in_doubt
     }
 
-    /// Whether [`Wire::skip_surplus`] has found that the server closed the connection.
+    /// Returns whether [`Wire::skip_surplus`] has found that the server closed the connection.
     pub(crate) fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// Close the connection, without waiting.
+    /// Closes the connection, without waiting.
     pub(crate) async fn close(&mut self) {
         poll_fn(|context| {
             let _ = Pin::new(&mut self.socket).poll_shutdown(context);
@@ -282,7 +288,7 @@ impl Wire {
     }
 }
 
-/// How long to wait for the rest of an incomplete reply; `None` for the whole timeout.
+/// Returns how long to wait for the rest of an incomplete reply; `None` for the whole timeout.
 fn rest_timeout(parser: &ReplyParser, is_final: bool) -> Option<Duration> {
     let is_warning = parser.noise().is_some_and(|text| reply_without_code(text).is_none());
     if is_final && (parser.expects_line() || (is_warning && !parser.has_code())) {

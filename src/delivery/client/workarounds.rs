@@ -1,33 +1,34 @@
-//! What servers get wrong, and what helps.
+//! Chooses workarounds for servers that implement SMTP or TLS incorrectly.
 //!
-//! [`suggest`] decides from the answers of a server whether to try again in another way. What
-//! helped is kept for a while in `memory`, so that the next connection starts with it.
+//! [`suggest`] decides from the replies of a server whether to try again with a workaround. A
+//! workaround that has helped is kept for a while in `health`, so that the next connection starts
+//! with it.
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Stage};
 use mxfleet_cluster::{Extension, Extensions};
 
 use crate::health::Workarounds;
 
-/// A transaction whose text was not sent.
+/// The facts about a transaction that failed before its text was sent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Tried<'a> {
     /// The failure of the first recipient that was tried.
     pub(crate) failure: &'a Failure,
-    /// The extensions whose parameters were sent at this stage.
+    /// The extensions whose parameters were sent with the command that failed.
     pub(crate) parameters: Extensions,
-    /// Several commands were sent together.
+    /// Whether the commands were pipelined.
     pub(crate) was_grouped: bool,
-    /// No transaction on this connection has succeeded.
+    /// Whether this was the first transaction on the connection.
     pub(crate) is_first: bool,
-    /// The connection is encrypted, and need not be.
+    /// Whether the connection is encrypted although TLS is optional.
     pub(crate) may_drop_tls: bool,
-    /// TLS failed on this attempt.
+    /// Whether TLS has failed in this attempt.
     pub(crate) did_tls_fail: bool,
-    /// What is used already.
+    /// The workarounds that the failed transaction already used.
     pub(crate) workarounds: Workarounds,
 }
 
-/// What to try next, if the server may accept the same message in another way.
+/// Returns the workarounds to try next, if the server may accept the same message with them.
 pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
     let Failure { stage, cause, status, reply, .. } = tried.failure;
     let now = tried.workarounds;
@@ -41,11 +42,12 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
         None if *cause != Cause::Unsupported => None,
         // EHLO may have failed only once, and the server may have the missing extension.
         None if now.lacks(Extension::Ehlo) => Some(now.with(Extension::Ehlo)),
-        // The server may offer it only with TLS.
+        // The server may offer the missing extension only with TLS.
         None if matches!(status, Enhanced(5, 6, _)) && now.lacks(Extension::StartTls) => {
             (!tried.did_tls_fail).then_some(with_tls)
         }
-        // A server may identify this relay by its certificate.
+        // TLS is also retried if relaying is denied, because a server may identify this relay by
+        // its client certificate.
         Some(reply) if needs_tls(reply) || (denies_relaying(reply) && with_tls != now) => {
             (with_tls != now && !tried.did_tls_fail).then_some(with_tls)
         }
@@ -62,7 +64,8 @@ pub(crate) fn suggest(tried: &Tried<'_>) -> Option<Workarounds> {
     }
 }
 
-/// Whether a server accepts no mail without TLS (RFC 3207 section 4, RFC 5248 for X.7.10).
+/// Returns whether a reply means that the server accepts no mail without TLS (RFC 3207 section 4,
+/// RFC 5248 for X.7.10).
 pub(crate) fn needs_tls(reply: &Reply) -> bool {
     const PHRASES: [&str; 5] = [
         "issue a starttls",
@@ -76,35 +79,37 @@ pub(crate) fn needs_tls(reply: &Reply) -> bool {
         || (reply.code >= 400 && mentions(reply, &PHRASES))
 }
 
-/// Whether a reply denies relaying or asks for a certificate.
+/// Returns whether a reply denies relaying or asks for a certificate.
 fn denies_relaying(reply: &Reply) -> bool {
     mentions(reply, &["relay access", "relaying", "relay not", "to relay", "certificate"])
 }
 
-/// Whether a server reports after the handshake that TLS has failed, as Sendmail and Exim do.
+/// Returns whether a server reports after the handshake that TLS has failed, as Sendmail and Exim
+/// do.
 fn is_tls_failure(stage: Stage, reply: &Reply) -> bool {
     stage == Stage::Mail
         && mentions(reply, &["tls handshake", "tls not available", "security failure"])
 }
 
-/// Whether a reply contains one of these phrases, which are in lower case.
+/// Returns whether a reply contains one of `phrases`, which must be in lower case.
 fn mentions(reply: &Reply, phrases: &[&str]) -> bool {
     let text = reply.text().to_ascii_lowercase();
     phrases.iter().any(|phrase| text.contains(phrase))
 }
 
-/// Whether a server that received several commands at once lost some, or objects to it.
+/// Returns whether a reply shows that the server has lost pipelined commands, or objects to
+/// pipelining.
 fn is_about_order(stage: Stage, reply: &Reply) -> bool {
     (reply.code == 503 && stage >= Stage::Rcpt) || objects_to_pipelining(reply)
 }
 
-/// Whether a reply complains of commands that were sent too early.
+/// Returns whether a reply complains of commands that were sent too early.
 pub(crate) fn objects_to_pipelining(reply: &Reply) -> bool {
     mentions(reply, &["pipelin", "synchroni"])
 }
 
-/// Whether a rejection may be about the parameters of MAIL or RCPT. One that is about an address
-/// has a status code x.1.x.
+/// Returns whether a rejection may be about the parameters of MAIL or RCPT. A rejection of the
+/// address has a status code X.1.X instead.
 pub(crate) fn is_about_parameters(reply: &Reply) -> bool {
     let is_address = matches!(reply.enhanced, Some(Enhanced(_, 1, _)));
     match reply.code {
@@ -115,8 +120,8 @@ pub(crate) fn is_about_parameters(reply: &Reply) -> bool {
     }
 }
 
-/// The extension that a rejection names, or else all that were used. A message that has SMTPUTF8
-/// needs it.
+/// Returns the extensions among `parameters` that a rejection names, or else all of them. Returns
+/// none if the reply names SMTPUTF8, which the message cannot do without.
 fn rejected(parameters: Extensions, reply: &Reply) -> Extensions {
     let text = reply.text().to_ascii_uppercase();
     if text.contains("SMTPUTF8") {

@@ -5,20 +5,21 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// A connection that takes longer has probably failed.
+/// A connection that takes longer than this to open has probably failed.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long other addresses are tried first.
+/// How long after a failure the other addresses of the server are tried first.
 const AVOIDED_FOR: Duration = Duration::from_mins(5);
-/// Maximum number of addresses.
+/// The most failed addresses that are remembered.
 const ENTRIES_MAX: usize = 10_000;
 
-/// When connections to an address failed, or will have taken too long.
+/// For each address, when a connection failed, or when a pending connection will have taken too
+/// long.
 #[derive(Debug, Default)]
 pub(crate) struct FailedAddresses(HashMap<SocketAddr, Instant>);
 
 impl FailedAddresses {
-    /// The address of a server with the lowest rank is tried first. After a while, one connection
-    /// tries a failed address again.
+    /// Returns the sort key of an address: the time of its recent failure, or `None`, which is
+    /// tried first. After `AVOIDED_FOR`, one connection tries a failed address again.
     pub(crate) fn rank(&mut self, address: SocketAddr, now: Instant) -> Option<Instant> {
         let failed = self.0.get_mut(&address).filter(|failed| **failed <= now)?;
         if now.duration_since(*failed) < AVOIDED_FOR {
@@ -28,7 +29,8 @@ impl FailedAddresses {
         None
     }
 
-    /// A connection is about to be opened.
+    /// Notes that a connection is about to be opened. The address counts as failed if that takes
+    /// too long.
     pub(crate) fn connecting(&mut self, address: SocketAddr, now: Instant) {
         if self.0.len() >= ENTRIES_MAX {
             self.0.clear();
@@ -36,7 +38,7 @@ impl FailedAddresses {
         self.0.entry(address).or_insert(now + TIMEOUT);
     }
 
-    /// The connection was opened or failed.
+    /// Notes whether a connection to `address` was opened or has failed.
     pub(crate) fn connected(&mut self, address: SocketAddr, is_open: bool, now: Instant) {
         if is_open {
             self.0.remove(&address);

@@ -1,5 +1,5 @@
 //! Everything that this host remembers about customers' servers, except when to connect next, which
-//! is the matter of the schedule.
+//! the schedule decides.
 //!
 //! | File | For each | What | What follows |
 //! | --- | --- | --- | --- |
@@ -10,8 +10,8 @@
 //! | `addresses.rs` | address | Failed connections | Another address is tried first |
 //! | `workarounds.rs` | name and address | What helped | The next dialog begins with it |
 //!
-//! These files are pure. This one has the locks, and `saved.rs` keeps the workarounds across a
-//! restart.
+//! The files in the table do no I/O. `mod.rs` has the locks, and `saved.rs` keeps the workarounds
+//! across a restart.
 
 mod addresses;
 mod recipients;
@@ -47,15 +47,17 @@ pub(crate) use recipients::{problem_kind, suspicion};
 pub use uncounted::Wording;
 pub use workarounds::{ServerName, Workarounds};
 
-/// What a server did is forgotten after this time.
+/// How long the replies of a server are remembered.
 const FORGET_AFTER: Duration = days(1);
-/// If the wall clock goes back by more, it has been set. Threads read it at slightly different times.
+/// If the wall clock goes back by more than this, it has been set. Smaller steps occur because
+/// threads read the clock at slightly different times.
 const CLOCK_STEP_MAX: Duration = Duration::from_mins(1);
 
 /// What this host has learned about servers.
 #[derive(Debug, Default)]
 pub struct ServerHealth {
-    /// Only customers' domains are relayed to, which limits the size.
+    /// The history of each domain's server. The map is bounded, because mail is relayed only to
+    /// customers' domains.
     domains: Mutex<HashMap<String, DomainHistory>>,
     addresses: Mutex<FailedAddresses>,
     workarounds: Mutex<Known>,
@@ -64,7 +66,7 @@ pub struct ServerHealth {
 
 #[derive(Debug, Default)]
 struct DomainHistory {
-    /// When its server first replied to anything, and when it last did.
+    /// When the first reply of the domain's server was recorded.
     first_at: UnixTime,
     last_at: UnixTime,
     relay: RelayHistory,
@@ -74,16 +76,16 @@ struct DomainHistory {
 }
 
 impl DomainHistory {
-    /// Whether the clock has been set back since the last reply. A problem that began in the future
-    /// would never last long enough to be reported.
+    /// Returns whether the clock has been set back since the last reply. A problem that began in
+    /// the future would never last long enough to be reported.
     fn is_in_future(&self, now: UnixTime) -> bool {
         self.last_at > now + CLOCK_STEP_MAX
     }
 }
 
 impl ServerHealth {
-    /// What the earlier replies of a domain's server mean for a rejection of this sender, on a
-    /// connection that was opened at this time.
+    /// Returns what the earlier replies of a domain's server mean for a rejection of `sender`, on a
+    /// connection that was opened at `connected_at`.
     pub(crate) fn standing(
         &self,
         domain: &str,
@@ -96,12 +98,13 @@ impl ServerHealth {
         })
     }
 
-    /// Whether the server of a domain turns this relay away.
+    /// Returns whether the server of a domain rejects this relay.
     pub(crate) fn is_rejecting(&self, domain: &str) -> bool {
         self.domains.lock().get(domain).is_some_and(|row| row.relay.problem().is_some())
     }
 
-    /// The pause of a rejected message, between these bounds, if it is to probe the server.
+    /// Tries to make the rejected message `id` the one that is retried early to probe the server.
+    /// Returns its pause, within `bounds`; `None` if another message is the probe.
     pub(crate) fn claim_probe(
         &self,
         domain: &str,
@@ -112,7 +115,7 @@ impl ServerHealth {
         self.domains.lock().get_mut(domain)?.relay.claim_probe(id, bounds, now)
     }
 
-    /// Record how an attempt ended for a recipient, after all servers were tried.
+    /// Records how an attempt ended for a recipient, after all servers were tried.
     pub fn observe(&self, domain: &str, seen: &Observation<'_>, now: UnixTime) {
         let is_counted = matches!(seen.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. });
         let rejection = seen.verdict.failure().and_then(Failure::rejection_of_recipient);
@@ -126,27 +129,30 @@ impl ServerHealth {
         });
     }
 
-    /// Record how an attempt ended for a recipient that was unknown when it was accepted.
+    /// Records how an attempt ended for a recipient that was unknown when its mail was accepted.
     pub(crate) fn observe_unknown(&self, domain: &str, verdict: &Verdict, now: UnixTime) {
         self.change(domain, now, |row| row.unknown.record(verdict, now));
     }
 
-    /// Whether the server of a domain has lately rejected most of the unknown recipients.
+    /// Returns whether the server of a domain has lately rejected most of the unknown recipients;
+    /// `None` without enough recent results.
     pub(crate) fn rejects_unknown(&self, domain: &str, now: UnixTime) -> Option<bool> {
         self.domains.lock().get(domain)?.unknown.are_rejected(now)
     }
 
-    /// The most frequent rejections of a domain's recipients that do not count for the blacklist.
+    /// Returns the most frequent rejections of a domain's recipients that do not count for the
+    /// blacklist.
     pub fn uncounted(&self, domain: &str) -> Vec<Wording> {
         self.domains.lock().get(domain).map(|row| row.uncounted.0.clone()).unwrap_or_default()
     }
 
-    /// When the server of a domain last replied to anything; the epoch if that is not known.
+    /// Returns when the server of a domain last replied to anything; the epoch if that is not
+    /// known.
     pub(crate) fn last_reply_at(&self, domain: &str) -> UnixTime {
         self.domains.lock().get(domain).map_or(UnixTime::EPOCH, |row| row.last_at)
     }
 
-    /// The domains whose servers turn this relay away.
+    /// Returns the domains whose servers reject this relay, each with its problem.
     pub fn rejecting(&self) -> HashMap<String, ServerProblem> {
         let domains = self.domains.lock();
         let rejecting = |(domain, row): (&String, &DomainHistory)| {
@@ -155,8 +161,9 @@ impl ServerHealth {
         domains.iter().filter_map(rejecting).collect()
     }
 
-    /// The domains whose servers have worked recently, or have refused recipients or been slow for
-    /// at least `after`. `frozen`: those whose servers reject valid recipients, as the fleet knows.
+    /// Returns a finding for each domain whose server has worked recently, or has refused
+    /// recipients or been slow for at least `after`. `frozen` has the domains whose servers the
+    /// fleet knows to reject valid recipients.
     pub fn findings(
         &self,
         frozen: &BTreeSet<&str>,
@@ -170,7 +177,7 @@ impl ServerHealth {
         self.domains.lock().iter().filter_map(finding).collect()
     }
 
-    /// Forget the refusals of a domain's server.
+    /// Forgets that a domain's server has rejected this relay or refused recipients.
     pub fn forget_problem(&self, domain: &str) {
         if let Some(row) = self.domains.lock().get_mut(domain) {
             row.relay.forget_rejections();
@@ -178,12 +185,13 @@ impl ServerHealth {
         }
     }
 
-    /// Forget the replies about domains that have another owner now.
+    /// Forgets the history of the domains that `is_meant` selects, because they have another owner
+    /// now.
     pub(crate) fn forget(&self, is_meant: impl Fn(&str) -> bool) {
         self.domains.lock().retain(|domain, _| !is_meant(domain));
     }
 
-    /// Forget what is too old to mean anything.
+    /// Forgets the replies that are older than `FORGET_AFTER`.
     pub fn expire(&self, now: UnixTime) {
         let oldest = now - FORGET_AFTER;
         self.domains.lock().retain(|_, row| {
@@ -211,28 +219,28 @@ impl ServerHealth {
         change(row)
     }
 
-    /// The addresses at which connections have failed.
+    /// Locks and returns the addresses at which connections have failed.
     pub(super) fn addresses(&self) -> MutexGuard<'_, FailedAddresses> {
         self.addresses.lock()
     }
 
-    /// The workarounds for a server, and until when they are used.
+    /// Returns the workarounds for a server, and until when they are used.
     pub fn workarounds(&self, server: &ServerName, now: Instant) -> Option<(Workarounds, Instant)> {
         self.workarounds.lock().get(server, now)
     }
 
-    /// Remember what has helped with a server.
+    /// Remembers and saves the workarounds that have helped with a server.
     pub(super) fn learn(self: &Arc<Self>, server: &ServerName, helped: Workarounds, now: Instant) {
         self.workarounds.lock().learn(server, helped, now);
         self.save(server.clone());
     }
 
-    /// Remember what may help, for the next attempt.
+    /// Remembers untried workarounds that may help, for the next attempt.
     pub(super) fn suppose(&self, server: &ServerName, untried: Workarounds, now: Instant) {
         self.workarounds.lock().suppose(server, untried, now);
     }
 
-    /// Use the usual dialog with a server again.
+    /// Forgets the workarounds for a server, so that it gets the usual dialog again.
     pub(super) fn forget_workarounds(self: &Arc<Self>, server: &ServerName) {
         if self.workarounds.lock().forget(server) {
             self.save(server.clone());

@@ -1,4 +1,4 @@
-//! Finds servers that answer, but accept no recipient or are very slow. Pure.
+//! Detects servers that answer, but accept no recipient or are very slow. This module does no I/O.
 //!
 //! Most mail has unknown recipients, and much of the rest is greylisted, deferred because of its
 //! content, or for full mailboxes. None of that counts, and neither does what a server does only
@@ -15,22 +15,24 @@ use crate::verdict::{
     names_greylisting,
 };
 
-/// Different recipients that are refused before it concerns all of them.
+/// The number of different recipients that a server must refuse before the problem is taken to
+/// concern all recipients.
 const RECIPIENTS_MIN: usize = 3;
-/// How much longer than usual mail for a single recipient, or for two, must be deferred. One
-/// message may be the cause.
+/// The factors by which deferrals must last longer than usual to be a problem, if they concern only
+/// one recipient or only two. A single message may be the cause.
 const TIMEOUT: [u32; 2] = [15, 5];
-/// Refusals are forgotten after this time: messages are retried more often.
+/// How long after the last refusal a server's refusals are forgotten. Messages are retried more
+/// often than this.
 const REFUSAL_LIFETIME: Duration = Duration::from_hours(2);
-/// A server that has accepted a message within this time works.
+/// A server counts as working if it has accepted a message within this time.
 const RECENT: Duration = Duration::from_hours(1);
 /// Greylisting ends within this time.
 const GREYLISTING: Duration = Duration::from_mins(15);
-/// Messages in a row that take long.
+/// The number of slow deliveries in a row after which a server counts as slow.
 const SLOW_MIN: u32 = 3;
-/// A message takes long from this time on, plus the time for its text.
+/// A delivery is slow if it takes this long, plus the time to transmit its text.
 const SLOW: Duration = Duration::from_secs(30);
-/// The slowest line that is not the server's fault, in bytes per second.
+/// The lowest transfer rate that is not counted against the server, in bytes per second.
 const LINE_BYTES: u64 = 64 << 10;
 
 /// The result of an attempt for one recipient.
@@ -42,34 +44,36 @@ pub struct Observation<'a> {
     pub recipient: &'a Address,
     /// Whether the recipient is valid, as far as the fleet knows.
     pub is_valid: bool,
-    /// What the server replied.
+    /// What the server's reply means for the recipient.
     pub verdict: &'a Verdict,
-    /// What it did with the control envelope.
+    /// How the server answered the control envelope, a neutral MAIL and RCPT that shows whether it
+    /// refuses this relay.
     pub control: Option<Control>,
-    /// How the attempt before this one has failed.
+    /// How the previous attempt for this recipient has failed.
     pub earlier: Option<(FailureKind, Enhanced)>,
-    /// This is a retry, and the fleet is the only MX. So other mail should have been delivered
-    /// meanwhile, while a backup MX may get nothing but junk.
+    /// Whether this attempt is a retry and the fleet is the only MX. Other mail should then have
+    /// been delivered meanwhile, whereas a backup MX may get nothing but junk.
     pub is_overdue: bool,
-    /// Age of the message.
+    /// How long the message has been in the queue.
     pub age: Duration,
-    /// Size of the message.
+    /// The size of the message.
     pub bytes: u64,
-    /// Duration of connection and transaction.
+    /// How long the connection and the transaction took.
     pub took: Duration,
 }
 
-/// What a server did since it last worked normally.
+/// A server's refusals of recipients and slow deliveries since it last worked normally.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RecipientHistory {
-    /// When it last accepted a message.
+    /// When the server last accepted a message.
     accepted_at: Option<UnixTime>,
-    /// The recipients that it has refused since then, and what the last refusal means.
+    /// The recipients that the server has refused since it last accepted a message, and what the
+    /// last refusal means.
     refused: Option<(Streak, ProblemKind)>,
     slow: Option<Slow>,
 }
 
-/// Messages that took long, without a quick one in between.
+/// A series of slow deliveries, without a quick one in between.
 #[derive(Debug, Clone, Copy)]
 struct Slow {
     since: UnixTime,
@@ -78,7 +82,8 @@ struct Slow {
 }
 
 impl RecipientHistory {
-    /// `is_credible`: the message is probably no junk.
+    /// Records the result of an attempt for one recipient. `is_credible` means that the message is
+    /// probably not junk.
     pub(super) fn record(&mut self, seen: &Observation<'_>, is_credible: bool, now: UnixTime) {
         let Some(failure) = seen.verdict.failure() else {
             (self.accepted_at, self.refused) = (Some(now), None);
@@ -107,7 +112,8 @@ impl RecipientHistory {
         (slow.count, slow.last) = (slow.count + 1, seen.took);
     }
 
-    /// The server's problem if it has one, or else whether it has worked recently.
+    /// Returns the server's problem if it has one, or else that it has worked recently; `None` if
+    /// neither is known.
     pub(super) fn finding(
         &self,
         after: Duration,
@@ -119,8 +125,8 @@ impl RecipientHistory {
         self.problem(after, is_frozen, now).map(Finding::Fails).or(works)
     }
 
-    /// The server's problem, if it lasts for at least `after`. `is_frozen`: the fleet knows that
-    /// the server rejects valid recipients.
+    /// Returns the server's problem, if that has lasted for at least `after`. `is_frozen` means
+    /// that the fleet knows that the server rejects valid recipients.
     fn problem(&self, after: Duration, is_frozen: bool, now: UnixTime) -> Option<ServerProblem> {
         let lasts = |since: UnixTime, times: u32| now >= since + after.saturating_mul(times);
         let is_lasting = |(refused, _): &&(Streak, ProblemKind)| {
@@ -141,14 +147,15 @@ impl RecipientHistory {
     }
 }
 
-/// What a refusal means, if it is likely to concern all mail.
+/// Returns the problem that a refusal indicates, if the refusal is likely to concern all mail.
 fn refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
     match seen.verdict {
         Verdict::Fail { reason: Reason::UnknownUser, .. } => {
             seen.is_valid.then_some(ProblemKind::RejectsRecipients)
         }
         Verdict::Retry { scope: Scope::Client, .. } => None,
-        // A second connection for one message. The schedule sees whether the server stays down.
+        // A failure before MAIL comes from a second connection for one message, and is ignored. The
+        // schedule detects whether the server stays down.
         Verdict::Retry { failure, .. }
             if failure.stage < Stage::Mail && failure.cause.is_broken() =>
         {
@@ -164,10 +171,11 @@ fn refusal(seen: &Observation<'_>, is_credible: bool) -> Option<ProblemKind> {
     }
 }
 
-/// What the deferral of a message of this age would mean if it concerned all mail.
+/// Returns the problem that the deferral of a message of this age would indicate if it concerned
+/// all mail.
 pub(crate) fn suspicion(failure: &Failure, age: Duration) -> Option<ProblemKind> {
     let Some(reply) = &failure.reply else {
-        // After garbage to the final dot, the message has probably arrived.
+        // If the reply to the final dot is garbled, the message has probably arrived.
         let has_arrived = failure.kind().is_unconfirmed() && failure.cause == Cause::Garbled;
         let is_broken = failure.cause.is_broken() && !has_arrived;
         let is_incompatible =
@@ -177,7 +185,8 @@ pub(crate) fn suspicion(failure: &Failure, age: Duration) -> Option<ProblemKind>
     if failure.ends_connection() && failure.stage < Stage::Data {
         return Some(problem_kind(failure));
     }
-    // Unless the mail system or the network fails, a deferral may be greylisting.
+    // A deferral may be greylisting, unless its status is about the mail system (X.3.X) or the
+    // network (X.4.X).
     let Enhanced(_, subject, detail) = failure.status;
     // Postfix denies relaying with 454 by default, and 4.7.25 is about our PTR record (RFC 7372).
     let found = classify_deferral(reply);
@@ -197,8 +206,8 @@ pub(crate) fn suspicion(failure: &Failure, age: Duration) -> Option<ProblemKind>
     }
 }
 
-/// What a failure means that keeps all mail of a domain waiting. A server that answers only to
-/// reject us is not down.
+/// Classifies a failure that keeps all mail of a domain waiting. A server that answers only to
+/// reject this relay is not down.
 pub(crate) fn problem_kind(failure: &Failure) -> ProblemKind {
     match &failure.reply {
         None if failure.cause == Cause::Loop => ProblemKind::Loop,

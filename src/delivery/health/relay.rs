@@ -1,4 +1,4 @@
-//! Whether the server of a domain accepts mail from this relay. Pure.
+//! Tracks whether the server of a domain accepts mail from this relay. This module does no I/O.
 //!
 //! Strangers choose most messages, and a server is right to reject theirs, with any words. So a
 //! rejection counts against the server only with evidence that a stranger does not choose: the
@@ -16,35 +16,39 @@ use super::recipients::{Observation, problem_kind};
 use super::streak::Streak;
 use crate::verdict::{Control, Scope, Verdict, names_relay};
 
-/// Different senders whose rejection means that everybody may be rejected. With fewer, a few
-/// unwanted messages in a row would look like that.
+/// The number of different senders that a server must reject before it seems to reject everybody.
+/// With fewer, a few unwanted messages in a row would look the same.
 const REJECTED_MIN: usize = 5;
-/// The senders of a domain's latest deliveries that are remembered, in 1 KiB.
+/// The number of recently accepted senders that are remembered for each domain. Their hashes take 1
+/// KiB.
 const CORRESPONDENTS_MAX: usize = 256;
 
 /// What the earlier replies of a server mean for its rejection of a message.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Standing {
-    /// Since when its replies are remembered; `None` if none is.
+    /// Since when the server's replies are remembered; `None` if no reply is.
     pub(crate) watched_since: Option<UnixTime>,
-    /// When it last accepted a message.
+    /// When the server last accepted a message.
     pub(crate) accepted_at: UnixTime,
-    /// It used to accept this sender, or seems to reject everybody.
+    /// Whether a rejection is suspicious, because the server used to accept this sender, or seems
+    /// to reject everybody.
     pub(crate) is_suspect: bool,
-    /// It refuses every envelope, or did so when the connection was opened.
+    /// Whether the server refuses every envelope, or did so when the connection was opened.
     pub(crate) was_blocking: bool,
 }
 
-/// What a server has accepted, and what it has rejected since.
+/// The senders that a server has accepted, and its rejections since the last delivery.
 #[derive(Debug, Default)]
 pub(super) struct RelayHistory {
     accepted_at: UnixTime,
-    /// When it last accepted a message or a control envelope after it had seemed to reject everybody.
+    /// When the server last accepted a message or a control envelope after it had seemed to reject
+    /// everybody.
     repaired_at: UnixTime,
-    /// Hashes of the senders whose mail it has accepted, the newest last.
+    /// The hashes of the senders whose mail the server has accepted, the newest last.
     correspondents: VecDeque<u32>,
     rejections: Option<Rejections>,
-    /// When the probes since the last delivery began, when the next one is due, and its message.
+    /// The early retries that probe a rejecting server: when they began, when the next is due, and
+    /// which message is used.
     probes: Option<(UnixTime, UnixTime, EntryId)>,
 }
 
@@ -55,14 +59,14 @@ struct Rejections {
     evidence: Evidence,
 }
 
-/// How much a rejection shows about the server, the weakest first.
+/// How strongly a rejection indicates that the server rejects this relay, the weakest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Evidence {
     /// The sender is authentic, but so are many senders of spam.
     Weak,
-    /// It is an incident if [`REJECTED_MIN`] senders are rejected.
+    /// Such rejections are an incident once they concern [`REJECTED_MIN`] different senders.
     Strong,
-    /// It is an incident.
+    /// A single such rejection is an incident.
     Proof,
 }
 
@@ -74,7 +78,8 @@ impl RelayHistory {
         self.rejections
             .take_if(|all| all.senders.is_ended_by(seen.verdict, seen.control, seen.earlier));
         let (scope, failure) = match seen.verdict {
-            // Many servers exempt their postmaster from all checks.
+            // A delivery to the postmaster proves nothing, because many servers exempt that address
+            // from all checks.
             Verdict::Delivered { .. } if seen.recipient.is_postmaster() => return,
             Verdict::Delivered { .. } => return self.record_delivery(seen.sender, now),
             Verdict::Retry { scope, failure } => (*scope, failure),
@@ -101,20 +106,24 @@ impl RelayHistory {
         }
     }
 
-    /// `None` if the deferral is no rejection, or the message may well be junk.
+    /// Returns how strongly a deferral indicates that the server rejects this relay; `None` if the
+    /// deferral is no rejection, or the message may well be junk.
     fn evidence(&self, seen: &Observation<'_>, scope: Scope, why: &Failure) -> Option<Evidence> {
         let (is_known, is_named) = (self.has_accepted(seen.sender), names_relay(why));
         match scope {
-            // If DNS has failed here, the message waits although it may be forged.
+            // Only authenticated mail is proof: if DNS failed on this host, a message waits
+            // although it may be forged.
             Scope::Authentication => seen.is_reputable.then_some(Evidence::Proof),
             Scope::Relay | Scope::Unclear => match seen.control {
                 Some(Control::Refused) => Some(Evidence::Proof),
                 Some(Control::Accepted) => None,
-                // Anybody can use the address of a correspondent.
+                // The rejection of a previously accepted sender is no proof without authentication,
+                // because anybody can forge the address.
                 _ if !seen.is_reputable => is_known.then_some(Evidence::Strong),
                 _ if is_known && is_named && why.stage >= Stage::Data => Some(Evidence::Proof),
                 _ if is_known || is_named => Some(Evidence::Strong),
-                // The server of a new domain, or after a restart, has no correspondents to reject.
+                // For a new domain, or after a restart, no accepted senders are known yet, so a
+                // rejected retry counts instead.
                 _ if self.correspondents.is_empty() && seen.is_overdue => Some(Evidence::Strong),
                 _ => Some(Evidence::Weak),
             },
@@ -126,14 +135,16 @@ impl RelayHistory {
         }
     }
 
-    /// Whether the server has lately accepted mail from this sender.
+    /// Returns whether the server has lately accepted mail from this sender.
     pub(super) fn has_accepted(&self, sender: Option<&Address>) -> bool {
         sender.is_some_and(|sender| self.correspondents.contains(&hash(sender)))
     }
 
-    /// What a rejection of this sender would mean, on a connection that was opened at this time.
+    /// Returns what a rejection of `sender` would mean, on a connection that was opened at
+    /// `connected_at`.
     pub(super) fn standing(&self, sender: Option<&Address>, connected_at: UnixTime) -> Standing {
-        // Servers keep their old configuration for sessions that have begun.
+        // A connection from before the server's repair may still be rejected, because servers keep
+        // their old configuration for open sessions.
         let is_outdated = connected_at < self.repaired_at;
         Standing {
             watched_since: None,
@@ -154,7 +165,8 @@ impl RelayHistory {
         })
     }
 
-    /// The incident, if the server turns this relay away.
+    /// Returns the problem to report, if there is enough evidence that the server rejects this
+    /// relay.
     pub(super) fn problem(&self) -> Option<ServerProblem> {
         let Rejections { senders, evidence, .. } = self.rejections.as_ref()?;
         let is_certain = match evidence {
@@ -165,9 +177,9 @@ impl RelayHistory {
         is_certain.then(|| senders.problem(problem_kind(&senders.last)))
     }
 
-    /// While the server turns everybody away, one message at a time is retried early, so that a
-    /// repair is noticed. Returns its pause, unless another one has that task: half of the time so
-    /// far, within these bounds.
+    /// Tries to make `id` the one message that is retried early while the server rejects everybody,
+    /// so that a repair is noticed. Returns the pause, which is half of the time since the first
+    /// probe, within the bounds; `None` if another message is the probe.
     pub(super) fn claim_probe(
         &mut self,
         id: EntryId,
@@ -176,14 +188,14 @@ impl RelayHistory {
     ) -> Option<Duration> {
         let (since, due, prober) = self.probes.get_or_insert((now, now, id));
         let pause = ((now - *since) / 2).max(least).min(most);
-        // The message keeps its task if it is retried early, as by `queue retry`.
+        // A message remains the probe if it is retried before it is due, as by `queue retry`.
         (*due <= now || *prober == id).then(|| {
             (*due, *prober) = (now + pause, id);
             pause
         })
     }
 
-    /// Forget the rejections if there was none since this time.
+    /// Forgets the rejections if there has been none since `oldest`.
     pub(super) fn forget_before(&mut self, oldest: UnixTime) {
         self.rejections.take_if(|all| all.senders.last_at <= oldest);
     }

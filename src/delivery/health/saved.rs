@@ -1,7 +1,7 @@
 //! Keeps the workarounds in the local store, so that a restart does not have to find them again.
 //!
-//! The store may lose any of them, and no delivery waits for a write. What a server did with
-//! senders and recipients is not saved, because it contains mail addresses.
+//! The store may lose any workaround, and no delivery waits for a write. The history of senders and
+//! recipients is not saved, because it contains mail addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use tokio::sync::{Mutex, OnceCell};
 
 use super::{ServerHealth, ServerName, Workarounds};
 
-/// How long the first connections after a start wait for the store. It usually takes milliseconds.
+/// How long the first connections after a start wait for the saved workarounds. Loading them
+/// usually takes milliseconds.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -24,27 +25,27 @@ struct Entry {
     until: UnixTime,
 }
 
-/// The connection to the store.
+/// Access to the workarounds that are saved in the local store.
 #[derive(Debug)]
 pub(super) struct Saved {
     store: Store,
     recalled: OnceCell<()>,
-    /// Held during a write, so that the last one has the newest workarounds.
+    /// The lock that orders the writes, so that the last write has the newest workarounds.
     writing: Mutex<()>,
 }
 
 impl ServerHealth {
-    /// A memory whose workarounds survive a restart.
+    /// Creates an empty record of server health whose workarounds survive a restart in `store`.
     pub fn with_store(store: Store) -> Self {
         let saved = Saved { store, recalled: OnceCell::new(), writing: Mutex::new(()) };
         Self { saved: Some(saved), ..Self::default() }
     }
 
-    /// Read what was saved before the last restart, unless that has been done.
+    /// Loads the workarounds that were saved before the last restart. Later calls do nothing.
     pub async fn recall(&self) {
         let Some(Saved { store, recalled, .. }) = &self.saved else { return };
         let read = async || {
-            // The store logs its own failures.
+            // Errors are ignored here, because the store logs its own failures.
             let entries = tokio::time::timeout(RECALL_TIMEOUT, store.values(Table::Servers)).await;
             for Entry { server, workarounds, until } in entries.into_iter().flatten().flatten() {
                 let left = until - wall_time();
@@ -54,7 +55,7 @@ impl ServerHealth {
         recalled.get_or_init(read).await;
     }
 
-    /// The workarounds for a server have changed.
+    /// Saves the changed workarounds for a server in the background.
     pub(super) fn save(self: &Arc<Self>, server: ServerName) {
         if self.saved.is_some() {
             let health = Arc::clone(self);

@@ -1,18 +1,19 @@
-//! Failures in a row, and whom they concerned.
+//! Tracks consecutive failures of a server, and which senders or recipients they concerned.
 
 use mxfleet_base::smtp::{Enhanced, Failure, FailureKind, Stage};
 use mxfleet_cluster::{ProblemKind, ServerProblem, UnixTime};
 
 use crate::verdict::{Control, Verdict};
 
-/// No rule needs more different senders or recipients.
+/// The most different senders or recipients that a streak of failures remembers. No rule needs
+/// more.
 const WITNESSES_MAX: usize = 5;
 
 /// Failures without a success in between. One sender or recipient may be the reason for all of
 /// them, so only different ones count.
 #[derive(Debug, Clone)]
 pub(super) struct Streak {
-    /// The first failure.
+    /// The time of the first failure in the streak.
     pub(super) since: UnixTime,
     pub(super) last_at: UnixTime,
     pub(super) last: Failure,
@@ -20,7 +21,8 @@ pub(super) struct Streak {
 }
 
 impl Streak {
-    /// Continue a streak or begin one.
+    /// Adds a failure to the streak `before`, or begins a new streak. `witness` is the sender or
+    /// recipient that the failure concerns.
     pub(super) fn extend(
         before: Option<Self>,
         witness: &str,
@@ -35,8 +37,9 @@ impl Streak {
         Self { since, last_at: now, last: failure.clone(), witnesses }
     }
 
-    /// Whether the server has got beyond these failures, although it has accepted no message. A
-    /// backup MX may get nothing but junk for days. `earlier`: how the last attempt has failed.
+    /// Returns whether a reply shows that these failures are over, although the server has accepted
+    /// no message: a backup MX may get nothing but junk for days. `earlier` is how the recipient's
+    /// previous attempt failed.
     pub(super) fn is_ended_by(
         &self,
         verdict: &Verdict,
@@ -50,7 +53,8 @@ impl Streak {
             }
             Stage::Mail | Stage::Rcpt => match control {
                 Some(control) => control == Control::Accepted,
-                // A recipient that has failed in this way gets another reply now.
+                // The streak ends if a recipient that failed in the same way before gets a
+                // different reply now.
                 None => {
                     earlier.is_some_and(|(kind, status)| self.resembles(kind, status))
                         && failure.is_some_and(|new| {
@@ -62,13 +66,13 @@ impl Streak {
         }
     }
 
-    /// Whether a failure is like the last one. The class is ignored, because the spool records a
-    /// rejection that waits as 4.x.x.
+    /// Returns whether a failure is like the last failure of the streak. The class of the status is
+    /// ignored, because the spool records a rejection that will be retried as 4.x.x.
     fn resembles(&self, kind: FailureKind, Enhanced(_, subject, detail): Enhanced) -> bool {
         (kind, subject, detail) == (self.last.kind(), self.last.status.1, self.last.status.2)
     }
 
-    /// The number of different senders or recipients.
+    /// Returns the number of different senders or recipients that the failures concerned.
     pub(super) fn count(&self) -> usize {
         self.witnesses.len()
     }

@@ -1,6 +1,7 @@
-//! Rejections of recipients that do not count for the blacklist, by their wording. Pure.
+//! Groups the rejections of recipients that do not count for the blacklist by their wording.
 //!
-//! Providers change their replies. Then nothing fails visibly: recipients are just never listed.
+//! When a provider changes its replies, nothing fails visibly: its unknown recipients are just
+//! never blacklisted. These counts reveal that.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -9,24 +10,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::verdict::normalize;
 
-/// Wordings for each domain. Only the most frequent one is shown.
+/// The most wordings of rejections that are counted for each domain. Only the most frequent is
+/// shown.
 const WORDINGS_MAX: usize = 4;
-/// Enough to recognize a reply.
+/// The length to which a sample reply is truncated, which is enough to recognize it.
 const REPLY_BYTES_MAX: usize = 200;
 
-/// Replies that differ only in addresses, names and numbers.
+/// A group of server replies that differ only in addresses, names and numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wording {
-    /// A hash of their words.
+    /// A hash of the words that the replies have in common.
     pub key: u64,
-    /// The first of them, without addresses.
+    /// The first reply with this wording, without addresses.
     pub reply: String,
-    /// How many there were at least.
+    /// A lower bound for the number of replies with this wording.
     pub count: u64,
     last_at: UnixTime,
 }
 
-/// The most frequent wordings of one domain.
+/// The most frequent wordings among one domain's rejections that do not count for the blacklist.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Uncounted(pub(super) Vec<Wording>);
 
@@ -40,7 +42,8 @@ impl Uncounted {
         } else if self.0.len() < WORDINGS_MAX {
             self.0.push(Wording { key, reply: without_addresses(reply), count: 1, last_at: now });
         } else {
-            // Misra and Gries: a frequent wording survives any number of rare ones.
+            // This is the Misra-Gries algorithm: a frequent wording survives any number of rare
+            // ones.
             self.0.iter_mut().for_each(|known| known.count -= 1);
             self.0.retain(|known| known.count > 0);
         }
@@ -51,7 +54,8 @@ impl Uncounted {
     }
 }
 
-/// Those who see domains may not see who gets mail.
+/// Masks the mail addresses in a reply and truncates it. Permission to see a domain does not
+/// include seeing who gets mail.
 fn without_addresses(reply: &str) -> String {
     let words = reply.split(' ').map(|word| if word.contains('@') { "<...>" } else { word });
     let mut reply = words.collect::<Vec<_>>().join(" ");

@@ -1,4 +1,4 @@
-//! Whether a domain's server rejects most unknown recipients. Pure.
+//! Tracks whether a domain's server rejects most unknown recipients.
 
 use std::time::Duration;
 
@@ -7,15 +7,16 @@ use mxfleet_cluster::UnixTime;
 
 use crate::verdict::Verdict;
 
-/// Fewer results show nothing.
+/// The fewest results for unknown recipients from which a conclusion is drawn.
 const RESULTS_MIN: u32 = 16;
-/// Results count for this time after the last one. So a server that is down rejects nobody.
+/// How long the results stay valid after the latest one, so that a server that is down does not
+/// count as rejecting.
 const LIFETIME: Duration = Duration::from_mins(5);
 
 /// The last 64 final results for unknown recipients.
 #[derive(Debug, Default)]
 pub(super) struct UnknownResults {
-    /// A bit for each, which is set for a rejection at RCPT.
+    /// One bit for each result, which is set if the recipient was rejected at RCPT.
     rejected: u64,
     count: u32,
     last_at: UnixTime,
@@ -32,7 +33,8 @@ impl UnknownResults {
         (self.count, self.last_at) = (u64::BITS.min(self.count + 1), now);
     }
 
-    /// `None` if there are too few results, or only old ones.
+    /// Returns whether more than half of the unknown recipients were rejected; `None` if there are
+    /// too few results, or only old ones.
     pub(super) fn are_rejected(&self, now: UnixTime) -> Option<bool> {
         let is_valid = self.count >= RESULTS_MIN && now.abs_diff(self.last_at) < LIFETIME;
         is_valid.then_some(2 * self.rejected.count_ones() > self.count)

@@ -1,4 +1,4 @@
-//! Deviations from the usual dialog that have helped with a server. Pure.
+//! Remembers workarounds: deviations from the usual SMTP dialog that have helped with a server.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 use mxfleet_cluster::{Extension, Extensions};
 use serde::{Deserialize, Serialize};
 
-/// The servers that are remembered.
+/// The most servers whose workarounds are remembered.
 const SERVERS_MAX: usize = 10_000;
-/// How long a workaround is used first. The fault may have been a coincidence.
+/// How long a workaround is used after it has helped for the first time. The fault may have been a
+/// coincidence.
 const FIRST_LIFETIME: Duration = Duration::from_hours(1);
-/// How long it is used if it is needed again. TLS is tried every hour, since it protects mail.
+/// How long a workaround is used if it is needed again. One that disables TLS still expires every
+/// hour, since TLS protects mail.
 const LIFETIME: Duration = Duration::from_hours(24);
 /// How long a workaround is kept that could not be tried, because the server refused the second
 /// connection. The next attempt comes within this time.
@@ -21,15 +23,16 @@ const UNTRIED_LIFETIME: Duration = Duration::from_mins(10);
 /// Deviations from the usual dialog that a server needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Workarounds {
-    /// Extensions that are not used.
+    /// The extensions that are not used, even if the server offers them.
     pub without: Extensions,
-    /// RSET before each further message.
+    /// Whether RSET is sent before each further message on a connection.
     pub resets: bool,
-    /// A pause after the banner and the reply to EHLO, since more replies follow late.
+    /// Whether the client pauses after the banner and the reply to EHLO, because more replies
+    /// follow late.
     pub waits: bool,
-    /// No command follows a text before its reply has arrived.
+    /// Whether the client waits for the reply to the final dot before it sends the next command.
     pub awaits_result: bool,
-    /// Old versions and ciphers of TLS.
+    /// Whether old versions and ciphers of TLS are used.
     pub old_tls: bool,
     /// The most messages on one connection.
     pub transactions_max: Option<u32>,
@@ -50,7 +53,7 @@ impl Workarounds {
         Self { without: self.without.with(extension), ..self }
     }
 
-    /// The same, but the extension is used again.
+    /// Returns these workarounds with `extension` enabled again.
     #[must_use]
     pub(crate) fn with(self, extension: Extension) -> Self {
         Self { without: self.without.except(extension), ..self }
@@ -71,10 +74,11 @@ impl fmt::Display for Workarounds {
     }
 }
 
-/// The name and address of a server. What helps may depend on the name, which TLS sends.
+/// The name and address of a server. The workarounds may depend on the name, which TLS sends as
+/// SNI.
 pub type ServerName = (String, SocketAddr);
 
-/// The workarounds that helped, and until when they are used.
+/// The workarounds that have helped with each server, and until when they are used.
 #[derive(Debug, Default)]
 pub(super) struct Known(HashMap<ServerName, (Workarounds, Instant)>);
 
@@ -93,8 +97,8 @@ impl Known {
         self.keep(server, untried, now, UNTRIED_LIFETIME);
     }
 
-    /// Use what was saved for the time that is `left`. A wall clock that went back makes it too
-    /// long.
+    /// Restores saved workarounds for the time that is `left`. That time is capped, because a wall
+    /// clock that went back makes it too long.
     pub(super) fn restore(
         &mut self,
         server: &ServerName,
@@ -124,7 +128,7 @@ impl Known {
         self.0.insert(server.clone(), (workarounds, now + lifetime));
     }
 
-    /// Returns whether something was known.
+    /// Forgets the workarounds for a server, and returns whether there were any.
     pub(super) fn forget(&mut self, server: &ServerName) -> bool {
         self.0.remove(server).is_some()
     }

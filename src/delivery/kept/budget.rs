@@ -4,23 +4,24 @@ use std::cmp::Reverse;
 
 use super::KeptRecipient;
 
-/// A full budget is freed by this fraction, so that mail goes in batches, which share a sync.
+/// When the budget is exceeded, the budget divided by this number is freed, so that mail is evicted
+/// in batches that share a sync.
 const FREED_FRACTION: u64 = 16;
 
-/// The claim of a message to the budget, the strongest first.
+/// The priority of a kept message when the budget is full, the highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     /// The message fits into its customer's equal part of half the budget. No other customer can
     /// displace it, which matters to a new customer, none of whose addresses has worked yet.
     Reserved,
-    /// The address has worked before.
+    /// The recipient's address has worked before.
     Known,
-    /// The address has never worked, so the message is probably junk.
+    /// The recipient's address has never worked, so the message is probably junk.
     Unknown,
 }
 
-/// The recipients that must go so that the others fit into `budget` bytes. Among equal claims, the
-/// customer who uses most loses its oldest mail.
+/// Returns the recipients that must be evicted so that the others fit into `budget` bytes. At equal
+/// priority, the customer who uses most loses its oldest mail.
 pub(crate) fn displaced(mut kept: Vec<&KeptRecipient>, budget: u64) -> Vec<&KeptRecipient> {
     if kept.iter().map(|row| row.bytes).sum::<u64>() <= budget {
         return Vec::new();

@@ -1,7 +1,9 @@
-//! Kept mail: messages that failed without a bounce, and can be delivered again. Pure.
+//! Kept mail: messages that failed without a bounce, and can be queued again. This module does no
+//! I/O.
 //!
 //! The spool has the messages, and `worker/kept.rs` has one [`KeptRecipient`] in memory for each of
-//! their failed recipients. This module selects among them, and decides which ones must go.
+//! their failed recipients. This module selects among these recipients, and decides which are
+//! evicted when the budget is full.
 
 mod budget;
 #[cfg(test)]
@@ -22,28 +24,29 @@ use crate::matcher::Matcher;
 
 /// A recipient counts as at least this many bytes, so that the budget also bounds memory.
 const RECIPIENT_BYTES_MIN: u64 = 16 << 10;
-/// Rows of a summary, which fill a page.
+/// The most rows in a summary of kept mail, which fill one page.
 const ROWS_MAX: usize = 25;
 
-/// A recipient for which a message is kept.
+/// A recipient whose delivery failed without a bounce, and for which the message stays in the
+/// spool.
 #[derive(Debug, Clone)]
 pub(crate) struct KeptRecipient {
     pub(crate) id: EntryId,
-    /// Its index in the envelope.
+    /// The index of the recipient in the envelope.
     pub(crate) index: u32,
     pub(crate) to: Recipient,
     pub(crate) failed_at: UnixTime,
-    /// Its part of the message's size.
+    /// The recipient's share of the message's size, which counts toward the budget.
     bytes: u64,
     from: ReversePath,
-    /// The From field.
+    /// The From field in the header of the message.
     author: Option<String>,
     client: Option<IpAddr>,
     reply: String,
 }
 
 impl KeptRecipient {
-    /// The recipients for which this host keeps a message.
+    /// Returns the failed recipients for which this host keeps `message`.
     pub(crate) fn all(message: &Message, now: UnixTime) -> Vec<Self> {
         let envelope = &message.envelope;
         let all = (0..).zip(envelope.recipients.iter().zip(&message.states));
@@ -55,7 +58,8 @@ impl KeptRecipient {
             id: message.id,
             index,
             to: to.clone(),
-            // An update that is not written yet has no time, and a clock may have been ahead.
+            // `now` is the default and the upper bound: an update that is not written yet has no
+            // time, and a clock may have been ahead.
             failed_at: state.at_us.filter(|at| *at > 0).map_or(now, UnixTime::from_us).min(now),
             bytes: (message.bytes / count).max(RECIPIENT_BYTES_MIN),
             from: envelope.mail_from.clone(),
@@ -66,7 +70,7 @@ impl KeptRecipient {
         rows.collect()
     }
 
-    /// Whether a person is the sender, the author or the recipient.
+    /// Returns whether `person` is the envelope sender, the author or the recipient.
     pub(crate) fn concerns(&self, person: &Person) -> bool {
         let mut addresses = self.from.iter().chain([&self.to.address, self.to.given()]);
         addresses.any(|address| person.has(address.as_str()))
@@ -77,13 +81,13 @@ impl KeptRecipient {
 /// Conditions for kept mail, which must all hold. The default selects everything.
 #[derive(Debug, Clone, Default)]
 pub struct KeptFilter {
-    /// Only these messages, unless it is empty.
+    /// The queue IDs of the messages to select; if empty, any ID matches.
     pub ids: Vec<EntryId>,
-    /// The conditions that queued mail has too.
+    /// The conditions on sender, recipient, client and destination, as for queued mail.
     pub matcher: Matcher,
-    /// Only mail that was accepted for this customer.
+    /// Selects only mail that was accepted for this customer.
     pub owner: Option<OwnerId>,
-    /// Only mail that failed at or after this time.
+    /// Selects only mail that failed at or after this time.
     pub since: Option<UnixTime>,
 }
 
@@ -97,36 +101,36 @@ impl KeptFilter {
     }
 }
 
-/// Kept mail at a glance.
+/// A summary of kept mail: messages that failed without a bounce, and can be queued again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeptSummary {
-    /// The number of messages.
+    /// The number of kept messages.
     pub messages: u64,
-    /// The number of their failed recipients.
+    /// The number of failed recipients of the kept messages.
     pub recipients: u64,
-    /// The first of these recipients: known addresses before the others, then the newest first.
+    /// Up to 25 of the failed recipients: known addresses before the others, then the newest first.
     pub first: Vec<KeptRow>,
 }
 
-/// A message that is kept for a recipient.
+/// A message that failed for one recipient without a bounce, and can be queued again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeptRow {
-    /// The queue ID.
+    /// The queue ID of the message.
     pub id: String,
-    /// MAIL FROM; empty is the null reverse-path.
+    /// The envelope sender (MAIL FROM); empty for the null reverse-path.
     pub from: String,
-    /// The recipient.
+    /// The address of the recipient whose delivery failed.
     pub to: String,
     /// Whether the recipient was listed or verified, or had received mail before.
     pub is_known: bool,
     /// When the delivery failed.
     pub failed_at: UnixTime,
-    /// The last reply.
+    /// The server's reply to the last delivery attempt.
     pub reply: String,
 }
 
 impl KeptSummary {
-    /// `kept` has the order of the queue IDs.
+    /// Summarizes `kept`, which must be sorted by queue ID.
     pub(crate) fn of(mut kept: Vec<&KeptRecipient>) -> Self {
         let messages = kept.chunk_by(|one, next| one.id == next.id).count() as u64;
         kept.sort_by_key(|row| (row.to.is_unknown, Reverse(row.failed_at)));
@@ -141,7 +145,7 @@ impl KeptSummary {
         Self { messages, recipients: kept.len() as u64, first: first.collect() }
     }
 
-    /// Add the summary of another host.
+    /// Merges the summary of another host into this summary.
     pub fn add(&mut self, other: Self) {
         self.messages += other.messages;
         self.recipients += other.recipients;

@@ -1,5 +1,5 @@
-//! The customers' servers that this host has problems with, from the schedule and from the memory
-//! of servers.
+//! Collects this host's problems with customers' servers, from the schedule and from the server
+//! health.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -12,8 +12,8 @@ use crate::schedule;
 use crate::worker::QueueManager;
 
 impl QueueManager {
-    /// What this host knows about the customers' servers that it delivers to. A problem counts once
-    /// it lasts for `after`.
+    /// Returns, by domain, whether the customers' servers work for this host or have a problem. A
+    /// problem counts once it has lasted for `after`.
     pub fn findings(&self, state: &State, after: Duration) -> BTreeMap<String, Finding> {
         let now = wall_time();
         let frozen = state.blacklist().frozen(now).filter(|row| row.signs > 0);
@@ -23,8 +23,9 @@ impl QueueManager {
         found
     }
 
-    /// The domains with queued mail whose servers reject this relay, or have failed several probes
-    /// over the time `after`. A server may be back long before its next probe.
+    /// Returns the domains with queued mail whose servers reject this relay, or have failed several
+    /// probes that span the time `after`. The time since the last probe does not count, because a
+    /// server may be back long before its next probe.
     fn problems(
         &self,
         state: &State,
@@ -50,7 +51,8 @@ impl QueueManager {
     }
 }
 
-/// Add problems that keep all mail of a domain waiting. They override what else was `found`.
+/// Adds problems that keep all mail of a domain waiting to `found`, where they override other
+/// findings. A problem younger than `after` only removes the finding.
 pub fn add_problems(
     found: &mut BTreeMap<String, Finding>,
     problems: Vec<(String, ServerProblem)>,
@@ -66,13 +68,14 @@ pub fn add_problems(
     }
 }
 
-/// Deliveries in progress, by domain: since when there was no result, and the time of the last one.
+/// Detects deliveries that hang. For each domain with a delivery in progress, it stores since when
+/// there has been no result, and the time of the last result.
 #[derive(Debug, Default)]
 pub struct Silence(HashMap<String, (Instant, UnixTime)>);
 
 impl Silence {
-    /// Domains to which a delivery is in progress without any result for `after`. Timeouts are much
-    /// longer than people want to wait.
+    /// Returns the domains to which a delivery has been in progress without any result for `after`.
+    /// SMTP timeouts are much longer than people want to wait.
     pub fn domains(&mut self, queue: &QueueManager, after: Duration) -> Vec<String> {
         let now = clock::now();
         let domains: HashSet<String> = queue.schedule(|schedule| {

@@ -7,33 +7,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::worker::{OperateError, QueueManager};
 
-/// A part ends after this size. The first part has the largest header, and a slow link carries a
-/// part in about a second.
+/// The size after which a part of a message's text ends. Even the largest header fits into the
+/// first part, and a slow link carries a part in about a second.
 const PART_BYTES: usize = 512 << 10;
 
-/// A part of a text as it is sent to a server: dot-stuffed, and with CRLF.
+/// A part of a message's text as it is sent to a server: dot-stuffed, and with CRLF.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TextPart {
     base64: String,
-    /// The position of the next part; absent after the last one.
+    /// The position at which to request the next part; absent after the last part.
     pub next: Option<usize>,
 }
 
 impl TextPart {
-    /// The bytes of this part.
+    /// Decodes this part of the text.
     ///
     /// # Errors
-    /// If the answer was not valid.
+    ///
+    /// Fails if the answer that carried this part did not contain valid base64.
     pub fn bytes(&self) -> Result<Vec<u8>, DecodeError> {
         BASE64.decode(self.base64.as_bytes())
     }
 }
 
 impl QueueManager {
-    /// The part of a message's text at `position`, which is 0 or [`TextPart::next`].
+    /// Returns the part of a message's text at `position`, which is 0 or [`TextPart::next`].
     ///
     /// # Errors
-    /// If this host has no such message, or cannot read it.
+    ///
+    /// Fails if this host owns no such message, cannot read it, or is stopping.
     pub async fn text(&self, id: EntryId, position: usize) -> Result<TextPart, OperateError> {
         let message = self.read_any(id).await?;
         let (mut reader, mut text, mut next) = (message.text(), Vec::new(), position);

@@ -16,101 +16,101 @@ use crate::route::RouteFailure;
 use crate::schedule::{self, Census, DestinationSummary, JobState, ServerSummary};
 use crate::worker::{OperateError, QueueManager};
 
-/// Messages that are listed under one lock.
+/// The most messages that are listed while the schedule is locked once.
 const PAGE: usize = 10_000;
-/// Unknown recipients that count as one guess while their server has given no clear answer.
+/// How many unknown recipients count as one address guess until their server answers clearly.
 const DOUBTFUL_PER_GUESS: u64 = 10;
 
-/// The queue at a glance.
+/// The totals of a host's queue, and the state of its destinations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QueueSummary {
     pub messages: u64,
-    /// Recipients that are still to be delivered.
+    /// The number of recipients that are still to be delivered.
     pub recipients: u64,
-    /// Messages that an operator set aside.
+    /// The number of messages that an operator has put on hold.
     pub held: u64,
-    /// Messages that failed without a bounce, and are kept. The other figures do not include them.
+    /// The number of messages kept after failing without a bounce. Other figures exclude them.
     pub kept: u64,
-    /// Messages that would be lost with this host, if `spool.copies` is not off.
+    /// The number of messages that would be lost with this host, unless `spool.copies` is off.
     pub without_copy: u64,
-    /// Bytes of the texts.
+    /// The total size of the queued messages in bytes.
     pub bytes: u64,
     /// Age of the oldest message.
     pub oldest_seconds: Option<u64>,
-    /// Connections to customers' servers.
+    /// The number of open connections to customers' servers.
     pub connections: usize,
-    /// Destinations, those with the most messages first.
+    /// The destinations of the queued mail, those with the most messages first.
     pub destinations: Vec<DestinationView>,
 }
 
-/// The queue in numbers.
+/// The figures of the queue that are exported as metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueGauges {
-    /// Recipients that are still to be delivered.
+    /// The number of recipients that are still to be delivered.
     pub recipients: u64,
     /// Age of the oldest message; 0 when there is none.
     pub oldest_seconds: u64,
-    /// How the destinations do.
+    /// The number of destinations in each state.
     pub destinations: Census,
 }
 
-/// One destination at a glance.
+/// The queued mail and the delivery state of one destination.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DestinationView {
     /// The domain, or another text form of a [`Destination`]. It ends with `#OWNER` if the mail
     /// waits because the domain has another owner now.
     pub domain: String,
-    /// The owner that the mail was queued for.
+    /// The owner of the domain at the time when the mail was queued.
     pub owner: Option<OwnerId>,
     pub state: DestinationState,
-    /// Messages, those held and running included.
+    /// The number of queued messages, including those that are held or being delivered.
     pub messages: usize,
-    /// Their recipients at this domain.
+    /// The number of queued recipients at this destination.
     pub recipients: u64,
-    /// Messages that are due.
+    /// The number of messages that are due for a delivery attempt.
     pub due: usize,
-    /// Messages being delivered.
+    /// The number of messages that are being delivered.
     pub running: u32,
-    /// Messages that an operator set aside.
+    /// The number of messages that an operator has put on hold.
     pub held: u32,
     /// Age of the oldest message that is neither held nor running.
     pub oldest_seconds: Option<u64>,
-    /// When the first of those that wait for their time is due.
+    /// The time until the next deferred message is due.
     pub next_due_seconds: Option<u64>,
-    /// Connections now.
+    /// The number of open connections for this destination.
     pub connections: u32,
     /// The server that the mail goes to, which other destinations may share. Absent until a
     /// connection was tried.
     pub server: Option<ServerView>,
-    /// How long it has been failing.
+    /// How long connections for this destination have been failing.
     pub failing_seconds: Option<u64>,
     /// Since when the server has rejected this relay.
     pub rejected_since: Option<UnixTime>,
-    /// When it is probed next.
+    /// The time until the failing destination is probed again.
     pub next_probe_seconds: Option<u64>,
-    /// What went wrong last with the destination itself.
+    /// The last error that concerns the whole destination, not a single message.
     pub error: Option<String>,
     /// The last reply about the oldest message, if the destination itself works.
     pub last_reply: Option<String>,
 }
 
-/// Whether mail to a destination moves.
+/// Whether mail to a destination is being delivered, or why not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DestinationState {
     Ok,
-    /// Mail is due, and yet none is attempted.
+    /// Mail is due, but no delivery has been attempted for a long time.
     Stalled,
     /// The server rejects this relay.
     Rejected,
-    /// The last connection failed.
+    /// The last connection to the server failed.
     Failing,
-    /// Several probes failed.
+    /// Several probes of the server failed, so it counts as down.
     Dead,
 }
 
 impl DestinationState {
-    /// Its name for people. A server that is `dead` for programs is down, as in incidents.
+    /// Returns the name for display. `Dead` is shown as "down", as in incidents.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -125,15 +125,15 @@ impl DestinationState {
 /// The connections of this host to a server, for all its destinations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerView {
-    /// An address and port that identify it.
+    /// An IP address and port that identify the server.
     pub address: String,
-    /// Connections now.
+    /// The number of connections that this host has to the server.
     pub connections: u32,
-    /// Connections that it may have now. This adapts to what the server accepts.
+    /// The number of connections that are allowed now. It adapts to what the server accepts.
     pub window: u32,
-    /// The part of `limit` that this host may use.
+    /// The part of the fleet's connection limit that this host may use.
     pub share: u32,
-    /// The maximum for the whole fleet.
+    /// The most connections that the whole fleet may have to the server.
     pub limit: u32,
 }
 
@@ -144,41 +144,41 @@ impl From<ServerSummary> for ServerView {
     }
 }
 
-/// One message.
+/// A queued or kept message, with the state of each recipient.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct EntryView {
-    /// Its queue id.
+    /// The queue ID of the message.
     #[schemars(with = "String")]
     pub id: EntryId,
-    /// When its data had come, RFC 3339.
+    /// When the message was received, in RFC 3339 format.
     pub received_at: String,
-    /// How long it has been here.
+    /// How long the message has been in the queue.
     pub age_seconds: u64,
-    /// Bytes of its text.
+    /// The size of the message in bytes.
     pub bytes: u64,
-    /// MAIL FROM; empty is the null reverse-path.
+    /// The envelope sender (MAIL FROM); empty for the null reverse-path.
     pub mail_from: String,
-    /// The client that handed it to us.
+    /// The client that sent the message, as `helo[ip]`; absent for generated mail.
     pub client: Option<String>,
-    /// An operator set it aside.
+    /// Whether an operator has put the message on hold.
     pub held: bool,
-    /// Its recipients, those done with included.
+    /// All recipients of the message, including those that have a final outcome.
     pub recipients: Vec<RecipientView>,
 }
 
-/// One recipient of a message.
+/// The delivery state of one recipient of a message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RecipientView {
-    /// The address.
+    /// The address to which the message is delivered.
     pub address: String,
     pub state: RecipientStatus,
-    /// Attempts so far.
+    /// The number of delivery attempts so far.
     pub attempts: u32,
-    /// When it is due, if it waits for its time.
+    /// The time until the next attempt, if the recipient is deferred.
     pub due_seconds: Option<u64>,
-    /// The last status code.
+    /// The enhanced status code of the last attempt, such as `4.4.1`.
     pub dsn: Option<String>,
-    /// The last reply, or the error of its destination.
+    /// The server's last reply for this recipient, or else the error of its destination.
     pub last_reply: Option<String>,
 }
 
@@ -187,20 +187,20 @@ pub struct RecipientView {
 #[serde(rename_all = "lowercase")]
 pub enum RecipientStatus {
     Due,
-    /// For the time of its next attempt.
+    /// The recipient waits for the time of its next attempt.
     Waiting,
     Held,
     Running,
     Delivered,
     Failed,
     Suppressed,
-    /// It failed without a bounce, and the message can be delivered again.
+    /// Delivery failed without a bounce, and the message can be queued again.
     Kept,
     Removed,
 }
 
 impl RecipientView {
-    /// Its state for people, with the names that the trace has.
+    /// Returns the recipient's state for display, with the names that the trace uses.
     pub fn state_name(&self) -> &'static str {
         match self.state {
             RecipientStatus::Due | RecipientStatus::Waiting if self.attempts == 0 => "queued",
@@ -214,7 +214,7 @@ impl RecipientView {
             RecipientStatus::Removed => "removed",
         }
     }
-    /// Whether there is no result for it yet.
+    /// Returns whether the recipient has no final outcome yet.
     pub fn is_waiting(&self) -> bool {
         use RecipientStatus::{Due, Held, Running, Waiting};
         matches!(self.state, Due | Waiting | Held | Running)
@@ -222,16 +222,16 @@ impl RecipientView {
 }
 
 impl QueueManager {
-    /// Whether this destination failed at the last attempt.
+    /// Returns whether this destination failed at the last attempt.
     pub fn is_failing(&self, destination: &Destination) -> bool {
         self.schedule(|schedule| schedule.error_of(destination).is_some())
     }
 
-    /// The unknown recipients of a destination that wait for the first reply of their server, as
-    /// far as they count as guesses.
+    /// Returns how many of a destination's unknown recipients count as guessed addresses while they
+    /// wait for the first reply of their server.
     ///
-    /// All count if the server rejects most of them. If it takes long to answer, as a tarpit does,
-    /// they may be real, so a tenth counts. None does while the server is down.
+    /// All unknown recipients count if the server rejects most of them. If it is slow, like a
+    /// tarpit, they may be real, so a tenth counts. None counts while the server is down.
     pub fn queued_guesses(&self, to: &Destination) -> u64 {
         let (queued, is_tried) = self.schedule(|schedule| schedule.unknown_recipients(to));
         match self.health().rejects_unknown(to.domain(), clock::wall_time()) {
@@ -241,7 +241,7 @@ impl QueueManager {
         }
     }
 
-    /// The queue at a glance.
+    /// Returns the totals of the queue, and the state of all destinations.
     pub fn summary(&self) -> QueueSummary {
         self.summary_of(|_| true)
     }
@@ -262,8 +262,12 @@ impl QueueManager {
         }
     }
 
-    /// A summary with the largest wanted destinations, and the number of those with mail that are
-    /// omitted. The first `replies_max` that work have the last reply about their oldest message.
+    /// Returns a summary with the largest wanted destinations, and how many with mail are omitted.
+    /// The first `replies_max` that work get the last reply about their oldest message.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the oldest message of such a destination cannot be read from the spool.
     pub async fn summary_with_replies(
         &self,
         is_wanted: impl Fn(&Destination) -> bool,
@@ -285,7 +289,7 @@ impl QueueManager {
         Ok((summary, omitted))
     }
 
-    /// The destinations that are wanted, those with the most messages first.
+    /// Returns the destinations that `is_wanted` accepts, those with the most messages first.
     pub fn destinations(&self, is_wanted: impl Fn(&Destination) -> bool) -> Vec<DestinationView> {
         let (now, timeline) = (clock::now(), self.timeline());
         let after = self.limits().stalled_after;
@@ -315,7 +319,7 @@ impl QueueManager {
         found
     }
 
-    /// The queue in numbers, for the metrics.
+    /// Returns the figures of the queue that are exported as metrics.
     pub fn gauges(&self) -> QueueGauges {
         let (stats, timeline) = (self.spool().stats(), self.timeline());
         let after = self.limits().stalled_after;
@@ -328,7 +332,11 @@ impl QueueManager {
         }
     }
 
-    /// The first `limit` messages after `after` that match, oldest first.
+    /// Returns the first `limit` matching messages after the queue ID `after`, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Fails at the first message that is damaged or cannot be read from the spool.
     pub async fn list(
         &self,
         matcher: &Matcher,
@@ -340,7 +348,7 @@ impl QueueManager {
             let page = if matcher.needs_envelope() { PAGE } else { limit - entries.len() };
             let jobs = self.schedule(|schedule| schedule.jobs.list(destination, after, page));
             let is_end = jobs.len() < page;
-            // A message has a job for each destination.
+            // IDs can repeat, because a message has a job for each of its destinations.
             let mut ids: Vec<EntryId> = jobs.into_iter().map(|job| job.id).collect();
             ids.dedup();
             after = ids.last().copied().or(after);
@@ -356,7 +364,11 @@ impl QueueManager {
         Ok(entries)
     }
 
-    /// A message, unless it does not match or has left the queue.
+    /// Reads a message; `None` if it does not match, is only a copy, or has left the queue.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OperateError::Unreadable`] if the message is damaged or cannot be read.
     pub async fn read_if(
         &self,
         id: EntryId,
@@ -365,7 +377,7 @@ impl QueueManager {
         Ok(self.read(id).await?.filter(|found| !found.hold.is_copy() && matcher.matches(found)))
     }
 
-    /// The messages queued for `destination`, or all, oldest first.
+    /// Returns the IDs of the messages queued for `destination`, or of all, oldest first.
     pub fn ids(&self, destination: Option<&Destination>) -> Vec<EntryId> {
         let mut ids: Vec<EntryId> = Vec::new();
         loop {
@@ -380,7 +392,11 @@ impl QueueManager {
         }
     }
 
-    /// A queued or kept message with its envelope, its recipients and their last replies.
+    /// Returns a queued or kept message with its envelope, recipients and their last replies.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this host owns no such message, cannot read it, or is stopping.
     pub async fn show(&self, id: EntryId) -> Result<EntryView, OperateError> {
         Ok(entry(self, &self.read_any(id).await?))
     }
@@ -474,7 +490,7 @@ fn view(
     }
 }
 
-/// Whole seconds from `now` to `then`, none if it is past.
+/// Returns the whole seconds from `now` to `then`; 0 if `then` is in the past.
 fn until(then: Instant, now: Instant) -> u64 {
     then.saturating_duration_since(now).as_secs()
 }

@@ -8,18 +8,20 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// Maximum number of addresses. A fleet has a few; strangers can imitate any number.
+/// The most looping addresses that are remembered. A fleet has a few, but strangers can imitate its
+/// greeting at any number.
 const ALIASES_MAX: usize = 1000;
 
-/// Addresses at which a host of the fleet has greeted, and until when that counts. Clones share
-/// them.
+/// The addresses at which a host of the fleet has greeted, each with the time until which it is
+/// avoided. Clones share the same map.
 ///
 /// A server that imitates the greeting stops only the mail that is routed to its own address.
 #[derive(Debug, Clone, Default)]
 pub struct Aliases(Arc<Mutex<HashMap<SocketAddr, Instant>>>);
 
 impl Aliases {
-    /// Add an address. If there are too many, the oldest one is forgotten.
+    /// Adds an address that leads back to the fleet. If there are too many, the oldest is
+    /// forgotten.
     pub(super) fn insert(&self, address: SocketAddr, until: Instant) {
         let mut aliases = self.0.lock();
         if aliases.len() >= ALIASES_MAX

@@ -1,12 +1,12 @@
-//! Notices that a domain's mail must go another way, so that `domain set` takes effect at once.
+//! Detects that the route of a domain has changed, so that `domain set` takes effect at once.
 
 use std::sync::Arc;
 
 use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::{State, settings};
 
-/// Whether connections for a domain are the same in both states: they lead to the same servers,
-/// with the same TLS policy and SMTP options.
+/// Returns whether connections for a destination are the same in both states: they lead to the same
+/// servers, with the same TLS policy and SMTP options.
 pub(crate) fn is_unchanged(to: &Destination, old: &State, new: &State) -> bool {
     let [old, new] = [old, new].map(|state| {
         let matched =
@@ -17,7 +17,8 @@ pub(crate) fn is_unchanged(to: &Destination, old: &State, new: &State) -> bool {
     old == new
 }
 
-/// Whether a route or a limit of connections may differ. Most commands only concern recipients.
+/// Returns whether a route or a limit of connections may differ between two states. Most commands
+/// only concern recipients.
 pub(crate) fn affects_deliveries(old: &State, new: &State) -> bool {
     !new.domains().has_same_rows(old.domains())
         || new.settings() != old.settings()
@@ -25,23 +26,25 @@ pub(crate) fn affects_deliveries(old: &State, new: &State) -> bool {
         || [old, new].iter().any(|state| state.connections().servers().next().is_some())
 }
 
-/// Whether generated mail has the same smarthost in both states.
+/// Returns whether generated mail has the same smarthost in both states.
 pub(crate) fn has_same_smarthost(old: &State, new: &State) -> bool {
     let smarthost = settings::delivery::SMARTHOST.setting;
     old.settings().text(smarthost) == new.settings().text(smarthost)
 }
 
-/// The state that a connection was opened with.
+/// The replicated state with which a connection was opened, kept to detect a change of its route.
 #[derive(Debug)]
 pub struct RouteInUse(Arc<State>);
 
 impl RouteInUse {
-    /// `view` must be read before the servers are looked up, or a change in between is missed.
+    /// Remembers the state `view`. It must be read before the servers are looked up, or a change in
+    /// between is missed.
     pub fn new(view: Arc<State>) -> Self {
         Self(view)
     }
 
-    /// Whether the connection may still be used for the domain.
+    /// Returns whether the route of `to` is unchanged in the state `now`, so that the connection
+    /// may still be used.
     pub fn is_current(&mut self, to: &Destination, now: Arc<State>) -> bool {
         let is_current = Arc::ptr_eq(&self.0, &now)
             || (is_unchanged(to, &self.0, &now) && has_same_smarthost(&self.0, &now));

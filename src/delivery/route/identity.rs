@@ -17,15 +17,16 @@ use super::aliases::Aliases;
 pub struct HostIdentity {
     /// The names of this host and its MX names, in lower case.
     pub names: HashSet<String>,
-    /// The addresses of its interfaces, and its public addresses.
+    /// The addresses of this host's interfaces, and its public addresses.
     pub addresses: HashSet<IpAddr>,
-    /// The addresses on which it accepts mail. An unspecified address means all.
+    /// The addresses on which this node accepts mail. An unspecified address means all interfaces.
     pub listeners: Vec<SocketAddr>,
-    /// Loopback addresses may be customers' servers, in tests and on development machines.
+    /// Whether loopback addresses may be customers' servers, as in tests and on development
+    /// machines.
     pub allow_loopback: bool,
-    /// Where names in DNS may lead.
+    /// The addresses to which the names of servers in DNS may resolve.
     pub allowed: AllowedAddresses,
-    /// The versions of IP over which it delivers.
+    /// The IP versions over which this host delivers mail.
     pub protocols: InetProtocols,
     /// Other addresses that have turned out to lead to the fleet.
     pub aliases: Aliases,
@@ -35,12 +36,12 @@ pub struct HostIdentity {
 const SMTP_PORT: u16 = 25;
 
 impl HostIdentity {
-    /// Whether this is a name of this host.
+    /// Returns whether `host` is one of this host's names, ignoring case.
     pub fn is_named(&self, host: &str) -> bool {
         self.names.contains(&host.to_ascii_lowercase())
     }
 
-    /// Whether a connection to this address ends at this node.
+    /// Returns whether a connection to `address` ends at this node.
     ///
     /// Port 25 of an own address counts even if the node listens elsewhere, because packet filters
     /// and containers forward it. Other ports may belong to other programs.
@@ -60,7 +61,7 @@ impl HostIdentity {
             || self.listeners.iter().any(listens)
     }
 
-    /// Whether this is a valid address of one host.
+    /// Returns whether `ip` is a unicast address that a mail server can have.
     pub fn may_be_a_server(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();
         if ip.is_loopback() {
@@ -82,17 +83,17 @@ impl HostIdentity {
     }
 }
 
-/// The fleet as seen from this host. It behaves like one relay, so mail to any of its hosts is a
-/// loop.
+/// The names and addresses of the whole fleet, as seen from this host. The fleet behaves like one
+/// relay, so mail to any of its hosts is a loop.
 #[derive(Debug, Clone, Copy)]
 pub struct FleetIdentity<'a> {
     pub own: &'a HostIdentity,
-    /// The names and hosts of the fleet.
+    /// The replicated state, which has the MX names and the hosts of the fleet.
     pub fleet: &'a State,
 }
 
 impl FleetIdentity<'_> {
-    /// Whether this is the name of a host or an MX name of the fleet.
+    /// Returns whether `host` is the hostname of a host of the fleet, or one of its MX names.
     pub fn is_named(&self, host: &str) -> bool {
         let name = self.fleet.names().get(&host.to_ascii_lowercase());
         self.is_hostname(host) || name.is_some_and(|name| name.status() != NameStatus::Removed)
@@ -105,14 +106,14 @@ impl FleetIdentity<'_> {
         self.own.is_named(name) || (is_known && !name.is_empty())
     }
 
-    /// Whether the text of a `220` from this port comes from a host of the fleet. As in Postfix,
-    /// the hostname is enough only on port 25: other programs on a host use its name, too.
+    /// Returns whether the text of a `220` from this port comes from a host of the fleet. As in
+    /// Postfix, the hostname is enough only on port 25: other programs on a host use its name, too.
     pub(crate) fn is_greeting(&self, text: &str, port: u16) -> bool {
         let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
         (port == SMTP_PORT || rest == GREETING) && self.is_hostname(name)
     }
 
-    /// Whether a connection to this address ends at a host of the fleet.
+    /// Returns whether a connection to `address` ends at a host of the fleet.
     pub fn is_reached_by(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
         let carries = || self.fleet.hosts().iter().any(|host| host.addresses.contains(&ip));
@@ -121,25 +122,26 @@ impl FleetIdentity<'_> {
             || self.own.aliases.contains(address, Instant::now())
     }
 
-    /// Whether mail may be sent to this address: it is valid and not in the fleet.
+    /// Returns whether mail may be sent to `address`: it is valid and does not lead to the fleet.
     pub(crate) fn may_send_to(&self, address: SocketAddr) -> bool {
         self.own.may_be_a_server(address.ip()) && !self.is_reached_by(address)
     }
 }
 
-/// Whether this host has a route to an address. No packet is sent. Hosts without IPv6 have none to
-/// IPv6 addresses.
+/// Returns whether this host has a network route to `address`, without sending a packet. A host
+/// without IPv6 has no route to IPv6 addresses.
 pub(super) fn has_route(address: SocketAddr) -> bool {
     routed_from(None, address).is_some()
 }
 
-/// The addresses of this host's interfaces, from `/proc/net`.
+/// Returns the addresses of this host's interfaces, from `/proc/net`.
 pub fn interface_addresses() -> HashSet<IpAddr> {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     local_v4(&read("/proc/net/fib_trie")).chain(local_v6(&read("/proc/net/if_inet6"))).collect()
 }
 
-/// A leaf `|-- 192.0.2.2` is followed by lines like `/32 host LOCAL`.
+/// Parses the local IPv4 addresses in `/proc/net/fib_trie`, where a leaf `|-- 192.0.2.2` is
+/// followed by lines like `/32 host LOCAL`.
 fn local_v4(trie: &str) -> impl Iterator<Item = IpAddr> {
     let mut leaf = None;
     trie.lines().filter_map(move |line| {
@@ -155,7 +157,8 @@ fn local_v4(trie: &str) -> impl Iterator<Item = IpAddr> {
     })
 }
 
-/// Each line begins with 32 hexadecimal digits.
+/// Parses the IPv6 addresses in `/proc/net/if_inet6`, where each line begins with 32 hexadecimal
+/// digits.
 fn local_v6(list: &str) -> impl Iterator<Item = IpAddr> {
     list.lines().filter_map(|line| {
         let digits = line.split_whitespace().next().filter(|digits| digits.len() == 32)?;

@@ -43,10 +43,10 @@ pub use ownership::Ownership;
 use plan::{Exchanger, Located, PlanBounds, Target};
 pub use recipient::resolve;
 
-/// An alias must outlast the next lookup of the route, or the message would find it again.
+/// An address that loops back must stay excluded until the route is looked up again.
 const ALIAS_LIFETIME_MIN: Duration = Duration::from_secs(1);
 
-/// Why there is no server to try.
+/// Why the route of a domain yields no server to try.
 ///
 /// Mail to customers is kept as long as the problem can be repaired. If a zone or a configured
 /// domain has disappeared, we retry until `queue.lifetime` is over, where other relays would return
@@ -56,7 +56,7 @@ pub enum RouteFailure {
     /// The domain belongs to no customer any more.
     #[error("domain {0} belongs to no customer")]
     NotServed(String),
-    /// The name has another customer than the one that the mail was queued for.
+    /// The domain now belongs to another customer than the one that the mail was queued for.
     #[error("this mail waits, because it was queued for an earlier owner of {0}")]
     EarlierOwner(String),
     /// A subdomain of a wildcard with the route `mx` is not in DNS. Anybody can make one up.
@@ -87,10 +87,10 @@ pub enum RouteFailure {
 }
 
 impl RouteFailure {
-    /// The status code for the recipients. 5.x.x is permanent.
+    /// Returns the enhanced status code for the recipients. 5.x.x is permanent.
     pub fn dsn(&self) -> Enhanced {
         match self {
-            // RFC 7505 section 4.
+            // RFC 7505 section 4 defines this code for a null MX.
             Self::NullMx => Enhanced(5, 1, 10),
             Self::NoSubdomain(_) => Enhanced(5, 1, 2),
             Self::LoopsBack | Self::RouteLoopsBack(_) => Enhanced::LOOP,
@@ -103,7 +103,7 @@ impl RouteFailure {
         }
     }
 
-    /// The option of this host that rules out the server's addresses, if that is the failure.
+    /// Returns the option of this host that rules out the server's addresses, if any does.
     fn option(&self) -> Option<&'static str> {
         match self {
             Self::NotPublic(_) => Some("delivery.allowed_networks"),
@@ -119,17 +119,17 @@ impl RouteFailure {
         }
     }
 
-    /// The description with the option to change. `Display` is for customers and senders.
+    /// Describes the failure with the option to change. `Display` is for customers and senders.
     pub fn for_operators(&self) -> String {
         self.option().map_or_else(|| self.to_string(), |option| format!("{self} ({option})"))
     }
 
-    /// Whether the route leads to a server that this host will not use.
+    /// Returns whether the route leads to a server that this host refuses to use.
     pub fn is_forbidden(&self) -> bool {
         self.is_loop() || self.option().is_some()
     }
 
-    /// Whether the mail would come back to the fleet.
+    /// Returns whether the mail would come back to the fleet.
     pub(crate) fn is_loop(&self) -> bool {
         self.dsn() == Enhanced::LOOP
     }
@@ -149,26 +149,26 @@ impl From<&RouteFailure> for Failure {
 /// A customer's server with its addresses.
 #[derive(Debug, Clone)]
 pub struct ServerAt {
-    /// Its name, or its address if the route has no name.
+    /// The hostname of the server, or its IP address if the route has no name.
     pub name: String,
-    /// Its usable addresses. None of them belongs to the fleet.
+    /// The usable addresses of the server, none of which belongs to the fleet.
     pub addresses: Result<Vec<SocketAddr>, RouteFailure>,
 }
 
 /// Where the servers of a route are named.
 enum Source<'a> {
-    /// In the route itself.
+    /// The route itself lists the servers.
     Fixed(&'a [Server]),
-    /// In the MX records of this name. They have this port.
+    /// The servers are in the MX records of this name, and listen on this port.
     Mx(&'a str, u16),
 }
 
 /// How the address of a server is found.
 #[derive(Debug, Clone, Copy)]
 enum Lookup {
-    /// Servers in MX records are names in DNS, which are the same on all hosts.
+    /// Only DNS is asked, which is the same on all hosts. This applies to MX records.
     Dns,
-    /// An operator who configures a server may write any address, or name it in `/etc/hosts`.
+    /// A server that an operator has configured may be any address, or a name in `/etc/hosts`.
     Configured,
 }
 
@@ -180,15 +180,15 @@ pub struct Router {
     own: Arc<HostIdentity>,
     mx_port: u16,
     bounds: PlanBounds,
-    /// How long an alias is avoided: it is tested again as often as a failing server.
+    /// How long an address that loops back is avoided: the longest pause between two probes.
     alias_lifetime: Duration,
     has_route: fn(SocketAddr) -> bool,
-    /// Domains must be verified.
+    /// Whether DNS must verify a domain before generated mail uses its route.
     verifies: bool,
 }
 
 impl Router {
-    /// Create a router. `mx_port` is the port of MX hosts: 25, except in tests.
+    /// Creates a router. `mx_port` is the port of MX hosts: 25, except in tests.
     pub fn new(
         cluster: Cluster,
         dns: Dns,
@@ -206,15 +206,19 @@ impl Router {
         Self { cluster, dns, own, mx_port, bounds, alias_lifetime, has_route, verifies: true }
     }
 
-    /// The same router on a machine that has a route to every address.
+    /// Makes the router assume that this machine has a network route to every address.
     #[cfg(any(test, feature = "testing"))]
     #[must_use]
     pub fn with_default_route(self) -> Self {
         Self { has_route: |_| true, ..self }
     }
 
-    /// The servers to try for a destination, in order. There is at least one. Generated mail may go
-    /// to any domain.
+    /// Returns at least one server to try, in order. Generated mail may go to any domain.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the domain has left its customer, if DNS fails or yields no usable address, or if
+    /// the route loops. Only `NullMx` and `NoSubdomain` are permanent.
     pub async fn hops(&self, destination: &Destination) -> Result<Vec<Hop>, RouteFailure> {
         let view = self.cluster.view();
         let domain = destination.mx_domain();
@@ -241,13 +245,13 @@ impl Router {
                 self.by_route(row, domain, false, &view).await
             }
             Ok(Ownership::Unverified) => self.by_dns(domain, &view).await,
-            // The MX hosts of a domain may always have its mail. If there are none, it waits.
+            // Ownership is unknown, but a domain's MX hosts may always get its mail.
             Err(unknown) => self.by_dns(domain, &view).await.map_err(|_| unknown),
         }
     }
 
-    /// The servers of a customer's `domain`, with the options of the row that matches it. Generated
-    /// mail has no original client.
+    /// Returns the servers of a customer's `domain`, with the options of the row `matched`.
+    /// `has_client` is `false` for generated mail, which has no original client.
     fn by_route<'a>(
         &'a self,
         matched: &'a Domain,
@@ -260,7 +264,7 @@ impl Router {
             let targets = match self.source(matched, domain, fleet) {
                 Source::Fixed(servers) => self.fixed(&row.name, servers, fleet).await?,
                 Source::Mx(name, port) => self.by_mx(name, port, fleet).await.map_err(|why| {
-                    // The name is a mistake in the configuration, which can be repaired.
+                    // A null MX behind `mx:NAME` is a configuration mistake, so mail waits.
                     match (&why, &row.route) {
                         (RouteFailure::NullMx, Route::MxOf { .. }) => {
                             RouteFailure::NoAddress(name.into())
@@ -280,24 +284,24 @@ impl Router {
         })
     }
 
-    /// Where the servers of `domain` are named, which the row `matched` matches.
+    /// Returns where the servers of `domain` are listed. `matched` is its row in the table.
     fn source<'a>(&self, matched: &'a Domain, domain: &'a str, fleet: &'a State) -> Source<'a> {
         match &fleet.domains().target(matched).route {
             Route::Servers(servers) => Source::Fixed(servers),
             Route::MxOf { name, port } => Source::Mx(name, port.unwrap_or(self.mx_port)),
-            // The target of an alias is no alias.
+            // `Alias` does not occur, because the target of an alias is never an alias.
             Route::Mx | Route::Alias(_) => {
                 Source::Mx(matched.alias_of().unwrap_or(domain), self.mx_port)
             }
         }
     }
 
-    /// The smarthost if there is one, or else the servers that any sender would use.
+    /// Returns the smarthost if there is one, or else the servers that any sender would use.
     async fn by_dns(&self, domain: &str, fleet: &State) -> Result<Vec<Hop>, RouteFailure> {
         let smarthost = fleet.settings().get(settings::delivery::SMARTHOST);
         let targets = match &smarthost {
             Some(Route::Servers(servers)) => self.fixed("the smarthost", servers, fleet).await?,
-            // The setting accepts no other route.
+            // The smarthost setting accepts only fixed servers, so there is none here.
             Some(_) | None => self.by_mx(domain, self.mx_port, fleet).await?,
         };
         let (tls, smtp) = (TlsPolicy::Opportunistic, SmtpOptions::default());
@@ -305,7 +309,11 @@ impl Router {
         Ok(targets.into_iter().map(hop).collect())
     }
 
-    /// All servers of a customer's domain in order, including those without an address.
+    /// Returns the servers of a customer's domain in order, including those without an address.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no customer has the domain, or its MX lookup fails or finds a null MX or a loop.
     pub async fn servers(&self, domain: &str) -> Result<Vec<ServerAt>, RouteFailure> {
         let view = self.cluster.view();
         let row = view.row_of(domain).ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
@@ -321,8 +329,8 @@ impl Router {
         Ok(located.into_iter().map(|located| self.server_at(located, self.us(&view))).collect())
     }
 
-    /// Whether `ip` is an address of a server that receives the mail of a customer's domain.
-    /// `false` if the lookup fails.
+    /// Returns whether `ip` is an address of a server that receives the mail of a customer's
+    /// domain; `false` if the lookup fails.
     pub async fn is_server_of(&self, domain: &str, ip: IpAddr) -> bool {
         let view = self.cluster.view();
         let located = match view.row_of(domain).map(|row| self.source(row, domain, &view)) {
@@ -338,7 +346,7 @@ impl Router {
         addresses.any(|address| address.to_canonical() == ip.to_canonical())
     }
 
-    /// Whether an MX host with this name and these addresses is a host of the fleet.
+    /// Returns whether an MX host with this name and these addresses is a host of the fleet.
     pub fn is_fleet(&self, name: &str, addresses: &[IpAddr]) -> bool {
         let view = self.cluster.view();
         let us = self.us(&view);
@@ -346,7 +354,7 @@ impl Router {
         us.is_named(name) || addresses.iter().any(is_reached)
     }
 
-    /// The port of MX hosts.
+    /// Returns the port on which MX hosts are contacted: 25, except in tests.
     pub fn mx_port(&self) -> u16 {
         self.mx_port
     }
@@ -399,7 +407,7 @@ impl Router {
         plan::targets(self.located_by_mx(domain, port, us).await?, us, self.bounds, random_u64())
     }
 
-    /// The MX hosts that are better than this fleet, by name and address, in order.
+    /// Returns the MX hosts that are preferred to this fleet, with their addresses, in order.
     async fn located_by_mx(
         &self,
         domain: &str,
@@ -410,14 +418,14 @@ impl Router {
         let named = plan::exchangers(domain, records, port)?;
         let mut better = plan::better_than_us(named, |e| e.preference, |e| us.is_named(&e.host))?;
         plan::sort(&mut better, random_u64());
-        // Look up more than will be tried: some may have no address, or belong to the fleet.
+        // Extra hosts are looked up, because some may have no address or belong to the fleet.
         better.truncate(2 * self.bounds.targets_max);
         let located = self.locate(better, Lookup::Dns).await;
         let is_us = |located: &Located| plan::is_us(located, us);
         plan::better_than_us(located, |l| l.exchanger.preference, is_us)
     }
 
-    /// Look up the addresses of all hosts at once. The order is kept.
+    /// Looks up the addresses of all `exchangers` concurrently, and keeps their order.
     async fn locate(&self, exchangers: Vec<Exchanger>, by: Lookup) -> Vec<Located> {
         let mut lookups = JoinSet::new();
         for (place, exchanger) in exchangers.into_iter().enumerate() {
@@ -454,8 +462,8 @@ impl Router {
     }
 }
 
-/// From now on, routes treat the address as they treat those of hosts. So MX hosts that are not
-/// better than it get no mail either (RFC 5321 section 5.1).
+/// An address that greets like the fleet is treated as one of its hosts for a while. So MX hosts
+/// that are not preferred to that address get no mail either (RFC 5321 section 5.1).
 impl LoopDetector for Router {
     fn detect(&self, address: SocketAddr, greeting: &str) -> bool {
         let is_ours = self.us(&self.cluster.view()).is_greeting(greeting, address.port());

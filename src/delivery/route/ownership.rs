@@ -1,5 +1,6 @@
-//! Whether generated mail may use a domain's route. Anybody may be able to order any domain, and
-//! must not get more of our mail than of any sender's, who follows DNS.
+//! Decides whether generated mail may use a domain's route. Anybody may be able to order any
+//! domain, and must not thereby receive mail from this relay that a sender who follows DNS would
+//! deliver elsewhere.
 //!
 //! DNS is asked for each connection, through the cache. So there is no state that could be out of
 //! date, no quorum is needed, and domains without generated mail cost nothing.
@@ -10,33 +11,40 @@ use mxfleet_cluster::{Domain, Proof, State, domain_of};
 
 use super::{Lookup, RouteFailure, Router, plan};
 
-/// What shows that a domain is its customer's.
+/// The evidence that a domain belongs to its customer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ownership {
-    /// An MX record leads to the fleet, with any preference. That does not show whose it is.
+    /// An MX record of any preference leads to the fleet. The record does not show which customer
+    /// owns the domain.
     Mx,
     /// A TXT record names the customer.
     Txt,
-    /// The configuration trusts all domains, or this one is made up for a test.
+    /// The configuration trusts all domains, or the domain is made up for a test.
     Assumed,
-    /// Nothing does.
+    /// Nothing shows that the domain belongs to the customer.
     Unverified,
 }
 
 impl Router {
-    /// Whether domains must be verified. They must by default.
+    /// Sets whether DNS must verify a domain before generated mail uses its route. The default is
+    /// `true`.
     #[must_use]
     pub fn with_verification(self, verifies: bool) -> Self {
         Self { verifies, ..self }
     }
 
-    /// Look up whether a domain is verified. An `Err` means that this is unknown.
+    /// Looks up in DNS whether a domain uses the fleet or belongs to its customer.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RouteFailure::Dns`] if a lookup fails and no other record verifies the domain. The
+    /// ownership is then unknown, not disproved.
     pub async fn ownership(&self, domain: &Domain) -> Result<Ownership, RouteFailure> {
         self.ownership_of(domain, &domain.name).await
     }
 
-    /// The same for one `name` that the row matches. The MX records of a wildcard do not count for
-    /// a subdomain that has others.
+    /// Looks up the ownership of one `name` that the row `domain` matches. The MX records of a
+    /// wildcard do not count for a subdomain that has its own.
     pub(super) async fn ownership_of(
         &self,
         domain: &Domain,
@@ -54,7 +62,11 @@ impl Router {
         if is_proven { Ok(Ownership::Txt) } else { by_mx }
     }
 
-    /// Whether DNS has this record.
+    /// Returns whether the TXT record `proof` exists in DNS.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RouteFailure::Dns`] if the TXT lookup fails, so that the answer is unknown.
     pub async fn is_published(&self, proof: &Proof) -> Result<bool, RouteFailure> {
         Ok(self.dns.texts(&proof.name).await?.iter().any(|text| text.trim() == proof.text))
     }
@@ -77,7 +89,8 @@ impl Router {
         exchangers.truncate(2 * self.bounds.targets_max);
         let (mut is_absent, mut failure) = (!has_records, None);
         for located in self.locate(exchangers, Lookup::Dns).await {
-            // Parked domains point to a loopback address, which leads everybody to themselves.
+            // A loopback address does not count: parked domains point to one, and it leads every
+            // sender to itself.
             let is_ours = |ip| {
                 us.own.may_be_a_server(ip) && us.is_reached_by(SocketAddr::new(ip, self.mx_port))
             };
@@ -95,8 +108,8 @@ impl Router {
     }
 }
 
-/// Whether a domain without records is only there to try the fleet out: nobody can register it
-/// (RFC 6761 section 6.2), and no operator and no other customer has an address in it.
+/// Returns whether a domain without DNS records exists only to try the fleet out: nobody can
+/// register it (RFC 6761 section 6.2), and no operator and no other customer has an address in it.
 fn is_made_up(domain: &Domain, name: &str, fleet: &State) -> bool {
     if !domain.name.ends_with(".test") {
         return false;

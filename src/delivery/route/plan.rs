@@ -1,4 +1,5 @@
-//! Sorts and filters the servers of a domain (RFC 5321 section 5.1, RFC 7505). Pure.
+//! Sorts and filters the servers of a domain (RFC 5321 section 5.1, RFC 7505). This module does no
+//! I/O.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -7,12 +8,13 @@ use std::net::{IpAddr, SocketAddr};
 use super::RouteFailure;
 use super::identity::FleetIdentity;
 
-/// A mail server without its addresses.
+/// A mail server from an MX record or a fixed route, before its addresses are looked up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Exchanger {
-    /// Lower is tried first. Servers with equal values share the load.
+    /// The MX preference. Lower values are tried first, and servers with equal values share the
+    /// load.
     pub(super) preference: u16,
-    /// A name, or an IP address.
+    /// The hostname or the IP address of the server.
     pub(super) host: String,
     pub(super) port: u16,
 }
@@ -24,24 +26,24 @@ pub(super) struct Located {
     pub(super) addresses: Result<Vec<IpAddr>, RouteFailure>,
 }
 
-/// A server at one address.
+/// One address of a mail server, to which a connection can be tried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) host: String,
     pub(super) address: SocketAddr,
-    /// The lowest address of the server. Names that lead to the same server have it in common.
+    /// The lowest address of the server, which identifies it even if several names lead to it.
     pub(super) server: SocketAddr,
 }
 
-/// Limits of a plan.
+/// The limits on how many addresses are tried in one delivery attempt.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PlanBounds {
     pub(super) targets_max: usize,
     pub(super) addresses_per_host_max: usize,
 }
 
-/// The servers in the MX records, or the domain itself if there are none (the "implicit MX" of RFC
-/// 5321 section 5.1).
+/// Returns the servers in the MX records, or the domain itself if there are none (the "implicit MX"
+/// of RFC 5321 section 5.1).
 pub(super) fn exchangers(
     domain: &str,
     records: Vec<(u16, String)>,
@@ -60,8 +62,8 @@ pub(super) fn exchangers(
     if found.is_empty() { Err(RouteFailure::NullMx) } else { Ok(found) }
 }
 
-/// Keep the servers that are better than our best one. Mail moves only to lower preferences, so
-/// that two relays never send it back and forth.
+/// Returns the servers whose preference is lower than that of the fleet's best MX record. Mail
+/// moves only to lower preferences, so that two relays never send it back and forth.
 pub(super) fn better_than_us<T>(
     candidates: Vec<T>,
     preference: impl Fn(&T) -> u16,
@@ -73,29 +75,29 @@ pub(super) fn better_than_us<T>(
     if better.is_empty() { Err(RouteFailure::LoopsBack) } else { Ok(better) }
 }
 
-/// Sort by preference. `entropy` decides the order of equal ones.
+/// Sorts servers by preference. `entropy` decides the order of servers with equal preference.
 pub(super) fn sort(exchangers: &mut [Exchanger], entropy: u64) {
     exchangers.sort_by_cached_key(|exchanger| {
         (exchanger.preference, rank(entropy, (&exchanger.host, exchanger.port)))
     });
 }
 
-/// The position of a value in a random order.
+/// Returns the sort key of `value` in the random order that `entropy` selects.
 fn rank(entropy: u64, value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     (entropy, value).hash(&mut hasher);
     hasher.finish()
 }
 
-/// Whether one of its addresses belongs to the fleet.
+/// Returns whether any address of a server belongs to the fleet.
 pub(super) fn is_us(located: &Located, us: FleetIdentity<'_>) -> bool {
     let port = located.exchanger.port;
     let reached = |ip: &IpAddr| us.is_reached_by(SocketAddr::new(*ip, port));
     located.addresses.as_ref().is_ok_and(|addresses| addresses.iter().any(reached))
 }
 
-/// The addresses from DNS that a server may have. Those of the fleet are kept, so that loops are
-/// recognized; they get no mail anyway.
+/// Removes the addresses from DNS to which this host may not deliver, and fails if that leaves
+/// none. Addresses of the fleet are kept, so that loops are recognized; they get no mail anyway.
 pub(super) fn allowed(
     exchanger: &Exchanger,
     mut addresses: Vec<IpAddr>,
@@ -111,8 +113,9 @@ pub(super) fn allowed(
     Ok(addresses)
 }
 
-/// Without the addresses to which there is no route, such as IPv6 addresses on a host without IPv6.
-/// If there is no other one, all are kept, so that the error of the connection is reported.
+/// Removes the addresses to which there is no network route, such as IPv6 addresses on a host
+/// without IPv6. If none would remain, all are kept, so that the error of the connection is
+/// reported.
 pub(super) fn routable(
     mut located: Vec<Located>,
     has_route: impl Fn(SocketAddr) -> bool,
@@ -130,8 +133,8 @@ pub(super) fn routable(
     located
 }
 
-/// The addresses to try, in order. If there are none, the most specific error. Of a host with too
-/// many addresses, `entropy` selects some, so that each is tried in some attempt.
+/// Returns the addresses to try, in order, or the most specific error if there are none. If a host
+/// has too many addresses, `entropy` selects some, so that each is tried in some attempt.
 pub(super) fn targets(
     located: Vec<Located>,
     us: FleetIdentity<'_>,
@@ -176,8 +179,9 @@ pub(super) fn targets(
     Err(failure.unwrap_or(RouteFailure::LoopsBack))
 }
 
-/// Keep at most `most` targets. Further addresses of a host are dropped before any host is, so that
-/// they do not displace a backup server. `entropy` selects which one, since a family may be broken.
+/// Keeps at most `most` targets. Additional addresses of a host are dropped before any host is, so
+/// that they do not displace a backup server. `entropy` selects which address, since IPv4 or IPv6
+/// may be broken.
 fn shorten(targets: &mut Vec<Target>, most: usize, entropy: u64) {
     let is_further = |pair: &[Target]| pair[0].server == pair[1].server;
     while targets.len() > most
@@ -188,7 +192,8 @@ fn shorten(targets: &mut Vec<Target>, most: usize, entropy: u64) {
     targets.truncate(most);
 }
 
-/// Alternate between IPv6 and IPv4, so that a broken family costs only one attempt.
+/// Returns up to `most` addresses, alternating between IPv6 and IPv4, so that a broken family costs
+/// only one attempt.
 pub(super) fn interleave(addresses: &[IpAddr], most: usize) -> Vec<IpAddr> {
     let mut v6 = addresses.iter().filter(|ip| ip.is_ipv6());
     let mut v4 = addresses.iter().filter(|ip| ip.is_ipv4());

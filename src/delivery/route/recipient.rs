@@ -1,11 +1,13 @@
-//! Finds the row and the queue of a recipient, and rewrites addresses in alias domains.
+//! Finds the customer's domain and the queue of a recipient, and rewrites addresses in alias
+//! domains.
 
 use mxfleet_base::smtp::{Address, Recipient};
 use mxfleet_cluster::{Route, State};
 
 use super::Router;
 
-/// The recipient that mail to this address is checked, queued and delivered for.
+/// Returns the recipient for which mail to `address` is checked, queued and delivered, with its
+/// owner, alias and wildcard resolved.
 pub fn resolve(state: &State, address: Address) -> Recipient {
     let mut to = Recipient::new(address);
     let Some(row) = state.row_of(to.address.domain()) else { return to };
@@ -19,9 +21,10 @@ pub fn resolve(state: &State, address: Address) -> Recipient {
 }
 
 impl Router {
-    /// Move a recipient into the queue of its wildcard if its subdomain has the MX records of the
+    /// Moves a recipient into the queue of its wildcard if its subdomain has the MX records of the
     /// wildcard in DNS (RFC 4592). Anybody can make up such subdomains, so they must not get a
-    /// queue each. If DNS does not answer, its own queue is still right.
+    /// queue each. If DNS does not answer, the subdomain keeps its own queue, which is still
+    /// correct.
     pub async fn share_queue(&self, to: &mut Recipient) {
         let (own, shared) =
             tokio::join!(self.dns.exchangers(to.address.domain()), self.dns.exchangers(to.row()));

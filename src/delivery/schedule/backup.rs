@@ -1,7 +1,7 @@
-//! A backup server that fails does not stop the mail for a server that works.
+//! Keeps a failing backup server from stopping the mail for a server that works.
 //!
-//! A message that one server defers is offered to the next one, and the jobs of its destination
-//! then wait for that one, so that they do not arrive faster than it can accept them.
+//! A message that one server defers is offered to the next server. The jobs of its destination then
+//! wait for that next server, so that they do not arrive faster than it can accept them.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -9,8 +9,8 @@ use std::time::Instant;
 use super::server::Server;
 use super::{Id, Permit, Schedule};
 
-/// If the jobs of a destination wait for a server that fails, let them wait for the first of its
-/// `servers` that works instead. The arguments are those of [`Schedule::enter`].
+/// Reassigns a destination whose jobs wait for a failing server to the first of its `servers` that
+/// works. The arguments are those of [`Schedule::enter`].
 pub(crate) fn avoid_failing<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,

@@ -5,12 +5,13 @@
 //! while others work, the window shrinks to those that work, and does not grow again for a minute.
 //!
 //! A few messages may hang for minutes where others would not. So the window also grows when all
-//! connections have been busy for seconds and none had a result. New mail may try that during the
-//! minute, too, since the connections that are left may all be in a tarpit for junk.
+//! connections have been busy for seconds without a result. New mail may get such an extra
+//! connection even in the minute after a refusal, since the remaining connections may all be in a
+//! tarpit for junk.
 //!
-//! When nothing works, messages wait and one connection at a time probes the server, after pauses
-//! that double. New mail shortens the pause, since Postfix would try it at once. The first greeting
-//! ends that, and the window starts small again.
+//! When no connection works, messages wait and one connection at a time probes the server, after
+//! pauses that double. New mail shortens the pause, since Postfix would try it at once. The first
+//! greeting ends the probing, and the window starts small again.
 
 use std::time::Duration;
 
@@ -20,22 +21,25 @@ use super::retry;
 use super::terms::Limit;
 use super::time::ScheduleTime;
 
-/// Failures after which a server is dead: its mail may then expire without an attempt.
+/// The number of failures after which a server is dead. Its mail may then expire without an
+/// attempt.
 const DEAD_AFTER: u32 = 3;
 
-/// After a server has refused a connection, it is not asked for more of them for this time.
+/// How long the window does not grow after the server has refused a connection.
 const GROWTH_PAUSE: Duration = Duration::from_mins(1);
 
-/// If no connection had a result for this time, the server gets another one.
+/// If no connection to a server has had a result for this time, the server gets an extra
+/// connection.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After this time without a result, further connections try the next server first.
 const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// If connections are not greeted for this time, further ones try the next server first.
+/// If a server has greeted no waiting connection for this time, further connections try the next
+/// server first.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Limits of all servers.
+/// The initial concurrency window and the pauses between probes, which apply to all servers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WindowBounds {
     pub(super) window_start: u32,
@@ -43,10 +47,10 @@ pub(super) struct WindowBounds {
     pub(super) probe_pause_max: Duration,
 }
 
-/// The window and failures of one server.
+/// The adaptive limit on the connections to one server, and that server's recent failures.
 #[derive(Debug)]
 pub(super) struct ConcurrencyWindow {
-    /// Allowed connections, before the limits are applied.
+    /// The number of allowed connections, before `limit` and `share` are applied.
     window: u32,
     /// The window of a server that is new, or has recovered.
     window_start: u32,
@@ -54,19 +58,20 @@ pub(super) struct ConcurrencyWindow {
     growth_at: ScheduleTime,
     /// When the server last refused a connection while others worked, unless mail has arrived since.
     refused_at: Option<ScheduleTime>,
-    /// The configured maximum, for the whole fleet.
+    /// The configured maximum of connections to the server, for the whole fleet.
     limit: Limit,
-    /// The part of it that this host may use.
+    /// The part of the fleet's connection limit that this host may use.
     share: u32,
-    /// Current connections: opening, busy and idle.
+    /// The number of current connections, whether opening, busy or idle.
     pub(super) connections: u32,
     /// From this time on, one more connection than the window allows may be started.
     extra_at: ScheduleTime,
-    /// The time of the last result.
+    /// When a connection to the server last had a result.
     answered_at: ScheduleTime,
-    /// An extra connection was started since then.
+    /// Whether an extra connection was started since the last result, because the others seem to
+    /// hang.
     is_stuck: bool,
-    /// Since when connections wait for a greeting and none received it.
+    /// Since when connections have waited for the server's greeting without any receiving it.
     ungreeted_since: Option<ScheduleTime>,
     failing: Option<Failing>,
 }
@@ -74,17 +79,17 @@ pub(super) struct ConcurrencyWindow {
 /// The failures of a server since its last success.
 #[derive(Debug)]
 pub(super) struct Failing {
-    /// Number of failures. Connections that fail together count as one.
+    /// The number of consecutive failures. Connections that fail together count as one.
     count: u32,
     pub(super) since: ScheduleTime,
     /// The time of the last failure.
     pub(super) last_at: ScheduleTime,
     pub(super) probe_at: ScheduleTime,
-    /// The pause before `probe_at`.
+    /// The current pause between two probes, from which `probe_at` was computed.
     pause: Duration,
-    /// The connection that is probing.
+    /// The serial number of the connection that is probing the server.
     prober: Option<u64>,
-    /// The newest connection at the time of the last failure.
+    /// The serial number of the newest connection at the time of the last failure.
     last_serial: u64,
     pub(super) error: Failure,
 }
@@ -122,7 +127,7 @@ impl ConcurrencyWindow {
         }
     }
 
-    /// Without a limit, and with this number of open connections.
+    /// Creates a window without a limit, in which this number of connections is already open.
     pub(super) fn in_use(bounds: &WindowBounds, connections: u32) -> Self {
         let concurrency = Self::new(bounds, Limit::Default(u32::MAX));
         Self { connections, window: concurrency.window.max(connections), ..concurrency }
@@ -136,17 +141,18 @@ impl ConcurrencyWindow {
         self.failing().is_some_and(Failing::is_dead)
     }
 
-    /// Whether a connection other than the probe is open, which may yet succeed.
+    /// Returns whether a connection other than the probe is open, which may yet succeed.
     pub(super) fn is_in_use(&self) -> bool {
         self.connections > u32::from(self.failing().is_some_and(Failing::is_being_probed))
     }
 
-    /// Allowed connections while the server works.
+    /// Returns how many connections are allowed now, provided that the server works.
     pub(super) fn window(&self) -> u32 {
         self.window.min(self.connections_max())
     }
 
-    /// Allowed connections, whatever the server accepts.
+    /// Returns the most connections that the limit and this host's share allow, regardless of the
+    /// window.
     pub(super) fn connections_max(&self) -> u32 {
         self.limit.connections().min(self.share)
     }
@@ -167,13 +173,14 @@ impl ConcurrencyWindow {
         self.share = share;
     }
 
-    /// The share is less than the server would accept, or zero while the server needs a probe.
+    /// Returns whether this host has used up its share although the server would accept more
+    /// connections, or has no share while the server needs a probe.
     pub(super) fn is_short(&self) -> bool {
         let useful = if self.failing.is_some() { 1 } else { self.window };
         self.connections >= self.share && self.share < useful.min(self.limit.connections())
     }
 
-    /// A destination with this limit leads here, too. The strictest one applies to the server.
+    /// Adds the limit of another destination that uses this server. The strictest limit applies.
     pub(super) fn add_limit(&mut self, limit: Limit) {
         self.limit = self.limit.min(limit);
     }
@@ -185,16 +192,17 @@ impl ConcurrencyWindow {
         }
     }
 
-    /// When another connection may be started although the window is full, because the others may
-    /// hang. If there are as many as the limit allows, it can only go to another server.
+    /// Returns when an extra connection may be started although the window is full, because the
+    /// others may hang. If the limit is reached, the extra connection can only go to another
+    /// server.
     pub(super) fn extra_at(&self) -> Option<ScheduleTime> {
         let is_possible = self.failing.is_none() && self.connections > 0;
         let paused_until = self.refused_at.map(|_| self.growth_at);
         is_possible.then(|| paused_until.map_or(self.extra_at, |at| at.max(self.extra_at)))
     }
 
-    /// Whether connections seem to hang, so that another server is the better choice. Probes decide
-    /// about a failing one.
+    /// Returns whether connections seem to hang, so that another server is the better choice. This
+    /// is never so for a failing server, about which probes decide.
     pub(super) fn hangs(&self, now: ScheduleTime) -> bool {
         let is_late = |since| now - since >= GREETING_TIMEOUT;
         let is_ungreeted = self.ungreeted_since.is_some_and(is_late);
@@ -203,7 +211,7 @@ impl ConcurrencyWindow {
         is_possible && (is_ungreeted || (is_full && now - self.answered_at >= HANG_TIMEOUT))
     }
 
-    /// Count a connection. While the server fails, it is the probe.
+    /// Counts a new connection. While the server fails, that connection is the probe.
     pub(super) fn open(&mut self, serial: u64, now: ScheduleTime) {
         if self.connections == 0 {
             self.answered(now); // what hung before is over
@@ -219,27 +227,30 @@ impl ConcurrencyWindow {
         }
     }
 
-    /// A counted connection is about to be opened.
+    /// Notes that a connection is about to be opened, and will wait for the server's greeting.
     pub(super) fn await_greeting(&mut self, now: ScheduleTime) {
         self.ungreeted_since.get_or_insert(now);
     }
 
-    /// A connection no longer waits for its greeting. Returns whether that ends a failure: the
-    /// result of a probe may take minutes, if its message is junk.
+    /// Notes that a connection no longer waits for its greeting, and returns whether the server has
+    /// thereby recovered. A greeting is enough, because the result of a probe may take minutes if
+    /// its message is junk.
     pub(super) fn greeted(&mut self, serial: u64, is_up: bool, now: ScheduleTime) -> bool {
         self.ungreeted_since = None;
         let is_probe = self.failing().is_some_and(|failing| failing.prober == Some(serial));
         is_up && is_probe && self.success(serial, now)
     }
 
-    /// A transaction or connection has ended with a result.
+    /// Notes that a transaction or a connection has ended with a result, so the server does not
+    /// hang.
     pub(super) fn answered(&mut self, now: ScheduleTime) {
         (self.answered_at, self.extra_at) = (now, now + RESULT_TIMEOUT);
         self.is_stuck = false;
         self.ungreeted_since = None;
     }
 
-    /// Whether a counted connection may try the server, which may have failed in the meantime.
+    /// Returns whether a connection that is already counted may try the server, which may have
+    /// failed in the meantime. If a probe is due, this connection becomes the probe.
     pub(super) fn may_try(&mut self, serial: u64, now: ScheduleTime) -> bool {
         let is_allowed = self.connections <= self.connections_max();
         let Some(failing) = &mut self.failing else { return is_allowed };
@@ -249,7 +260,7 @@ impl ConcurrencyWindow {
         failing.prober == Some(serial)
     }
 
-    /// A counted connection goes to another server instead.
+    /// Stops counting a connection that goes to another server instead.
     pub(super) fn leave(&mut self, serial: u64) {
         self.connections -= 1;
         if let Some(failing) = self.failing.as_mut().filter(|f| f.prober == Some(serial)) {
@@ -266,7 +277,8 @@ impl ConcurrencyWindow {
         }
     }
 
-    /// The server works. Returns whether it failed before.
+    /// Records that the server works, and adapts the window. Returns whether the server was failing
+    /// before.
     pub(super) fn success(&mut self, serial: u64, now: ScheduleTime) -> bool {
         self.answered(now);
         let failing = self.failing.take();
@@ -275,18 +287,21 @@ impl ConcurrencyWindow {
                 self.window = self.window_start.max(self.connections);
                 (self.growth_at, self.refused_at) = (now, None);
             }
-            // Older connections work: it only refuses more of them.
+            // A connection from before the failure works, so the server only refuses additional
+            // connections.
             Some(failing) => {
                 (self.growth_at, self.refused_at) = (now + GROWTH_PAUSE, Some(failing.last_at));
             }
-            // Fewer connections do not prove that more would work.
+            // A success while the window is not full does not prove that more connections would
+            // work.
             None if self.connections < self.window || now < self.growth_at => {}
             None => self.window += u32::from(self.window < self.limit.connections()),
         }
         failing.is_some()
     }
 
-    /// The connection `serial` failed because of the server.
+    /// Records that the connection `serial` failed because of the server, shrinks the window, and
+    /// schedules the next probe.
     pub(super) fn failure(&mut self, serial: u64, newest_serial: u64, event: &Setback<'_>) {
         let Setback { bounds, error, now, entropy } = *event;
         self.answered(now);
@@ -300,7 +315,8 @@ impl ConcurrencyWindow {
             Some(failing) => (failing.count.saturating_add(1), failing.since),
             None => (1, now),
         };
-        // Probes for new mail do not make the pause grow faster.
+        // The pause is capped by the duration of the failure, so that the early probes for new mail
+        // do not make it grow faster.
         let most = bounds.probe_pause_max.min(now - since + bounds.probe_pause_min);
         let pause = retry::pause(count, bounds.probe_pause_min, most, entropy);
         self.failing = Some(Failing {
@@ -315,7 +331,8 @@ impl ConcurrencyWindow {
         });
     }
 
-    /// Mail has arrived at this time. If that was after the last failure, the pause is the shortest.
+    /// Shortens the pause before the next probe to the minimum if mail has arrived since the last
+    /// failure.
     pub(super) fn hasten(&mut self, arrived_at: ScheduleTime, bounds: &WindowBounds) {
         self.refused_at.take_if(|at| *at < arrived_at);
         if let Some(failing) = self.failing.as_mut().filter(|it| it.last_at < arrived_at) {
@@ -323,21 +340,21 @@ impl ConcurrencyWindow {
         }
     }
 
-    /// Probe at once, whatever the pause.
+    /// Makes the next probe of a failing server due at once.
     pub(super) fn probe_now(&mut self, now: ScheduleTime) {
         if let Some(failing) = &mut self.failing {
             failing.probe_at = failing.probe_at.min(now);
         }
     }
 
-    /// How long the failures matter although no mail waits for the server: another pause after the
-    /// next probe is due, so that the pauses double.
+    /// Returns until when the failures must be remembered although no mail waits for the server.
+    /// That is beyond the next probe, so that the pauses keep doubling.
     pub(super) fn remembered_until(&self) -> ScheduleTime {
         self.failing().map_or(self.growth_at, |f| f.probe_at + 2 * f.pause)
     }
 }
 
-/// A failure of a connection.
+/// The failure of a connection, with what is needed to schedule the next probe.
 pub(super) struct Setback<'a> {
     pub(super) bounds: &'a WindowBounds,
     pub(super) error: &'a Failure,

@@ -1,4 +1,4 @@
-//! Connections: to which server each of them leads, what it does next, and how it went.
+//! Tracks the connections in the schedule: the server of each, its next job, and its results.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -14,29 +14,30 @@ use super::suspension::entropy;
 use super::time::ScheduleTime;
 use super::{Id, Next, Permit, Schedule, Start, Ticket};
 
-/// Messages that a connection may deliver while other destinations wait for a connection.
+/// The most messages that a connection delivers while other destinations wait for a connection.
 const SHARED_MESSAGES_MAX: u32 = 20;
-/// Due jobs from which on a connection takes its next one early. With fewer, another connection
-/// could begin it sooner.
+/// The fewest due jobs at which a connection takes its next job early. With fewer, another
+/// connection could begin that job sooner.
 const BACKLOG_MIN: usize = 10;
 
 /// A connection that is opening, busy or idle.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Connection {
     destination: u32,
-    /// The server at which it counts.
+    /// The number of the server toward whose limit the connection counts.
     pub(super) server: u32,
 }
 
 impl<I: Id> Schedule<I> {
-    /// Choose the server for a connection that is about to be opened. `servers`: an address of each
-    /// server that identifies it, in order. `share`: how many of the connections to a server this
-    /// host may use.
+    /// Chooses the server for a connection that is about to be opened. `servers` has the
+    /// identifying address of each server, in order. `share` returns how many of the connections to
+    /// a server this host may use.
     ///
-    /// Returns the position of the first server that works. If it has all the connections that are
-    /// allowed, or none works, the result is `None`: return the job, and it will wait for its turn.
-    /// From now on, the jobs of the destination wait for the chosen server, unless this connection
-    /// only probes it. Without `servers`, the destination leaves the server that it had.
+    /// Returns the position of the first server that works. If that server has all allowed
+    /// connections, or none works, the result is `None`, and the caller puts the job back to wait
+    /// for its turn. From now on, the jobs of the destination wait for the chosen server, unless
+    /// this connection only probes it. If `servers` is empty, the destination leaves the server
+    /// that it had.
     pub fn enter(
         &mut self,
         permit: &Permit,
@@ -56,7 +57,7 @@ impl<I: Id> Schedule<I> {
             let Some(server) = self.servers.rows.get_mut(number) else { continue };
             let may_open = match number == old {
                 true => server.concurrency.may_try(permit.serial, now),
-                // An extra connection must not exceed the limit.
+                // An extra connection may exceed the window of a server, but not its limit.
                 false => {
                     full.is_none()
                         && server.may_open(now)
@@ -96,7 +97,8 @@ impl<I: Id> Schedule<I> {
         chosen.map(|(at, _)| at)
     }
 
-    /// What a connection does next, after it has delivered `carried` messages.
+    /// Decides whether a connection that has delivered `carried` messages takes another job, idles
+    /// or closes.
     pub fn take(&mut self, permit: &Permit, carried: u32, now: Instant) -> Next<I> {
         let now = self.epoch.floor(now);
         let number = permit.number;
@@ -110,7 +112,8 @@ impl<I: Id> Schedule<I> {
         let rivals_wait = is_full && server.waiting.len() > usize::from(destination.is_waiting);
         let others_wait = scarce && self.servers.ready.len() > usize::from(server.is_ready);
         let has_its_turn = carried >= SHARED_MESSAGES_MAX;
-        // Transactions of one destination may be slow, so another does not wait for many of them.
+        // A destination without a connection gets one at once, because the transactions of the
+        // current destination may be slow.
         let has_none = |rival: &u32| {
             self.jobs.destinations.get(*rival).is_some_and(|rival| rival.connections == 0)
         };
@@ -145,7 +148,8 @@ impl<I: Id> Schedule<I> {
         Next::Idle
     }
 
-    /// The job that a connection delivers after its current one, if its destination has a backlog.
+    /// Starts the job that a connection will deliver after its current job, if its destination has
+    /// a backlog.
     pub(crate) fn take_ahead(
         &mut self,
         permit: &Permit,
@@ -155,7 +159,7 @@ impl<I: Id> Schedule<I> {
         let queue = self.jobs.destinations.get(permit.number)?;
         let server = self.servers.rows.get(server_at(&self.open, permit)?)?;
         let is_doubtful = server.doubtful.contains(&permit.serial);
-        // A reputable job must not wait behind one that the server may delay.
+        // A reputable job must not wait behind possible junk, which the server may delay.
         if queue.due() < BACKLOG_MIN || (is_doubtful && !queue.preferred.is_empty()) {
             return None;
         }
@@ -168,7 +172,7 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// Whether other jobs wait for the server of a connection.
+    /// Returns whether other jobs wait for the server of a connection.
     pub(crate) fn has_rivals(&self, permit: &Permit) -> bool {
         let server = server_at(&self.open, permit).and_then(|at| self.servers.rows.get(at));
         server.is_some_and(|server| !server.waiting.is_empty())
@@ -185,7 +189,7 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// An idle connection closes or has received a job.
+    /// Marks a connection as no longer idle, because it closes or has received a job.
     pub(crate) fn stop_idling(&mut self, serial: u64) {
         self.idle.remove(&serial);
         let Some(Connection { destination, server }) = self.open.get(&serial).copied() else {
@@ -199,21 +203,21 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// The idle connection to close first if a server waits for a connection and the node has none
-    /// left.
+    /// Returns the idle connection to close first, if a server waits for a connection and the node
+    /// is at its limit.
     pub(crate) fn idle_in_the_way(&self) -> Option<u64> {
         let is_short = self.open.len() >= self.connections_max && !self.servers.ready.is_empty();
         self.idle.first().copied().filter(|_| is_short)
     }
 
-    /// An address of the server has greeted, or is down.
+    /// Records that an address of the connection's server has greeted (`is_up`), or is down.
     pub(crate) fn record_greeting(&mut self, permit: &Permit, is_up: bool, now: Instant) {
         let now = self.epoch.floor(now);
         record(self, permit, |concurrency| concurrency.greeted(permit.serial, is_up, now), now);
     }
 
-    /// The server has taken commands for this destination, whatever it replied. If one of them
-    /// failed before, everything that waited for it is due now.
+    /// Records that the server has taken commands for this destination, whatever it replied. If the
+    /// server or the destination was failing, the mail that waited for it is due now.
     pub(crate) fn record_success(&mut self, permit: &Permit, now: Instant) {
         let now = self.epoch.floor(now);
         let queue = self.jobs.destinations.get_mut(permit.number);
@@ -224,8 +228,8 @@ impl<I: Id> Schedule<I> {
         record(self, permit, |concurrency| concurrency.success(permit.serial, now), now);
     }
 
-    /// The server has greeted, but this destination cannot use it. Others no longer wait if the
-    /// server failed before.
+    /// Records that the server has greeted, although this destination cannot use it. If the server
+    /// was failing, its other destinations no longer wait.
     pub(crate) fn record_answer(&mut self, permit: &Permit, now: Instant) {
         let now = self.epoch.floor(now);
         let answered = |concurrency: &mut ConcurrencyWindow| {
@@ -235,8 +239,8 @@ impl<I: Id> Schedule<I> {
         record(self, permit, answered, now);
     }
 
-    /// The jobs of this destination that were deferred by [`DeferredBy::Server`](super::DeferredBy)
-    /// are due.
+    /// Makes the jobs of this destination due that were deferred by
+    /// [`DeferredBy::Server`](super::DeferredBy).
     pub(crate) fn unblock(&mut self, permit: &Permit, now: Instant) {
         let now = self.epoch.floor(now);
         if let Some(destination) = self.jobs.destinations.get_mut(permit.number) {
@@ -245,8 +249,8 @@ impl<I: Id> Schedule<I> {
         self.update(permit.number, now);
     }
 
-    /// The server cannot be reached, or does not greet. All its destinations may see `error`, so it
-    /// must not contain the name that one of them has for the server.
+    /// Records that the server cannot be reached, or does not greet. All destinations of the server
+    /// may see `error`, so it must not contain the name that one of them has for the server.
     pub(crate) fn record_failure(&mut self, permit: &Permit, error: &Failure, now: Instant) {
         let now = self.epoch.floor(now);
         let entropy = entropy(self, permit);
@@ -256,12 +260,13 @@ impl<I: Id> Schedule<I> {
             let failure = Setback { bounds, error, now, entropy };
             concurrency.failure(permit.serial, newest, &failure);
         });
-        // The destination may wait for another server in the meantime.
+        // Destination and server are updated separately, because the destination may be assigned to
+        // another server by now.
         self.update(permit.number, now);
         self.servers.update(number, now);
     }
 
-    /// A connection was closed.
+    /// Releases the permit of a connection that was closed.
     #[expect(clippy::needless_pass_by_value, reason = "a permit is used once")]
     pub fn closed(&mut self, permit: Permit, now: Instant) {
         let now = self.epoch.floor(now);
@@ -281,7 +286,7 @@ impl<I: Id> Schedule<I> {
         self.update(permit.number, now);
     }
 
-    /// Open a connection to a server, or close an idle one that is in the way.
+    /// Starts a connection to the server `number`, or closes an idle connection to make room.
     pub(super) fn start_at(&mut self, number: u32, now: ScheduleTime) -> Option<Start<I>> {
         let server = self.servers.rows.get_mut(number)?;
         server.is_ready = false;
@@ -313,7 +318,8 @@ impl<I: Id> Schedule<I> {
     }
 }
 
-/// The server of a connection has answered. `change` returns whether it failed before.
+/// Applies `change` to the window of a server that has answered a connection. `change` returns
+/// whether the server was failing before.
 fn record<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
@@ -322,15 +328,17 @@ fn record<I: Id>(
 ) {
     let Some(number) = server_at(&schedule.open, permit) else { return };
     if schedule.servers.record(number, |concurrency, _| change(concurrency)) == Some(true) {
-        // During the probe, it waited for the next server, which may fail as well.
+        // The destination returns to the recovered server. During the probe it waited for the next
+        // server, which may fail as well.
         schedule.lead(permit.number, number, now);
     }
-    // The destination may wait for another server in the meantime.
+    // Destination and server are updated separately, because the destination may be assigned to
+    // another server by now.
     schedule.update(permit.number, now);
     schedule.servers.update(number, now);
 }
 
-/// Count a new connection of this destination to this server.
+/// Counts a new connection from the destination `number` to `server`, and returns its permit.
 fn open_at<I: Id>(
     schedule: &mut Schedule<I>,
     number: u32,
@@ -349,7 +357,7 @@ fn open_at<I: Id>(
     Some(Permit { number, serial, destination })
 }
 
-/// The server of an open connection.
+/// Returns the number of the server to which an open connection leads.
 fn server_at(open: &HashMap<u64, Connection>, permit: &Permit) -> Option<u32> {
     open.get(&permit.serial).map(|connection| connection.server)
 }

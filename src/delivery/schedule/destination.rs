@@ -16,28 +16,28 @@ use super::turns::Turns;
 
 /// The order in which lanes with due jobs are served. Fresh mail gets half of the turns.
 const LANES: [Lane; 4] = [Lane::Fresh, Lane::Waiting, Lane::Fresh, Lane::Backlog];
-/// The reputable jobs of a destination that may be started out of turn. Only the newest ones are
-/// remembered, which bounds the work: a longer queue of them is not caused by junk.
+/// The most reputable jobs of a destination that may be started out of turn. Only the newest are
+/// remembered, which bounds the work: a longer queue of reputable jobs is not caused by junk.
 const PREFERRED_MAX: usize = 64;
 
-/// The window and failures of a destination that has been suspended. It is kept afterward, so that
-/// the backlog starts slowly.
+/// The concurrency window and the failures of a destination that has been suspended. The throttle
+/// outlasts the suspension, so that the backlog starts slowly.
 #[derive(Debug)]
 pub(super) struct Throttle {
     pub(super) concurrency: ConcurrencyWindow,
-    /// The server at which it failed last, if that is worth naming.
+    /// The server at which the destination last failed, if the error should name it.
     pub(super) relay: Option<Arc<str>>,
 }
 
-/// The jobs of one destination.
+/// The jobs of one destination, sorted into lanes, and the state of its connections.
 #[derive(Debug)]
 pub(super) struct DestinationQueue {
     pub(super) destination: Destination,
-    /// The server that its connections lead to.
+    /// The number of the server to which the destination's connections lead.
     pub(super) server: u32,
     pub(super) limit: Limit,
     pub(super) addressing: Addressing,
-    /// Set once it has been suspended.
+    /// The destination's own concurrency window; `None` until the destination is first suspended.
     pub(super) throttle: Option<Box<Throttle>>,
     fresh: Heap,
     backlog: Heap,
@@ -54,25 +54,27 @@ pub(super) struct DestinationQueue {
     pub(super) held: u32,
     pub(super) running: u32,
     pub(super) recipients: u64,
-    /// The unknown recipients among them that wait for the first reply of the server.
+    /// The number of queued unknown recipients that wait for the first reply of the server.
     pub(super) guesses: u64,
-    /// The number of messages by the host that accepted them; nearly always one host.
+    /// The number of queued messages for each host that accepted some. There is nearly always only
+    /// one host.
     pub(super) origins: Vec<(HostId, u32)>,
-    /// Total size of the messages.
+    /// The total size of the messages that are queued for the destination.
     pub(super) bytes: u64,
-    /// Current connections: opening, busy and idle.
+    /// The number of current connections, whether opening, busy or idle.
     pub(super) connections: u32,
-    /// Idle connections among them, oldest first.
+    /// The serial numbers of the destination's idle connections, oldest first.
     pub(super) idle: Vec<u64>,
-    /// When a message was last accepted for it.
+    /// When a message was last accepted for the destination.
     pub(super) arrived_at: ScheduleTime,
     /// When an attempt last ended. A job that is started and given back was not attempted.
     pub(super) attempted_at: ScheduleTime,
-    /// The time of its next alarm.
+    /// When the schedule must next update the destination, because a job or a probe becomes due.
     pub(super) alarm_at: ScheduleTime,
-    /// It waits for a new connection.
+    /// Whether the destination is in its server's queue for a new connection.
     pub(super) is_waiting: bool,
-    /// It has an idle connection and due jobs.
+    /// Whether the destination has an idle connection and due jobs, and so is in
+    /// `Schedule::resumable`.
     pub(super) is_resumable: bool,
 }
 
@@ -109,7 +111,7 @@ impl DestinationQueue {
         }
     }
 
-    /// Add a job to a lane. It must be in none.
+    /// Adds a job to `lane`. The job must not be in any lane.
     pub(super) fn enter<K: Copy + Ord + Hash>(
         &mut self,
         slab: &mut Slab<K>,
@@ -135,7 +137,7 @@ impl DestinationQueue {
         slab[slot].place = super::job::Place::new(lane, 0);
     }
 
-    /// Remove a job from its lane.
+    /// Removes a job from its lane.
     pub(super) fn leave<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, slot: u32) {
         match slab[slot].place.lane() {
             Lane::Held => self.held -= 1,
@@ -149,7 +151,8 @@ impl DestinationQueue {
         }
     }
 
-    /// The next job that is due. It stays in its lane.
+    /// Chooses the next due job, serving the lanes in turn, and returns its slot. The job stays in
+    /// its lane.
     pub(super) fn choose<K>(&mut self, slab: &Slab<K>, now: ScheduleTime) -> Option<u32> {
         for step in 0..LANES.len() {
             let lane = (self.next_lane + step) % LANES.len();
@@ -162,14 +165,15 @@ impl DestinationQueue {
         None
     }
 
-    /// Whether [`DestinationQueue::choose`] finds a job.
+    /// Returns whether a job is due, so that [`DestinationQueue::choose`] would find one.
     pub(super) fn has_due<K>(&self, slab: &Slab<K>, now: ScheduleTime) -> bool {
         !self.fresh.is_empty()
             || !self.backlog.is_empty()
             || self.head(slab, Lane::Waiting, now).is_some()
     }
 
-    /// Its own window and failures, if it has been suspended.
+    /// Returns the destination's own concurrency window and failures, if it has ever been
+    /// suspended.
     pub(super) fn concurrency(&self) -> Option<&ConcurrencyWindow> {
         self.throttle.as_ref().map(|throttle| &throttle.concurrency)
     }
@@ -182,20 +186,21 @@ impl DestinationQueue {
         self.concurrency().is_some_and(|concurrency| concurrency.failing().is_some())
     }
 
-    /// Whether it has a job for a new connection, and may have one.
+    /// Returns whether the destination has a due job, and its throttle allows a new connection.
     pub(super) fn needs_connection<K>(&self, slab: &Slab<K>, now: ScheduleTime) -> bool {
         self.concurrency().is_none_or(|concurrency| concurrency.may_open(now))
             && self.has_due(slab, now)
     }
 
-    /// When it may need a connection if nothing changes before: a job or a probe is due.
+    /// Returns the next time at which a job or a probe becomes due, so that the destination may
+    /// need a connection.
     pub(super) fn next_alarm<K>(&self, slab: &Slab<K>, now: ScheduleTime) -> Option<ScheduleTime> {
         let probe_at =
             self.concurrency().and_then(ConcurrencyWindow::failing).map(|failing| failing.probe_at);
         self.next_due(slab).into_iter().chain(probe_at).filter(|at| *at > now).min()
     }
 
-    /// The first `count` due jobs of each lane.
+    /// Returns the slots of the first `count` due jobs of each lane.
     pub(super) fn upcoming<K: Ord>(
         &self,
         slab: &Slab<K>,
@@ -208,7 +213,8 @@ impl DestinationQueue {
         due.into_iter().flatten().chain(waiting.into_iter().flatten().filter(is_due))
     }
 
-    /// The first job of a lane, if it is due. Blocked jobs share the turns of waiting ones.
+    /// Returns the first job of a lane, if that job is due. Blocked jobs share the turns of waiting
+    /// jobs.
     fn head<K>(&self, slab: &Slab<K>, lane: Lane, now: ScheduleTime) -> Option<u32> {
         let is_due = |slot: &u32| slab[*slot].due_at <= now;
         match lane {
@@ -222,14 +228,14 @@ impl DestinationQueue {
         }
     }
 
-    /// Make all waiting jobs due.
+    /// Makes all waiting and blocked jobs due.
     pub(super) fn wake_all<K: Copy + Ord + Hash>(&mut self, slab: &mut Slab<K>, now: ScheduleTime) {
         let waiting = std::mem::replace(&mut self.waiting, Heap::new(Order::Lane(Lane::Waiting)));
         self.make_due(&waiting, slab, now);
         self.wake_blocked(slab, now);
     }
 
-    /// Make the jobs due that were deferred because of the server.
+    /// Makes the jobs due that were deferred because of the server.
     pub(super) fn wake_blocked<K: Copy + Ord + Hash>(
         &mut self,
         slab: &mut Slab<K>,
@@ -251,53 +257,55 @@ impl DestinationQueue {
         }
     }
 
-    /// The oldest job, if it may expire. A job that is due gets an attempt first, unless the
-    /// destination fails.
+    /// Returns the oldest job, if it may expire. A job that is due gets an attempt first, unless
+    /// the destination is failing.
     pub(super) fn oldest_to_expire<K>(&self, slab: &Slab<K>, is_failing: bool) -> Option<u32> {
         let slot = self.age.peek()?;
         let waits = matches!(slab[slot].place.lane(), Lane::Waiting | Lane::Blocked);
         (waits || is_failing).then_some(slot)
     }
 
-    /// The first job that was accepted while the destination worked, and was not attempted.
+    /// Returns the first job that was accepted while the destination worked, and has had no
+    /// attempt.
     pub(super) fn first_fresh(&self) -> Option<u32> {
         self.fresh.peek()
     }
 
-    /// The oldest job that is neither held nor running.
+    /// Returns the oldest job that is neither held nor running.
     pub(super) fn oldest(&self) -> Option<u32> {
         self.age.peek()
     }
 
-    /// All its jobs.
+    /// Returns the number of jobs of the destination, including held and running jobs.
     pub(super) fn messages(&self) -> usize {
         self.queued() + self.held as usize + self.running as usize
     }
 
-    /// Jobs that are neither held nor running.
+    /// Returns the number of jobs that are neither held nor running.
     pub(super) fn queued(&self) -> usize {
         self.age.len()
     }
 
-    /// Jobs that are due.
+    /// Returns the number of jobs in the fresh and backlog lanes, which are all due.
     pub(super) fn due(&self) -> usize {
         self.fresh.len() + self.backlog.len()
     }
 
-    /// When the first waiting job is due.
+    /// Returns when the first waiting or blocked job is due.
     pub(super) fn next_due<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
         let heads = [&self.waiting, &self.blocked].into_iter().filter_map(Heap::peek);
         heads.map(|slot| slab[slot].due_at).min()
     }
 
-    /// Since when due jobs have not been attempted. This is in the future while no job is due.
+    /// Returns since when due jobs have had no attempt. The time is in the future while no job is
+    /// due.
     pub(super) fn stuck_since<K>(&self, slab: &Slab<K>) -> Option<ScheduleTime> {
         let heads = [&self.fresh, &self.backlog, &self.waiting, &self.blocked];
         let due_at = heads.into_iter().filter_map(Heap::peek).map(|slot| slab[slot].due_at).min();
         due_at.map(|due_at| due_at.max(self.attempted_at))
     }
 
-    /// Whether the destination can be removed.
+    /// Returns whether the destination has neither jobs nor connections, and so can be removed.
     pub(super) fn is_empty(&self) -> bool {
         self.queued() == 0 && self.held == 0 && self.running == 0 && self.connections == 0
     }

@@ -9,13 +9,14 @@ use super::time::ScheduleTime;
 /// The order of a heap, which also selects the position that a job stores for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// One lane: `Waiting` and `Blocked` by due time, the others by turn, and then by ID.
+    /// The heap holds one lane. `Waiting` and `Blocked` are ordered by due time, the other lanes by
+    /// turn, and ties by ID.
     Lane(Lane),
-    /// All jobs of a destination that may expire, by ID, which is by age.
+    /// The heap holds all jobs of a destination that may expire, ordered by ID and thus by age.
     Age,
 }
 
-/// Slots, lowest first.
+/// A min-heap of jobs, which are identified by their slots in the slab.
 #[derive(Debug)]
 pub(super) struct Heap {
     order: Order,
@@ -35,12 +36,12 @@ impl Heap {
         self.slots.is_empty()
     }
 
-    /// The first slot.
+    /// Returns the slot of the first job, without removing it.
     pub(super) fn peek(&self) -> Option<u32> {
         self.slots.first().copied()
     }
 
-    /// The first `count` slots, in order.
+    /// Returns the slots of the first `count` jobs, in order.
     pub(super) fn first<K: Ord>(&self, slab: &Slab<K>, count: usize) -> Vec<u32> {
         let entry = |at: usize| Some(Reverse((self.key(slab, *self.slots.get(at)?), at)));
         let mut candidates: BinaryHeap<_> = entry(0).into_iter().collect();
@@ -52,7 +53,7 @@ impl Heap {
         std::iter::from_fn(next).take(count).collect()
     }
 
-    /// All slots, in no order.
+    /// Returns the slots of all jobs, in arbitrary order.
     pub(super) fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         self.slots.iter().copied()
     }
@@ -123,7 +124,7 @@ impl Heap {
         }
     }
 
-    /// Store the position in the job at `at`.
+    /// Stores the heap position `at` in the job that is at this position.
     #[expect(clippy::cast_possible_truncation, reason = "a heap has no more entries than the slab")]
     fn note<K>(&self, slab: &mut Slab<K>, at: usize) {
         let job = &mut slab[self.slots[at]];

@@ -10,8 +10,8 @@ use super::time::ScheduleTime;
 use super::{Id, Limit, Schedule};
 
 impl<I: Id> Schedule<I> {
-    /// After a change of a destination: queue it for a connection if it needs one, set its alarm,
-    /// or remove it if it is empty.
+    /// Updates a destination after a change: queues it for a connection if it needs one, sets its
+    /// alarm, or removes it if it is empty.
     pub(super) fn update(&mut self, number: u32, now: ScheduleTime) {
         let slab = &self.jobs.slab;
         let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
@@ -39,13 +39,14 @@ impl<I: Id> Schedule<I> {
         self.servers.update(destination.server, now);
     }
 
-    /// Update the destinations and servers whose alarm time has passed.
+    /// Updates the destinations and servers whose alarm time has passed.
     pub(super) fn fire_alarms(&mut self, now: ScheduleTime) {
         while let Some(Reverse((at, number))) = self.alarms.peek().copied()
             && at <= now
         {
             self.alarms.pop();
-            // Alarms that an earlier one replaced, or of removed destinations, are ignored.
+            // An alarm is ignored if an earlier alarm has replaced it, or if its destination was
+            // removed.
             let destination = self.jobs.destinations.get_mut(number);
             if let Some(destination) = destination.filter(|found| found.alarm_at == at) {
                 destination.alarm_at = ScheduleTime::MAX;
@@ -55,12 +56,13 @@ impl<I: Id> Schedule<I> {
         self.servers.fire_alarms(now);
     }
 
-    /// Why the mail of a destination waits, if it or its server fails.
+    /// Returns why the mail of a destination waits, if the destination or its server is failing.
     pub(super) fn obstacle(&self, number: u32) -> Option<Obstacle<'_>> {
         Obstacle::of(self.jobs.destinations.get(number)?, &self.servers.rows)
     }
 
-    /// The destination leads to this server from now on.
+    /// Assigns the destination `number` to `server`, for whose connections its jobs wait from now
+    /// on.
     pub(super) fn lead(&mut self, number: u32, server: u32, now: ScheduleTime) {
         let Some(destination) = self.jobs.destinations.get_mut(number) else { return };
         let old = std::mem::replace(&mut destination.server, server);
@@ -71,7 +73,7 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// The number of a destination, which is added if it is new.
+    /// Returns the number of a destination, and adds the destination if it is new.
     pub(super) fn intern(&mut self, destination: &Destination, limit: Limit) -> u32 {
         if let Some(number) = self.jobs.numbers.get(destination) {
             return *number;

@@ -1,7 +1,7 @@
-//! Jobs, in one slab of 48 bytes each.
+//! Stores all delivery jobs in one slab, with 48 bytes for each job.
 //!
-//! A million jobs must fit into memory. So others refer to a job by its slot, and a single
-//! recipient, the usual case, is stored in the job itself.
+//! A million jobs must fit into memory. So other structures refer to a job by its slot, and a
+//! single recipient, the usual case, is stored in the job itself.
 
 use std::collections::HashMap;
 
@@ -11,14 +11,14 @@ use super::turns::Turn;
 /// Indexes of recipients in the message's envelope; never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Recipients {
-    /// One recipient.
+    /// The job has one recipient, which needs no allocation.
     One(u32),
-    /// Several, in the order of the envelope.
+    /// The job has several recipients, in the order of the envelope.
     Many(Box<[u32]>),
 }
 
 impl Recipients {
-    /// The indexes, in order; `None` when there are none.
+    /// Creates the list from indexes in the envelope; `None` if `indexes` is empty.
     pub fn new(indexes: &[u32]) -> Option<Self> {
         match indexes {
             [] => None,
@@ -27,7 +27,7 @@ impl Recipients {
         }
     }
 
-    /// The indexes, in order.
+    /// Returns the indexes of the recipients in the envelope, in order.
     pub fn as_slice(&self) -> &[u32] {
         match self {
             Self::One(index) => std::slice::from_ref(index),
@@ -36,24 +36,26 @@ impl Recipients {
     }
 }
 
-/// The lane that a job is in.
+/// The state of a job, which determines where it waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
-    /// Due: accepted while the destination worked, not attempted yet.
+    /// The job is due: it was accepted while the destination worked, and has had no attempt.
     Fresh,
-    /// Due: recovered after a restart, released, or queued while the destination failed.
+    /// The job is due: it was recovered after a restart, released, or queued while the destination
+    /// failed.
     Backlog,
-    /// Due later.
+    /// The job waits for the time of its next attempt.
     Waiting,
-    /// Rejected by the server: due later, or when the server accepts other mail.
+    /// The server has rejected the job. It is due later, or as soon as the server accepts other
+    /// mail.
     Blocked,
-    /// Held by an operator.
+    /// An operator has put the job on hold.
     Held,
-    /// Being delivered.
+    /// The job is being delivered.
     Running,
-    /// Being delivered, to be held afterwards.
+    /// The job is being delivered, and will be put on hold afterward.
     RunningToHold,
-    /// The row is free.
+    /// The slot of the slab contains no job.
     Vacant,
 }
 
@@ -69,7 +71,7 @@ const LANES: [Lane; 8] = [
 ];
 const POSITION_BITS: u32 = 29;
 
-/// A lane and the position in its heap, in four bytes.
+/// The lane of a job and its position in that lane's heap, packed into four bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place(u32);
 
@@ -88,24 +90,25 @@ impl Place {
     }
 }
 
-/// One row.
+/// A message with its recipients at one destination, as the slab stores it.
 #[derive(Debug)]
 pub(super) struct Job<K> {
     pub(super) id: K,
-    /// Since when it is due, or when it will be.
+    /// When the job became due, or when it will be due.
     pub(super) due_at: ScheduleTime,
     pub(super) destination: u32,
-    /// The recipient's index, or [`MANY`].
+    /// The index in the envelope of the job's only recipient, or [`MANY`].
     recipient: u32,
     pub(super) place: Place,
-    /// Position in the destination's heap by age.
+    /// The position of the job in its destination's heap by age.
     pub(super) age_position: u32,
-    /// Size of the message. Larger ones than 4 GiB are not accepted.
+    /// The size of the message. Messages larger than 4 GiB are not accepted.
     pub(super) bytes: u32,
     pub(super) turn: Turn,
 }
 
-/// The job has several recipients, which are in [`Slab::many`]. No index is this high.
+/// The marker for a job with several recipients, which are in [`Slab::many`]. No real index is this
+/// high.
 const MANY: u32 = u32::MAX;
 
 /// All jobs, by slot. The `slab` crate would add a tag of 8 bytes to each job of 48.
@@ -125,12 +128,12 @@ impl<K> Slab<K> {
         self.rows.len() - self.free.len()
     }
 
-    /// Slots are lower than this.
+    /// Returns the number of slots, including the free ones. Every slot is lower than this number.
     pub(super) fn rows(&self) -> u32 {
         u32::try_from(self.rows.len()).unwrap_or(u32::MAX)
     }
 
-    /// Add a job. It starts as running, which is in no heap.
+    /// Adds a job and returns its slot. The job starts in the lane `Running`, which has no heap.
     pub(super) fn insert(
         &mut self,
         id: K,
@@ -164,18 +167,18 @@ impl<K> Slab<K> {
         self.rows.len() * size_of::<Job<K>>() + self.free.len() * size_of::<u32>()
     }
 
-    /// All jobs with their slots.
+    /// Returns all jobs with their slots.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Job<K>)> {
         (0..).zip(&self.rows).filter(|(_, job)| job.place.lane() != Lane::Vacant)
     }
 
-    /// Remove a job.
+    /// Removes a job, and frees its slot for reuse.
     pub(super) fn remove(&mut self, slot: u32) {
         self.many.remove(&slot);
         self[slot].place = Place::new(Lane::Vacant, 0);
         self.free.push(slot);
         if self.free.len() == self.rows.len() {
-            // Free the memory of a large backlog.
+            // An empty slab is replaced, which frees the memory of a large backlog.
             *self = Self::new();
         }
     }

@@ -14,7 +14,7 @@ use super::table::Table;
 use super::time::ScheduleTime;
 use super::{Arrival, Epoch, Id, Ticket};
 
-/// All jobs, by destination.
+/// All jobs of the schedule, and the queue of each destination.
 #[derive(Debug)]
 pub struct Jobs<I> {
     epoch: Epoch,
@@ -24,7 +24,7 @@ pub struct Jobs<I> {
     pub(super) numbers: HashMap<Destination, u32>,
     /// The slots of jobs that have started.
     running: HashSet<u32>,
-    /// Those of them that an operator wants to be attempted again at once.
+    /// The slots of running jobs that an operator wants retried as soon as their attempt ends.
     repeated: HashSet<u32>,
     /// The slots of jobs with [`Ticket::is_separate`].
     pub(super) separate: HashSet<u32>,
@@ -48,13 +48,13 @@ impl<I: Id> Jobs<I> {
         }
     }
 
-    /// The slot of the job of a message at a destination.
+    /// Returns the slot of the job that delivers message `id` to `destination`.
     pub(super) fn find(&self, id: I, destination: &Destination) -> Option<u32> {
         self.index.find(&self.slab, &id, *self.numbers.get(destination)?)
     }
 
-    /// Add a job to the destination with this number. `false` if the message is already queued for
-    /// it.
+    /// Adds a job to the destination with this `number`. Returns `false` if the message is already
+    /// queued there, or the destination does not exist.
     pub(super) fn add(
         &mut self,
         number: u32,
@@ -81,7 +81,8 @@ impl<I: Id> Jobs<I> {
         true
     }
 
-    /// Add the recipients of a job to the counts of its destination, or subtract them.
+    /// Adds the recipients of a job to the counts of its destination, or subtracts them, as
+    /// `change` determines.
     fn count_recipients(&mut self, slot: u32, change: fn(u64, u64) -> u64) {
         let (job, count) = (&self.slab[slot], self.slab.recipient_count(slot));
         let Some(queue) = self.destinations.get_mut(job.destination) else { return };
@@ -91,17 +92,18 @@ impl<I: Id> Jobs<I> {
         }
     }
 
-    /// Move a job to another lane.
+    /// Moves a job to another lane, without changing its due time.
     pub(super) fn place(&mut self, slot: u32, lane: Lane) {
         self.place_due(slot, lane, self.slab[slot].due_at);
     }
 
-    /// The same, with a new time at which the job is due.
+    /// Moves a job to another lane, and sets the time at which the job is due.
     pub(super) fn place_due(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime) {
         let number = self.slab[slot].destination;
         let Some(destination) = self.destinations.get_mut(number) else { return };
         destination.leave(&mut self.slab, slot);
-        // Not earlier: the lane that the job leaves is sorted by this time.
+        // `due_at` may change only after the job has left its old lane, which is sorted by this
+        // time.
         self.slab[slot].due_at = due_at;
         destination.enter(&mut self.slab, slot, lane);
     }
@@ -123,28 +125,28 @@ impl<I: Id> Jobs<I> {
         ticket
     }
 
-    /// Attempt a running job again when its attempt ends.
+    /// Marks a running job to be retried as soon as its attempt ends.
     pub(super) fn repeat(&mut self, slot: u32) {
         self.repeated.insert(slot);
     }
 
-    /// The same for all running jobs of a destination.
+    /// Marks all running jobs of a destination to be retried as soon as their attempts end.
     pub(super) fn repeat_all(&mut self, destination: u32) {
         let is_meant = |slot: &&u32| self.slab[**slot].destination == destination;
         self.repeated.extend(self.running.iter().filter(is_meant));
     }
 
-    /// Whether a job whose attempt ends must be attempted again.
+    /// Returns whether a running job must be retried as soon as its attempt ends.
     pub(super) fn is_repeated(&self, slot: u32) -> bool {
         self.repeated.contains(&slot)
     }
 
-    /// Whether an operator has held a running job.
+    /// Returns whether an operator has put the job on hold while it was running.
     pub(crate) fn is_held(&self, ticket: &Ticket<I>) -> bool {
         self.slab[ticket.slot].place.lane() == Lane::RunningToHold
     }
 
-    /// A running job waits again: in `lane`, unless an operator has held it.
+    /// Moves a running job to `lane`, or to the held lane if an operator has put the job on hold.
     pub(super) fn stop(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime) {
         self.running.remove(&slot);
         self.repeated.remove(&slot);
@@ -152,7 +154,8 @@ impl<I: Id> Jobs<I> {
         self.place_due(slot, if is_held { Lane::Held } else { lane }, due_at);
     }
 
-    /// `is_deferred`: the server has deferred them. Otherwise the job has only given way.
+    /// Replaces the recipients that a job still has to deliver to. `is_deferred` is true if the
+    /// server has deferred them, and false if the job has only yielded to other jobs.
     pub(super) fn set_recipients(&mut self, slot: u32, recipients: Recipients, is_deferred: bool) {
         self.count_recipients(slot, u64::saturating_sub);
         if is_deferred {
@@ -179,8 +182,8 @@ impl<I: Id> Jobs<I> {
         self.slab.remove(slot);
     }
 
-    /// Hold a job until it is released; one that is running, when its attempt ends. `false` if
-    /// there is none, or it is held already.
+    /// Puts a job on hold until it is released. A running job finishes its attempt first. Returns
+    /// `false` if the job does not exist or is already held.
     pub fn hold(&mut self, id: I, destination: &Destination) -> bool {
         let Some(slot) = self.find(id, destination) else { return false };
         match self.slab[slot].place.lane() {
@@ -191,19 +194,20 @@ impl<I: Id> Jobs<I> {
         true
     }
 
-    /// The messages with an attempt in progress.
+    /// Returns the IDs of the messages with an attempt in progress.
     pub fn running_ids(&self) -> HashSet<I> {
         self.running.iter().map(|slot| self.slab[*slot].id).collect()
     }
 
-    /// The messages that are probably next at a destination: up to `count` of each lane.
+    /// Returns the messages that will probably be sent to a destination next: up to `count` from
+    /// each lane.
     pub fn upcoming(&self, to: &Destination, now: Instant, count: usize) -> Vec<I> {
         let queue = self.numbers.get(to).and_then(|number| self.destinations.get(*number));
         let slots = queue.map(|queue| queue.upcoming(&self.slab, self.epoch.floor(now), count));
         slots.into_iter().flatten().map(|slot| self.slab[slot].id).collect()
     }
 
-    /// The number of messages for a destination, by the host that accepted them.
+    /// Counts the messages that are queued for a destination, by the host that accepted them.
     pub fn by_origin(&self, wanted: &Destination) -> BTreeMap<HostId, u32> {
         let queues = self.numbers_of(wanted).into_iter().filter_map(|n| self.destinations.get(n));
         let mut sums = BTreeMap::new();
@@ -213,7 +217,8 @@ impl<I: Id> Jobs<I> {
         sums
     }
 
-    /// A wildcard stands for all of its subdomains, and a name without an owner for all owners.
+    /// Returns the row numbers of the destinations that match `wanted`. A wildcard matches all of
+    /// its subdomains, and a name without an owner matches all owners.
     pub(super) fn numbers_of(&self, wanted: &Destination) -> BTreeSet<u32> {
         match wanted.is_pattern() {
             true => {
@@ -223,13 +228,14 @@ impl<I: Id> Jobs<I> {
         }
     }
 
-    /// The total message size of each destination, in no order.
+    /// Returns the bytes of mail that are queued for each destination, in no particular order.
     pub fn sizes(&self) -> Vec<(Destination, u64)> {
         let all = self.destinations.iter().filter(|found| found.bytes > 0);
         all.map(|found| (found.destination.clone(), found.bytes)).collect()
     }
 
-    /// The first `limit` jobs after the message `after`, by ID; of one destination or all.
+    /// Lists the first `limit` jobs whose message ID is greater than `after`, in order of ID. If
+    /// `destination` is `None`, all destinations are included.
     pub fn list(
         &self,
         destination: Option<&Destination>,
@@ -240,7 +246,7 @@ impl<I: Id> Jobs<I> {
         if numbers.as_ref().is_some_and(BTreeSet::is_empty) {
             return Vec::new();
         }
-        // A heap of the `limit` lowest, to avoid sorting all jobs.
+        // A heap keeps the `limit` lowest IDs, to avoid sorting all jobs.
         let mut least: BinaryHeap<(I, u32)> = BinaryHeap::new();
         for (slot, job) in self.slab.iter() {
             let wanted = numbers.as_ref().is_none_or(|all| all.contains(&job.destination))
@@ -256,7 +262,7 @@ impl<I: Id> Jobs<I> {
         found.into_iter().filter_map(|(_, slot)| self.summary(slot)).collect()
     }
 
-    /// The state of the job of a message at a destination.
+    /// Returns the state of the job that delivers message `id` to `destination`.
     pub fn state(&self, id: I, destination: &Destination) -> Option<JobState> {
         self.summary(self.find(id, destination)?).map(|summary| summary.state)
     }
@@ -273,7 +279,7 @@ impl<I: Id> Jobs<I> {
         Some(JobSummary { id: job.id, destination: queue.destination.clone(), state })
     }
 
-    /// Memory that jobs use, without unused capacity.
+    /// Returns the bytes of memory that the jobs use, excluding unused capacity.
     #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         let heaps: usize = self.destinations.iter().map(DestinationQueue::bytes).sum();

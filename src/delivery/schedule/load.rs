@@ -1,4 +1,4 @@
-//! How many connections to each server this host needs, for the other hosts of the fleet.
+//! Computes how many connections to each server this host needs, for reporting to the other hosts.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,14 +8,14 @@ use super::server::Server;
 use super::time::ScheduleTime;
 use super::{Id, Jobs, Schedule};
 
-/// A walk through this many destinations takes about 2 ms, and is followed by this pause.
+/// The number of scanned destinations that adds one `SCAN_PAUSE`. Scanning them takes about 2 ms.
 const SCAN_DESTINATIONS: u32 = 500;
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
-/// Changed routes and limits take effect within this time.
+/// The longest pause between scans. Changed routes and limits take effect within this time.
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// How long to wait after a walk through all destinations or servers, so that such walks take a fixed
-/// part of a processor. A usual queue needs no pause.
+/// Returns how long to wait after a scan of all destinations or servers, so that scans use a fixed
+/// fraction of a CPU. A queue of usual size needs no pause.
 pub fn scan_pause<I: Id>(schedule: &Schedule<I>) -> Duration {
     let count = u32::try_from(schedule.jobs.numbers.len()).unwrap_or(u32::MAX);
     SCAN_PAUSE_MAX.min(SCAN_PAUSE * (count / SCAN_DESTINATIONS))
@@ -26,25 +26,25 @@ pub fn scan_pause<I: Id>(schedule: &Schedule<I>) -> Duration {
 pub struct ServerLoad {
     /// An address that identifies the server.
     pub address: SocketAddr,
-    /// The maximum for the whole fleet.
+    /// The maximum number of connections from the whole fleet to the server.
     pub limit: u32,
-    /// The part of it that this host may use.
+    /// The part of the fleet's connection limit that this host may use.
     pub share: u32,
-    /// Connections now.
+    /// The number of connections that this host has to the server now.
     pub connections: u32,
-    /// Connections that would be used if there were no limit, but not more than `limit`.
+    /// The number of connections that this host's mail could keep busy, capped at `limit`.
     pub needed: u32,
-    /// Mail waits only because of the share.
+    /// Whether mail waits only because this host's connection share is too small.
     pub is_short: bool,
 }
 
-/// The servers of customers that mail is queued for or that have connections.
+/// Returns the load of each customer's server that has queued mail or open connections.
 pub fn loads<I: Id>(schedule: &Schedule<I>, now: Instant) -> Vec<ServerLoad> {
     let now = schedule.epoch.floor(now);
     let all = schedule.servers.rows.iter().filter_map(|row| load(&schedule.jobs, row, now));
     let mut by_address = BTreeMap::<SocketAddr, ServerLoad>::new();
     for load in all {
-        // There are two if only some destinations use the PROXY protocol.
+        // One address has two rows if only some of its destinations use the PROXY protocol.
         by_address.entry(load.address).and_modify(|first| first.add(load)).or_insert(load);
     }
     by_address.into_values().collect()

@@ -1,4 +1,4 @@
-//! Decides which messages are delivered next. Pure.
+//! Decides which messages are delivered next.
 //!
 //! A *job* is one message for one destination. The worker adds jobs, asks [`Schedule::next`] what
 //! to start, and reports the results. The schedule limits the connections to each server, and
@@ -80,28 +80,28 @@ pub struct Schedule<I> {
     epoch: Epoch,
     seed: u64,
     connections_max: usize,
-    /// The jobs by destination.
+    /// The queued jobs, grouped by destination.
     pub jobs: Jobs<I>,
     servers: Servers,
-    /// Destinations that are suspended, and several of whose probes have failed.
+    /// The numbers of the destinations that are suspended and have failed several probes.
     dead: BTreeSet<u32>,
-    /// Connections by number.
+    /// The open connections, by their serial numbers.
     open: HashMap<u64, Connection>,
-    /// Idle connections among them.
+    /// The serial numbers of the open connections that are idle.
     idle: BTreeSet<u64>,
-    /// The number of the newest connection.
+    /// The serial number of the newest connection.
     serial: u64,
-    /// Destinations with due jobs and an idle connection.
+    /// The numbers of the destinations that have due jobs and an idle connection.
     resumable: VecDeque<u32>,
-    /// When to update a destination.
+    /// The times at which a job or a probe becomes due, each with the number of its destination.
     alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
     /// The destination at which [`Schedule::expired`] continues.
     expiry_cursor: u32,
 }
 
 impl<I: Id> Schedule<I> {
-    /// An empty schedule. `epoch` must be before all times that are passed later; `seed` determines
-    /// the jitter.
+    /// Creates an empty schedule. `epoch` must be before all times that are passed later; `seed`
+    /// determines the jitter.
     pub fn new(bounds: &Bounds, epoch: Instant, seed: u64) -> Self {
         let epoch = Epoch(epoch);
         Self {
@@ -124,7 +124,7 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// Add a job; `false` if the message is already queued for this destination.
+    /// Adds a job. Returns `false` if the message is already queued for this destination.
     pub fn add(&mut self, arrival: Arrival<'_, I>, now: Instant) -> bool {
         let now = self.epoch.floor(now);
         let number = self.intern(arrival.destination, arrival.limit);
@@ -150,14 +150,16 @@ impl<I: Id> Schedule<I> {
         is_new
     }
 
-    /// What to start next. Call this after each change until it returns `None`.
+    /// Returns the next connection to open, reuse or close. Call this after each change until it
+    /// returns `None`.
     pub fn next(&mut self, now: Instant) -> Option<Start<I>> {
         let now = self.epoch.floor(now);
         self.fire_alarms(now);
         while let Some(number) = self.resumable.pop_front() {
             let Some(destination) = self.jobs.destinations.get_mut(number) else { continue };
             destination.is_resumable = false;
-            // The newest: servers close connections that have been idle for long.
+            // The most recently used connection is taken, because servers close connections that
+            // have been idle for long.
             let Some(serial) = destination.idle.last().copied() else { continue };
             if let Some(ticket) = self.start(number, now) {
                 self.stop_idling(serial);
@@ -176,7 +178,7 @@ impl<I: Id> Schedule<I> {
         None
     }
 
-    /// Remove a job, or keep what is left of it.
+    /// Ends the attempt of a job: removes the job, or queues it again for the recipients in `rest`.
     #[expect(clippy::needless_pass_by_value, reason = "a ticket is used once")]
     pub fn finish(&mut self, ticket: Ticket<I>, rest: Option<Rest>, now: Instant) {
         let is_deferred = rest.as_ref().is_some_and(|rest| rest.due > now);
@@ -210,12 +212,13 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// Return a job that was not attempted. It stays due.
+    /// Puts back a job that was started but not attempted. The job stays due.
     pub(crate) fn give_back(&mut self, ticket: Ticket<I>, now: Instant) {
         self.put_back(ticket, Lane::Backlog, now);
     }
 
-    /// Return a job that was started for another purpose than its delivery, and is due as before.
+    /// Puts back a job that was started for a purpose other than its delivery. The job keeps its
+    /// due time.
     pub fn restore(&mut self, ticket: Ticket<I>, now: Instant) {
         let lane = if ticket.is_blocked { Lane::Blocked } else { Lane::Waiting };
         self.put_back(ticket, lane, now);
@@ -227,7 +230,7 @@ impl<I: Id> Schedule<I> {
         self.stop(ticket.slot, lane, due_at, self.epoch.floor(now));
     }
 
-    /// An attempt has ended, and the job waits again.
+    /// Moves a running job back into `lane` after its attempt has ended.
     fn stop(&mut self, slot: u32, lane: Lane, due_at: ScheduleTime, now: ScheduleTime) {
         let number = self.jobs.slab[slot].destination;
         if self.jobs.is_repeated(slot)
@@ -239,14 +242,14 @@ impl<I: Id> Schedule<I> {
         self.update(number, now);
     }
 
-    /// When to call [`Schedule::next`] again if nothing changes before.
+    /// Returns when to call [`Schedule::next`] again if nothing changes before.
     pub fn next_wake(&self) -> Option<Instant> {
         let destination_alarm = self.alarms.peek().map(|Reverse((at, _))| *at);
         let next_time = destination_alarm.into_iter().chain(self.servers.next_alarm()).min();
         next_time.map(|at| self.epoch.instant(at))
     }
 
-    /// Start the jobs that have expired, so that they can be ended. Looks at up to `budget`
+    /// Starts the jobs that have expired, so that they can be ended. Looks at up to `budget`
     /// destinations or jobs; the next call continues there.
     pub fn expired(
         &mut self,
@@ -274,7 +277,7 @@ impl<I: Id> Schedule<I> {
         found
     }
 
-    /// Start the oldest job of a destination if it has expired.
+    /// Starts the oldest job of a destination if that job has expired.
     fn start_expired(
         &mut self,
         number: u32,
@@ -290,7 +293,7 @@ impl<I: Id> Schedule<I> {
         Some((destination, self.jobs.start(slot)))
     }
 
-    /// Start the next job of a destination.
+    /// Starts the next due job of the destination `number`.
     fn start(&mut self, number: u32, now: ScheduleTime) -> Option<Ticket<I>> {
         let destination = self.jobs.destinations.get_mut(number)?;
         let server = self.servers.rows.get(destination.server)?;

@@ -5,11 +5,12 @@ use super::destination::{DestinationQueue, Throttle};
 use super::server::Server;
 use super::table::Table;
 
-/// What the mail of a destination waits for: its server, or else its own suspension.
+/// The failure that delays the mail of a destination: its server is failing, or the destination
+/// itself is suspended.
 pub(super) struct Obstacle<'a> {
     pub(super) failing: &'a Failing,
     pub(super) concurrency: &'a ConcurrencyWindow,
-    /// The destination's name for the server that fails.
+    /// The name of the failing server in the destination's route.
     relay: Option<&'a str>,
 }
 
@@ -30,7 +31,7 @@ impl<'a> Obstacle<'a> {
         of_server().or_else(own)
     }
 
-    /// The last error, as the destination's customer may see it.
+    /// Returns the last error, in a form that the destination's customer may see.
     pub(super) fn error(&self) -> String {
         match self.relay {
             Some(relay) => format!("{relay}: {}", self.failing.error),

@@ -21,8 +21,8 @@ pub enum Removal {
 }
 
 impl<I: Id> Schedule<I> {
-    /// Everything that waits for a destination is due now, and its server is probed now if it
-    /// fails. Returns the numbers of due and of held jobs.
+    /// Makes all waiting jobs of a destination due now, and probes its server at once if the server
+    /// is failing. Returns the numbers of due and of held jobs.
     pub fn retry_destination(&mut self, destination: &Destination, now: Instant) -> (usize, usize) {
         let now = self.epoch.floor(now);
         let Some(number) = self.jobs.numbers.get(destination).copied() else { return (0, 0) };
@@ -35,8 +35,9 @@ impl<I: Id> Schedule<I> {
         counts
     }
 
-    /// A retry that cannot end the pause after an unconfirmed delivery: during one, it wakes only
-    /// what waits for a connection, or was rejected.
+    /// Retries the matching destinations, as for ETRN, without ending the pause after an
+    /// unconfirmed delivery. During that pause, only jobs that wait for a connection or were
+    /// rejected become due.
     pub(crate) fn retry_for_client(&mut self, wanted: &Destination, now: Instant) {
         let (instant, now) = (now, self.epoch.floor(now));
         for number in self.jobs.numbers_of(wanted) {
@@ -52,12 +53,13 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// Everything is due now except held jobs. Returns the numbers of due and of held jobs.
+    /// Makes all jobs due now, except held jobs. Returns the numbers of due and of held jobs.
     pub fn retry_all(&mut self, now: Instant) -> (usize, usize) {
         self.retry_where(|_| true, now)
     }
 
-    /// The same for some destinations.
+    /// Retries the destinations for which `is_meant` returns true. Returns the numbers of due and
+    /// of held jobs.
     pub(crate) fn retry_where(
         &mut self,
         is_meant: impl Fn(&Destination) -> bool,
@@ -71,7 +73,7 @@ impl<I: Id> Schedule<I> {
             .fold((0, 0), |all, counts| (all.0 + counts.0, all.1 + counts.1))
     }
 
-    /// One job is due now; `false` if there is none, or it is held.
+    /// Makes one job due now. Returns `false` if the job does not exist or is held.
     pub fn retry(&mut self, id: I, destination: &Destination, now: Instant) -> bool {
         let now = self.epoch.floor(now);
         let Some(slot) = self.jobs.find(id, destination) else { return false };
@@ -89,7 +91,8 @@ impl<I: Id> Schedule<I> {
         true
     }
 
-    /// A held job is due now; `false` if there is none, or it is not held.
+    /// Releases a held job, which becomes due now. Returns `false` if the job does not exist or is
+    /// not held.
     pub fn release(&mut self, id: I, destination: &Destination, now: Instant) -> bool {
         let now = self.epoch.floor(now);
         let Some(slot) = self.jobs.find(id, destination) else { return false };
@@ -102,7 +105,7 @@ impl<I: Id> Schedule<I> {
         true
     }
 
-    /// Remove a job, unless it is being delivered.
+    /// Removes a job, unless it is being delivered.
     pub fn remove(&mut self, id: I, destination: &Destination, now: Instant) -> Removal {
         let Some(slot) = self.jobs.find(id, destination) else { return Removal::Absent };
         let job = &self.jobs.slab[slot];
@@ -115,7 +118,8 @@ impl<I: Id> Schedule<I> {
         Removal::Removed(recipients)
     }
 
-    /// New limits of connections for all destinations. `share`: as for [`Schedule::enter`].
+    /// Updates the connection limits of all destinations and their servers. `share` computes this
+    /// host's connection share from a server's address and fleet-wide limit.
     pub(crate) fn set_limits(
         &mut self,
         limit: impl Fn(&Destination) -> Limit,

@@ -10,12 +10,14 @@ use super::server::Server;
 use super::{Jobs, Schedule};
 
 impl Server {
-    /// Whether reputable jobs are started out of turn.
+    /// Returns whether reputable jobs start out of turn, because at least half of the connections
+    /// carry other mail.
     pub(super) fn prefers_reputable(&self) -> bool {
         2 * self.doubtful.len() >= self.concurrency.connections.max(1) as usize
     }
 
-    /// The position of the first waiting destination that has a job to start out of turn.
+    /// Returns the position of the first waiting destination that has a reputable job to start out
+    /// of turn.
     pub(super) fn first_preferred<I>(&self, jobs: &Jobs<I>) -> Option<usize> {
         let has_job = |number: &u32| {
             jobs.destinations.get(*number).is_some_and(|queue| !queue.preferred.is_empty())
@@ -24,7 +26,7 @@ impl Server {
     }
 }
 
-/// Record whether a connection carries a job that is not reputable. Returns whether it did before.
+/// Records whether a connection carries a job that is not reputable. Returns the previous value.
 pub(super) fn set_doubtful<I>(schedule: &mut Schedule<I>, serial: u64, is_doubtful: bool) -> bool {
     let connection = schedule.open.get(&serial);
     let server = connection.and_then(|connection| schedule.servers.rows.get_mut(connection.server));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// The pause after `failures` failed attempts, starting at 1: `least`, doubled each time up to
-/// `most`, plus or minus up to a fifth, so that messages that failed together are not retried
-/// together.
+/// Returns the pause after `failures` failed attempts. The first pause is `least`, and each further
+/// failure doubles it, up to `most`. Jitter of up to 20% either way keeps messages that failed
+/// together from being retried together.
 pub fn pause(failures: u32, least: Duration, most: Duration, entropy: u64) -> Duration {
-    // More doublings would exceed any sensible maximum.
+    // More than 20 doublings would exceed any sensible maximum pause.
     let doublings = failures.saturating_sub(1).min(20);
     let plain = least.saturating_mul(1 << doublings).min(most.max(least));
     #[cfg(feature = "testing")]

@@ -7,36 +7,38 @@ use super::concurrency::{ConcurrencyWindow, WindowBounds};
 use super::terms::Limit;
 use super::time::ScheduleTime;
 
-/// What identifies a server. Generated mail has separate connections, so that it does not delay the
-/// mail of customers.
+/// The identity of a server in the schedule. Generated mail has separate connections, so that it
+/// does not delay the mail of customers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct ServerKey {
     pub(super) address: SocketAddr,
     pub(super) is_generated: bool,
-    /// A server greets either with the PROXY protocol or without it. The destinations that have
-    /// this option wrong must not make it fail for the others.
+    /// Whether connections use the PROXY protocol. A server greets only with it or only without it,
+    /// and a destination with the wrong option must not make the server count as failing for other
+    /// destinations.
     pub(super) uses_proxy: bool,
 }
 
-/// A server, or the unknown server of one destination.
+/// The connections to one server, and the destinations that wait for them. A destination whose
+/// server is not known yet has a placeholder of its own.
 #[derive(Debug)]
 pub(super) struct Server {
-    /// `None` until a connection has found the server of its destination.
+    /// The identity of the server, or `None` until a connection has found the destination's server.
     pub(super) key: Option<ServerKey>,
     pub(super) concurrency: ConcurrencyWindow,
-    /// Number of destinations that lead here.
+    /// The number of destinations that are routed to this server.
     pub(super) destinations: usize,
-    /// Those with due jobs. They take turns.
+    /// The destinations that have due jobs for this server, in round-robin order.
     pub(super) waiting: VecDeque<u32>,
-    /// Idle connections, oldest first.
+    /// The serial numbers of the idle connections, oldest first.
     pub(super) idle: Vec<u64>,
-    /// Idle connections that have to close and have not done so.
+    /// The idle connections that have been asked to close and are still open.
     pub(super) closing: Vec<u64>,
     /// The connections whose current job is not reputable.
     pub(super) doubtful: BTreeSet<u64>,
-    /// It may get a new connection.
+    /// Whether the server is in the list of servers that may get a new connection.
     pub(super) is_ready: bool,
-    /// The time of its next alarm.
+    /// The time at which the schedule must next update this server.
     pub(super) alarm_at: ScheduleTime,
 }
 
@@ -59,48 +61,50 @@ impl Server {
         self.concurrency.failing().is_some()
     }
 
-    /// Limit the connections to the share of this host. Generated mail is not limited fleet-wide.
+    /// Limits the connections to this host's connection share. Generated mail has no fleet-wide
+    /// limit.
     pub(super) fn update_share(&mut self, share: impl Fn(SocketAddr, u32) -> u32) {
         if let Some(key) = self.key.filter(|key| !key.is_generated) {
             self.concurrency.set_share(share(key.address, self.concurrency.limit()));
         }
     }
 
-    /// An idle connection to close, if there are more than allowed.
+    /// Returns an idle connection to close, if more connections are open than allowed.
     pub(super) fn excess(&self) -> Option<u64> {
         let open = (self.concurrency.connections as usize).saturating_sub(self.closing.len());
         self.idle.first().copied().filter(|_| open > self.concurrency.connections_max() as usize)
     }
 
-    /// An idle connection to close if a destination waits and there is no place for another one.
+    /// Returns an idle connection that can be closed to make room for a waiting destination.
     pub(super) fn in_the_way(&self) -> Option<u64> {
         let is_needed = self.waiting.len() > self.closing.len() && !self.is_failing();
         self.idle.first().copied().filter(|_| is_needed)
     }
 
-    /// Whether a connection may be started.
+    /// Returns whether a new connection to the server may be opened now.
     pub(super) fn may_open(&self, now: ScheduleTime) -> bool {
         self.concurrency.may_open(now) || self.extra_at().is_some_and(|at| at <= now)
     }
 
-    /// When another connection may be started although the window is full: not while one is idle,
-    /// which can make room.
+    /// Returns when an extra connection may be opened although the concurrency window is full.
+    /// Returns `None` while a connection is idle, because closing it makes room.
     fn extra_at(&self) -> Option<ScheduleTime> {
         self.concurrency.extra_at().filter(|_| self.idle.is_empty())
     }
 
-    /// Whether something can be done here.
+    /// Returns whether a connection to the server should be opened or closed now.
     pub(super) fn has_work(&self, now: ScheduleTime) -> bool {
         let can_start = self.may_open(now) || self.in_the_way().is_some();
         (!self.waiting.is_empty() && can_start) || self.excess().is_some()
     }
 
-    /// Whether nothing uses the server and nothing must be remembered about it.
+    /// Returns whether the server can be forgotten: nothing uses it, and its concurrency window
+    /// need not be remembered.
     pub(super) fn is_obsolete(&self, now: ScheduleTime) -> bool {
         self.is_unused() && (self.key.is_none() || self.concurrency.remembered_until() <= now)
     }
 
-    /// When the server must be updated if nothing changes before.
+    /// Returns when the schedule must update this server, if nothing changes before then.
     pub(super) fn next_alarm(&self) -> Option<ScheduleTime> {
         if self.is_unused() {
             return Some(self.concurrency.remembered_until());

@@ -11,18 +11,18 @@ use super::table::Table;
 use super::time::ScheduleTime;
 use super::{Id, Jobs, Limit};
 
-/// Servers by number.
+/// The servers of the schedule. Destinations and connections refer to a server by its row number.
 #[derive(Debug)]
 pub(super) struct Servers {
     pub(super) rows: Table<Server>,
     numbers: HashMap<ServerKey, u32>,
     pub(super) bounds: WindowBounds,
-    /// Servers that may get a connection for a due job, in order.
+    /// The servers that may get a connection for a due job, in the order in which they are served.
     pub(super) ready: VecDeque<u32>,
     alarms: BinaryHeap<Reverse<(ScheduleTime, u32)>>,
-    /// Servers with a connection.
+    /// The number of servers that have at least one connection.
     pub(super) connected: usize,
-    /// Destinations whose server is dead.
+    /// The number of destinations whose server is dead, meaning that several probes have failed.
     pub(super) dead: usize,
 }
 
@@ -39,8 +39,8 @@ impl Servers {
         }
     }
 
-    /// The servers of a destination that have these addresses. `share`: how many of the connections
-    /// to a server this host may use.
+    /// Returns the row numbers of a destination's servers at `addresses`, and adds the missing
+    /// rows. `share` computes how many connections to a server this host may use.
     pub(super) fn find(
         &mut self,
         addresses: &[SocketAddr],
@@ -64,13 +64,15 @@ impl Servers {
         found
     }
 
-    /// The unknown server of a destination that leads to the server `current`.
+    /// Returns a placeholder row for a destination whose server is unknown: `current` if that row
+    /// is a placeholder, or else a new row.
     pub(super) fn unknown(&mut self, current: u32, limit: Limit) -> u32 {
         let is_unknown = self.rows.get(current).is_some_and(|server| server.key.is_none());
         if is_unknown { current } else { self.add(None, limit) }
     }
 
-    /// Add a server. Without a key, it is the unknown server of one destination.
+    /// Adds a server and returns its row number. A row without a `key` is the placeholder for one
+    /// destination whose server is unknown.
     pub(super) fn add(&mut self, key: Option<ServerKey>, limit: Limit) -> u32 {
         let number = self.rows.insert(Server::new(key, &self.bounds, limit));
         if let Some(key) = key {
@@ -79,7 +81,7 @@ impl Servers {
         number
     }
 
-    /// Another destination leads to this server.
+    /// Records that one more destination is routed to the server with this `number`.
     pub(super) fn attach(&mut self, number: u32) {
         if let Some(server) = self.rows.get_mut(number) {
             server.destinations += 1;
@@ -87,8 +89,8 @@ impl Servers {
         }
     }
 
-    /// A destination leads to this server no longer. `waiting`: its number, if it waits for a
-    /// connection.
+    /// Records that a destination is no longer routed to the server with this `number`. `waiting`
+    /// is the destination's number if the destination waits for a connection.
     pub(super) fn detach(&mut self, number: u32, waiting: Option<u32>, now: ScheduleTime) {
         if let Some(server) = self.rows.get_mut(number) {
             server.destinations -= 1;
@@ -100,7 +102,7 @@ impl Servers {
         self.update(number, now);
     }
 
-    /// Count a connection to a server.
+    /// Records a new connection to the server with this `number`.
     pub(super) fn occupy(&mut self, number: u32, serial: u64, now: ScheduleTime) {
         if let Some(server) = self.rows.get_mut(number) {
             self.connected += usize::from(server.concurrency.connections == 0);
@@ -108,7 +110,8 @@ impl Servers {
         }
     }
 
-    /// A connection to a server ends, which `leave` records.
+    /// Records the end of a connection. `leave` must remove the connection from the server's own
+    /// counts.
     pub(super) fn vacate(
         &mut self,
         number: u32,
@@ -122,8 +125,8 @@ impl Servers {
         self.update(number, now);
     }
 
-    /// The first of these servers that accepts connections, or else the one that is probed first.
-    /// Not one that is being probed: that may take minutes.
+    /// Returns the first server in `numbers` that is not failing, or else the server with the
+    /// earliest probe. Skips servers that are being probed, because a probe may take minutes.
     pub(super) fn soonest(&self, numbers: &[u32]) -> Option<u32> {
         let probe_at = |number: u32| match self.rows.get(number)?.concurrency.failing() {
             Some(failing) => (!failing.is_being_probed()).then_some(failing.probe_at),
@@ -133,10 +136,12 @@ impl Servers {
         candidates.min_by_key(|(at, _)| *at).map(|(_, number)| number)
     }
 
-    /// The destination that gets the next connection to this server, which is then the first that
-    /// waits. Destinations with a preferred job go first (`priority.rs`), and then those without a
-    /// connection, because the connections of others may hang.
-    /// Those whose jobs were given to idle connections in the meantime wait no longer.
+    /// Picks the destination that gets the next connection to this server, and moves it to the
+    /// front of the waiting list.
+    ///
+    /// Destinations with a preferred job go first (`priority.rs`), then destinations without a
+    /// connection, because the connections of others may hang. A destination whose jobs have
+    /// meanwhile gone to idle connections is removed from the list.
     pub(super) fn first_waiting<I: Id>(
         &mut self,
         number: u32,
@@ -160,13 +165,13 @@ impl Servers {
         }
     }
 
-    /// The connections that a server may have when all `connections_max` are in use.
+    /// Returns how many connections each server may have when all `connections_max` are in use.
     pub(super) fn fair_share(&self, connections_max: usize) -> usize {
         let servers = (self.connected + self.ready.len()).max(1);
         (connections_max / servers).max(1)
     }
 
-    /// An operator wants a destination and its server to be probed now, if they fail.
+    /// Schedules an immediate probe of a destination and of its server, if they are failing.
     pub(super) fn probe_now(&mut self, queue: &mut DestinationQueue, now: ScheduleTime) {
         let server = self.rows.get_mut(queue.server).map(|server| &mut server.concurrency);
         server
@@ -175,14 +180,16 @@ impl Servers {
             .for_each(|concurrency| concurrency.probe_now(now));
     }
 
-    /// New mail has arrived for a destination, so it and its server are probed soon if they fail.
+    /// Brings forward the next probe of a failing destination or server, because new mail has
+    /// arrived for the destination.
     pub(super) fn hasten(&mut self, queue: &mut DestinationQueue) {
         let (at, server) = (queue.arrived_at, self.rows.get_mut(queue.server));
         let windows = server.map(|server| &mut server.concurrency).into_iter();
         windows.chain(queue.concurrency_mut()).for_each(|window| window.hasten(at, &self.bounds));
     }
 
-    /// Record a success or failure of a server.
+    /// Records a success or failure by applying `change` to a server's concurrency window, and
+    /// updates the count of dead destinations.
     pub(super) fn record<R>(
         &mut self,
         number: u32,
@@ -195,8 +202,8 @@ impl Servers {
         Some(result)
     }
 
-    /// After a change of a server: queue it for a connection if it needs one, set its alarm, or
-    /// remove it if nothing must be remembered about it.
+    /// Reevaluates a server after a change: queues it for a connection if it needs one, sets its
+    /// alarm, or removes it if it is obsolete.
     pub(super) fn update(&mut self, number: u32, now: ScheduleTime) {
         let Some(server) = self.rows.get_mut(number) else { return };
         if server.is_obsolete(now) {
@@ -215,13 +222,14 @@ impl Servers {
         }
     }
 
-    /// Update the servers whose alarm time has passed.
+    /// Updates the servers whose alarm time has passed.
     pub(super) fn fire_alarms(&mut self, now: ScheduleTime) {
         while let Some(Reverse((at, number))) = self.alarms.peek().copied()
             && at <= now
         {
             self.alarms.pop();
-            // Alarms that an earlier one replaced, or of removed servers, are ignored.
+            // An alarm is ignored if an earlier alarm has replaced it, or if its server was
+            // removed.
             let server = self.rows.get_mut(number);
             if let Some(server) = server.filter(|server| server.alarm_at == at) {
                 server.alarm_at = ScheduleTime::MAX;
@@ -230,7 +238,7 @@ impl Servers {
         }
     }
 
-    /// When [`Servers::fire_alarms`] has something to do.
+    /// Returns when [`Servers::fire_alarms`] must be called next.
     pub(super) fn next_alarm(&self) -> Option<ScheduleTime> {
         self.alarms.peek().map(|Reverse((at, _))| *at)
     }

@@ -11,117 +11,116 @@ use super::obstacle::Obstacle;
 use super::server::Server;
 use super::{Id, Schedule};
 
-/// The state of a destination.
+/// A snapshot of the queue and the connections of one destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestinationSummary<I> {
-    /// Where they are delivered.
     pub destination: Destination,
-    /// Queued messages, including held and running ones.
+    /// The number of queued messages, including those that are held or being delivered.
     pub messages: usize,
-    /// Their recipients at this destination.
+    /// The number of recipients that the queued messages have at this destination.
     pub recipients: u64,
-    /// Size of the messages.
+    /// The total size of the queued messages.
     pub bytes: u64,
-    /// Messages that are due.
+    /// The number of messages that are due for an attempt.
     pub due: usize,
-    /// Held messages.
+    /// The number of messages that are on hold.
     pub held: u32,
-    /// Messages being delivered.
+    /// The number of messages that are being delivered.
     pub running: u32,
     /// The oldest message that is neither held nor running.
     pub oldest: Option<I>,
-    /// When the first waiting message is due.
+    /// The earliest time at which a deferred message becomes due.
     pub next_due: Option<Instant>,
-    /// Connections now.
+    /// The number of connections that the destination has now.
     pub connections: u32,
-    /// The server that its mail goes to; `None` if that is not known yet, or there is none.
+    /// The server that the destination's mail goes to, or `None` if no server is known.
     pub server: Option<ServerSummary>,
-    /// Since when due mail has not been attempted although no server fails. May be in the future.
+    /// The time since which due mail has had no attempt, although no server is failing. The time
+    /// may be in the future.
     pub stuck_since: Option<Instant>,
-    /// Set if it is suspended, or its server fails.
+    /// The details of the failure, if the destination is suspended or its server is failing.
     pub failing: Option<FailingSummary>,
 }
 
 /// The state of a server, which several destinations may share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerSummary {
-    /// An address that identifies it.
+    /// An address that identifies the server.
     pub address: SocketAddr,
-    /// Connections of all destinations now.
+    /// The number of connections that this host has to the server now, for all destinations.
     pub connections: u32,
-    /// Connections that this host may have now.
+    /// The concurrency window: how many connections this host may have to the server now.
     pub window: u32,
-    /// The part of `limit` that this host may use.
+    /// The part of the fleet's connection limit that this host may use.
     pub share: u32,
-    /// The maximum number of connections of the whole fleet.
+    /// The maximum number of connections from the whole fleet to the server.
     pub limit: u32,
 }
 
-/// Numbers of destinations by state.
+/// The number of destinations in each state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Census {
-    /// Destinations that have jobs or connections.
+    /// The number of destinations that have jobs or connections.
     pub all: usize,
-    /// Those that are suspended, or whose server fails.
+    /// The number of destinations that are suspended, or whose server is failing.
     pub throttled: usize,
-    /// Those of them that have failed several times.
+    /// The number of throttled destinations for which several probes have failed.
     pub dead: usize,
-    /// Those whose due mail is not attempted although no server fails.
+    /// The number of destinations whose due mail gets no attempt, although no server is failing.
     pub stalled: usize,
 }
 
-/// A destination that fails.
+/// The failure of a destination that is suspended or whose server is failing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailingSummary {
-    /// Since when.
+    /// The time at which the failures began.
     pub since: Instant,
-    /// When it failed last.
+    /// The time of the most recent failure.
     pub last_at: Instant,
-    /// Several probes failed.
+    /// Whether several probes have failed.
     pub dead: bool,
     /// When the next probe is due.
     pub next_probe: Instant,
-    /// The last failure.
+    /// The most recent failure of the destination or its server.
     pub failure: Failure,
-    /// The same for people, with the name of the server.
+    /// The most recent failure as readable text, with the name of the server.
     pub error: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobState {
-    /// It waits for a connection.
+    /// The job waits for a connection.
     Due,
-    /// It waits until this time.
+    /// The job is deferred until this time.
     Waiting(Instant),
     Held,
-    /// It is being delivered.
+    /// The job is being delivered.
     Running,
 }
 
-/// A job for operators.
+/// One job, as it is listed for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobSummary<I> {
-    /// The message.
+    /// The ID of the job's message.
     pub id: I,
-    /// Where it is delivered.
     pub destination: Destination,
     pub state: JobState,
 }
 
-/// Totals of a schedule.
+/// The total numbers of jobs, destinations and connections in a schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counts {
     pub jobs: usize,
-    /// Upper bound for the number of destinations.
+    /// An upper bound for the number of destinations.
     pub destinations: usize,
-    /// Destinations that are dead: several probes have failed. One that is suspended while its
-    /// server is dead, too, counts twice.
+    /// The number of destinations for which several probes have failed. A destination counts twice
+    /// if both the destination itself and its server are dead.
     pub dead: usize,
     pub connections: usize,
 }
 
 impl<I: Id> Schedule<I> {
-    /// Totals.
+    /// Returns the total numbers of jobs, destinations and connections.
     pub fn counts(&self) -> Counts {
         Counts {
             jobs: self.jobs.slab.len(),
@@ -131,8 +130,8 @@ impl<I: Id> Schedule<I> {
         }
     }
 
-    /// The unknown recipients of a destination that wait for the first reply of their server, and
-    /// whether its mail is being offered to a server that works.
+    /// Returns how many unknown recipients of a destination still wait for their server's first
+    /// reply, and whether the destination is delivering to a working server right now.
     pub(crate) fn unknown_recipients(&self, destination: &Destination) -> (u64, bool) {
         let number = self.jobs.numbers.get(destination).copied();
         let queue = number.and_then(|at| Some((at, self.jobs.destinations.get(at)?)));
@@ -141,14 +140,14 @@ impl<I: Id> Schedule<I> {
         })
     }
 
-    /// The last error of a destination that fails.
+    /// Returns the last error of a destination, if it is suspended or its server is failing.
     pub(crate) fn error_of(&self, destination: &Destination) -> Option<String> {
         let number = *self.jobs.numbers.get(destination)?;
         self.obstacle(number).map(|obstacle| obstacle.error())
     }
 
-    /// When a dead destination, or its server, has failed last. One that only refuses further
-    /// connections is not dead.
+    /// Returns when a dead destination, or its dead server, last failed. A server that only refuses
+    /// additional connections does not count as dead.
     pub fn last_failure(&self, destination: &Destination) -> Option<Instant> {
         let number = *self.jobs.numbers.get(destination)?;
         let Obstacle { failing, concurrency, .. } = self.obstacle(number)?;
@@ -156,17 +155,19 @@ impl<I: Id> Schedule<I> {
     }
 }
 
-/// Every destination of a schedule, in no order.
+/// Returns a summary of every destination, in no particular order.
 pub fn summary<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = DestinationSummary<I>> + '_ {
     summary_of(schedule, |_| true)
 }
 
-/// The number of recipients at each destination, in no order. Much cheaper than [`summary`].
+/// Returns the number of recipients at each destination, in no particular order. This is much
+/// cheaper than [`summary`].
 pub fn recipients<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = (&Destination, u64)> {
     schedule.jobs.destinations.iter().map(|queue| (&queue.destination, queue.recipients))
 }
 
-/// The `count` wanted destinations with the most messages, and the number of further ones with mail.
+/// Returns the `count` destinations with the most messages among those that match `is_wanted`, and
+/// how many other matching destinations have mail.
 pub(crate) fn largest<I: Id>(
     schedule: &Schedule<I>,
     is_wanted: impl Fn(&Destination) -> bool,
@@ -175,19 +176,20 @@ pub(crate) fn largest<I: Id>(
     let wanted = schedule.jobs.destinations.iter().filter(|queue| is_wanted(&queue.destination));
     let mut sizes: Vec<_> = wanted.map(|queue| (queue.messages(), &queue.destination)).collect();
     if count < sizes.len() {
-        // The name breaks ties, so that hosts with the same queues choose the same ones.
+        // The domain name breaks ties, so that hosts with equal queues choose the same
+        // destinations.
         sizes.select_nth_unstable_by_key(count, |&(messages, to)| (Reverse(messages), to.domain()));
     }
     let omitted = sizes.iter().skip(count).filter(|(messages, _)| *messages > 0).count();
     (sizes.into_iter().take(count).map(|(_, to)| to.clone()).collect(), omitted)
 }
 
-/// The destinations with a delivery in progress, in no order.
+/// Returns the destinations with a delivery in progress, in no particular order.
 pub(crate) fn running<I: Id>(schedule: &Schedule<I>) -> impl Iterator<Item = &Destination> {
     schedule.jobs.destinations.iter().filter(|it| it.running > 0).map(|it| &it.destination)
 }
 
-/// The wanted destinations of a schedule, in no order.
+/// Returns a summary of each destination that matches `is_wanted`, in no particular order.
 pub(crate) fn summary_of<I: Id>(
     schedule: &Schedule<I>,
     is_wanted: impl Fn(&Destination) -> bool,
@@ -222,7 +224,8 @@ pub(crate) fn summary_of<I: Id>(
     })
 }
 
-/// Count the destinations of a schedule; those that are stuck for `stalled_after` have stalled.
+/// Counts the destinations by state. A destination is stalled if its due mail has had no attempt
+/// for `stalled_after`.
 pub(crate) fn census<I: Id>(
     schedule: &Schedule<I>,
     now: Instant,

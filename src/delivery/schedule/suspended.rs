@@ -3,20 +3,20 @@
 use super::job::{Lane, Recipients};
 use super::{Id, Jobs, Schedule};
 
-/// A job without an attempt.
+/// A job that gets no first attempt, because its destination is failing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suspended<I> {
-    /// The message.
+    /// The ID of the job's message.
     pub id: I,
-    /// Its recipients at the destination.
+    /// The message's recipients at the failing destination.
     pub recipients: Recipients,
     /// The last error of the destination.
     pub error: String,
 }
 
 impl<I: Id> Schedule<I> {
-    /// Up to `most` jobs that were accepted while their destination worked, and are not attempted
-    /// because it fails now. Each job is returned once.
+    /// Returns up to `most` jobs that were accepted while their destination worked, and get no
+    /// attempt because it is failing now. The jobs move to the backlog, so each is returned once.
     pub fn suspended(&mut self, most: usize) -> Vec<Suspended<I>> {
         let mut found = Vec::new();
         for number in 0..self.jobs.destinations.end() {

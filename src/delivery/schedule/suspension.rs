@@ -14,7 +14,8 @@ use super::concurrency::{ConcurrencyWindow, Setback};
 use super::destination::Throttle;
 use super::{Addressing, Id, Permit, Schedule};
 
-/// Record how a destination addresses its servers. Call this before [`Schedule::enter`].
+/// Records a destination's names for its servers, and whether it uses the PROXY protocol. Call this
+/// before [`Schedule::enter`].
 pub(crate) fn set_addressing<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
@@ -25,8 +26,8 @@ pub(crate) fn set_addressing<I: Id>(
     }
 }
 
-/// No mail of this destination can be delivered now. It waits until a probe succeeds. `relay`
-/// is shown before the error.
+/// Suspends the destination of `permit`, so that all its mail waits until a probe succeeds. `relay`
+/// is the server name that is shown before the error.
 pub fn suspend<I: Id>(
     schedule: &mut Schedule<I>,
     permit: &Permit,
@@ -51,7 +52,7 @@ pub fn suspend<I: Id>(
     schedule.update(permit.number, now);
 }
 
-/// Varies the pause after a failure of this connection.
+/// Returns the seed for the jitter of the pause that follows a failure of this connection.
 pub(super) fn entropy<I>(schedule: &Schedule<I>, permit: &Permit) -> u64 {
     schedule.seed ^ schedule.serial.rotate_left(32) ^ permit.serial
 }

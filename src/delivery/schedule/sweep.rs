@@ -8,16 +8,17 @@ use super::{Id, Jobs, Ticket};
 /// The result of [`Jobs::sweep`].
 #[derive(Debug)]
 pub struct Swept<I> {
-    /// Wanted jobs with their destinations. They are running now.
+    /// The matching jobs that the sweep has marked as running, with their destinations.
     pub taken: Vec<(Destination, Ticket<I>)>,
-    /// Wanted jobs that were already running.
+    /// The message IDs of the matching jobs that were already running.
     pub running: Vec<I>,
-    /// A pass over all jobs is complete.
+    /// Whether the sweep has completed a pass over all jobs.
     pub is_end: bool,
 }
 
 impl<I: Id> Jobs<I> {
-    /// Visit the next `rows` jobs, or fewer if `most` of them are `wanted`. Held jobs are skipped.
+    /// Visits the next `rows` slots, and starts up to `most` jobs that match `wanted`. Held jobs
+    /// are skipped.
     pub(crate) fn sweep(
         &mut self,
         wanted: impl Fn(I) -> bool,

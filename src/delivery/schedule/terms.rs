@@ -10,22 +10,24 @@ use mxfleet_spool::EntryId;
 
 use super::{Flow, Recipients};
 
-/// Limits of the schedule.
+/// The schedule's limits on connections and on the pauses between probes.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// Total connections.
+    /// The maximum number of connections to all servers together.
     pub connections_max: usize,
-    /// Connections to a server of which nothing is known.
+    /// The initial concurrency window: the connections allowed to a server of which nothing is
+    /// known.
     pub window_start: u32,
-    /// First pause before a failing server is probed. It doubles up to the next limit.
+    /// The first pause before a failing server is probed. The pause doubles up to
+    /// `probe_pause_max`.
     pub probe_pause_min: Duration,
-    /// Longest pause before a failing server is probed.
+    /// The longest pause before a failing server is probed.
     pub probe_pause_max: Duration,
 }
 
 /// A message ID that is cheap to copy and ordered by the age of the message.
 pub trait Id: Copy + Ord + Hash {
-    /// The host that accepted the message.
+    /// Returns the host that accepted the message.
     fn origin(self) -> HostId;
 }
 
@@ -35,14 +37,14 @@ impl Id for EntryId {
     }
 }
 
-/// The maximum number of connections to the server of a destination. A server of several
-/// destinations has the lowest limit that one of them sets itself, or else the default. The order
-/// of the variants makes that the minimum.
+/// The maximum number of connections to the server of a destination. A server that several
+/// destinations share gets the lowest explicit limit, or else the default. `Own` sorts before
+/// `Default`, so that `min` implements this rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
-    /// Set for the destination.
+    /// The destination has set this limit explicitly.
     Own(u32),
-    /// The same for all that set none.
+    /// The destination sets no limit, so this default applies.
     Default(u32),
 }
 
@@ -57,77 +59,79 @@ impl Limit {
 /// When a new job is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
-    /// Now, because it was just accepted.
+    /// The job is due now, because its message was just accepted.
     Fresh,
-    /// At this time, or now if that is past.
+    /// The job is due at this time, or now if the time has passed.
     At(Instant),
-    /// When an operator releases it.
+    /// The job is on hold until an operator releases it.
     Held,
 }
 
-/// A job to add.
+/// A job to add to the schedule.
 #[derive(Debug)]
 pub struct Arrival<'a, I> {
-    /// The message.
+    /// The ID of the job's message.
     pub id: I,
-    /// Where it is delivered.
     pub destination: &'a Destination,
-    /// The recipients at this destination.
+    /// The message's recipients at this destination.
     pub recipients: Recipients,
-    /// Size of the message.
+    /// The size of the message.
     pub bytes: u64,
-    /// The jobs that it shares its turns with.
+    /// The job's flow, for fair queuing among the mailboxes of the destination.
     pub flow: Flow,
-    /// SPF or DKIM confirms the message, and it is not marked as spam. `false` for a message that
-    /// was found in the spool.
+    /// Whether SPF or DKIM confirms the message and no filter has marked it as spam. Always `false`
+    /// for a message that was recovered from the spool.
     pub is_reputable: bool,
     /// When the job is due.
     pub due: Due,
-    /// Limits the connections.
+    /// The maximum number of connections to the destination's server.
     pub limit: Limit,
 }
 
-/// A running job. Return it with [`Schedule::finish`] or [`Schedule::give_back`].
+/// The handle of a running job. Return it with [`Schedule::finish`] or [`Schedule::give_back`].
 #[derive(Debug)]
 #[must_use = "a dropped ticket leaves its job running forever"]
 pub struct Ticket<I> {
     pub(super) slot: u32,
     pub(super) is_reputable: bool,
-    /// The message.
+    /// The ID of the job's message.
     pub id: I,
-    /// The recipients at this destination.
+    /// The message's recipients at the job's destination.
     pub recipients: Recipients,
-    /// Since when the job is due.
+    /// The time at which the job became due.
     pub due: Instant,
-    /// It was deferred by [`DeferredBy::Server`].
+    /// Whether the job was last deferred with [`DeferredBy::Server`].
     pub(crate) is_blocked: bool,
-    /// Each mailbox needs a transaction of its own. The job keeps this for its next start.
+    /// Whether each mailbox needs an SMTP transaction of its own. The job keeps this flag for its
+    /// next attempt.
     pub(crate) is_separate: bool,
 }
 
-/// What is left of a job after an attempt.
+/// The part of a job that remains to be delivered after an attempt.
 #[derive(Debug, Clone)]
 pub struct Rest {
     /// The recipients that were deferred.
     pub recipients: Recipients,
-    /// The next attempt.
+    /// The time of the next attempt.
     pub due: Instant,
-    /// Why they were deferred.
+    /// The cause of the deferral, which determines whether the job may be retried early.
     pub deferred_by: DeferredBy,
 }
 
 /// Why a message was deferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeferredBy {
-    /// The message or its recipients: it keeps its retry time, whatever happens to others.
+    /// The cause is the message or its recipients. The message keeps its retry time, whatever
+    /// happens to other mail.
     Message,
-    /// Perhaps the server: the message is due early if it accepts other mail.
+    /// The cause may be the server. The message is retried early if the server accepts other mail.
     Server,
-    /// The server may have the message already. Only its pause limits the duplicates.
+    /// The server may already have the message. Only the pause between attempts limits the number
+    /// of duplicates.
     Unconfirmed,
 }
 
-/// Allows one connection. Return it with [`Schedule::closed`].
+/// The permission to have one connection. Return it with [`Schedule::closed`].
 #[derive(Debug)]
 #[must_use = "a dropped permit occupies a connection forever"]
 pub struct Permit {
@@ -137,45 +141,46 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// The destination to connect to.
+    /// Returns the destination to connect to.
     pub fn destination(&self) -> &Destination {
         &self.destination
     }
 
-    /// The number of the connection. It is never used again.
+    /// Returns the serial number of the connection, which is never reused.
     pub fn serial(&self) -> u64 {
         self.serial
     }
 }
 
-/// Something to start.
+/// An action on a connection that the schedule asks the worker to carry out.
 #[derive(Debug)]
 pub enum Start<I> {
-    /// Open a connection for a job.
+    /// The worker opens a new connection for a job.
     Open(Permit, Ticket<I>),
-    /// Pass a job to the idle connection with this number.
+    /// The worker passes a job to the idle connection with this serial number.
     Resume(u64, Ticket<I>),
-    /// Close the idle connection with this number: another destination needs its place.
+    /// The worker closes the idle connection with this serial number, to make room for another
+    /// destination.
     Close(u64),
 }
 
 /// What a connection does after a job.
 #[derive(Debug)]
 pub enum Next<I> {
-    /// Deliver another message.
+    /// The connection delivers another message.
     Deliver(Ticket<I>),
-    /// Wait for another message.
+    /// The connection stays open and waits for another message.
     Idle,
-    /// Close, so that other destinations get a connection.
+    /// The connection closes, so that other destinations get a connection.
     Close,
 }
 
-/// How a destination addresses its servers.
+/// A destination's names for its servers, and whether it uses the PROXY protocol with them.
 #[derive(Debug, Clone, Default)]
 pub struct Addressing {
-    /// Its own name for each server, as `name[ip]:port`. Other destinations may have other names,
-    /// which its customer must not see.
+    /// The destination's name for each server, as `name[ip]:port`. Other destinations may use other
+    /// names, which this destination's customer must not see.
     pub relays: Vec<(SocketAddr, String)>,
-    /// Its connections begin with a header of the PROXY protocol.
+    /// Whether the destination's connections begin with a PROXY protocol header.
     pub uses_proxy: bool,
 }

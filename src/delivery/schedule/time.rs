@@ -1,11 +1,12 @@
-//! The schedule's time. It is half as large as an `Instant`, and each queued job has one.
+//! A compact timestamp for the schedule. Each queued job stores one, at half the size of an
+//! `Instant`.
 
 use std::ops::{Add, Sub};
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::duration::millis;
 
-/// Whole milliseconds since the [`Epoch`]. Its arithmetic saturates.
+/// A time in whole milliseconds since the [`Epoch`], with saturating arithmetic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScheduleTime(u64);
 
@@ -20,7 +21,7 @@ impl ScheduleTime {
     }
 }
 
-/// Rounded up, so that no job is due too early.
+/// Adds a duration, rounded up to whole milliseconds so that no job is due too early.
 impl Add<Duration> for ScheduleTime {
     type Output = Self;
 
@@ -38,17 +39,17 @@ impl Sub for ScheduleTime {
     }
 }
 
-/// The beginning of the schedule's time.
+/// The instant from which `ScheduleTime` counts its milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Epoch(pub(super) Instant);
 
 impl Epoch {
-    /// The last time of the schedule that is not later.
+    /// Converts `at` to a schedule time, rounding down to a whole millisecond.
     pub(super) fn floor(self, at: Instant) -> ScheduleTime {
         ScheduleTime(millis(at.saturating_duration_since(self.0)))
     }
 
-    /// The first time of the schedule that is not earlier.
+    /// Converts `at` to a schedule time, rounding up to a whole millisecond.
     pub(super) fn ceil(self, at: Instant) -> ScheduleTime {
         ScheduleTime::EPOCH + at.saturating_duration_since(self.0)
     }

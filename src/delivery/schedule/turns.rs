@@ -1,4 +1,4 @@
-//! Fair turns among the mailboxes of a destination.
+//! Fair queuing among the mailboxes of a destination.
 //!
 //! This is start-time fair queuing (Goyal, Vin and Cheng, SIGCOMM 1996). Each job belongs to a
 //! *flow*, and gets the turn at which the earlier jobs of its flow will be done. So the mail of a
@@ -12,27 +12,30 @@ use std::collections::HashMap;
 use mxfleet_base::smtp::{Envelope, Recipient};
 use mxfleet_base::system::client_network::site_network;
 
-/// The flows of unknown recipients. A botnet can use all of them.
+/// The number of fair-queuing flows for mail to unknown recipients. A botnet can use all of them.
 const UNKNOWN_FLOWS: u8 = 16;
-/// A message for known mailboxes is in their flow unless it has more unknown recipients than this
-/// beyond their number.
+/// By how many the unknown recipients of a message may outnumber the known ones before the message
+/// is queued as mail to unknown recipients.
 const UNKNOWN_EXCESS_MAX: usize = 3;
 
-/// The jobs that share their turns.
+/// A group of jobs that counts as one participant in fair queuing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Flow {
-    /// Those for one mailbox, by a hash of its name. Two mailboxes rarely have the same.
+    /// The jobs are for one mailbox, identified by a hash of its name. Collisions are rare.
     Mailbox(u16),
-    /// Those for unknown recipients, of which anybody can invent new ones, by a hash of the client's
-    /// network. So a first message seldom waits for an attack from elsewhere.
+    /// The jobs are for unknown recipients. Anybody can invent those, so the flow is a hash of the
+    /// client's network, and the first message to a mailbox seldom waits behind an attack from
+    /// elsewhere.
     Unknown(u8),
-    /// Those that were found in the spool, whose addresses are not read until their attempt.
+    /// The jobs were recovered from the spool, and their addresses are not read until their
+    /// attempt.
     Recovered,
 }
 
 impl Flow {
-    /// The flow of a message for some of its recipients. `delimiters` begin an extension, with
-    /// which anybody could make up new flows.
+    /// Returns the flow of a job for these `recipients` of a message. Address extensions, which
+    /// begin with one of `delimiters`, are ignored, because anybody could make up new flows with
+    /// them.
     pub(crate) fn of(envelope: &Envelope, recipients: &[u32], delimiters: &str) -> Self {
         let all = || recipients.iter().filter_map(|at| envelope.recipients.get(*at as usize));
         let known = all().filter(|to| !to.is_unknown).count();
@@ -50,46 +53,49 @@ impl Flow {
     }
 }
 
-/// The turn of a job, and whether it is reputable or a guess, in four bytes. Earlier turns are less.
+/// A job's position in the fair-queuing order, packed into four bytes with the flags `is_reputable`
+/// and `is_guess`. Earlier turns sort first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn(u32);
 
 impl Turn {
-    /// A destination that always has due jobs reaches this after 67 million messages at the
-    /// earliest. From then on, its jobs are in order of age.
+    /// The highest turn number. A destination that always has due jobs reaches it after 67 million
+    /// messages at the earliest. From then on, its jobs run in order of age.
     const LAST: u32 = u32::MAX >> 2;
 
     pub(super) fn number(self) -> u32 {
         self.0 >> 2
     }
 
-    /// See [`Arrival::is_reputable`](super::Arrival::is_reputable).
+    /// Returns whether SPF or DKIM confirms the job's message and no filter has marked it as spam.
     pub(super) fn is_reputable(self) -> bool {
         self.0 & 2 == 2
     }
 
-    /// Whether the job is in [`Flow::Unknown`], and waits for the first reply of its server.
+    /// Returns whether the job is in [`Flow::Unknown`] and still waits for the first reply of its
+    /// server.
     pub(super) fn is_guess(self) -> bool {
         self.0 & 1 == 1
     }
 
-    /// The same turn after the server has deferred the job.
+    /// Returns this turn with the `is_guess` flag cleared, for a job that the server has deferred.
     pub(super) fn deferred(self) -> Self {
         Self(self.0 & !1)
     }
 }
 
-/// The turns of one destination.
+/// The fair-queuing state of one destination.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
-    /// The latest turn that has begun.
+    /// The highest turn number of any job that has started.
     current: u32,
-    /// The next turn of each flow.
+    /// The earliest turn number that the next job of each flow may get.
     next: HashMap<Flow, u32>,
 }
 
 impl Turns {
-    /// The turn of a new job. `is_idle`: no other one is due, so no flow has had an advantage.
+    /// Assigns a turn to a new job. `is_idle` means that no other job is due, so no flow has had an
+    /// advantage and the numbering restarts.
     pub(super) fn assign(&mut self, flow: Flow, is_reputable: bool, is_idle: bool) -> Turn {
         if is_idle {
             *self = Self::default();
@@ -97,7 +103,8 @@ impl Turns {
         let next = self.next.entry(flow).or_default();
         let earliest = self.current.max(*next);
         let number = match flow {
-            // Each turn belongs to one of these flows.
+            // The flows of unknown recipients get turn numbers in rotation, so that together they
+            // count as one mailbox.
             Flow::Unknown(own) => {
                 let flows = u32::from(UNKNOWN_FLOWS);
                 earliest + (u32::from(own) + flows - earliest % flows) % flows
@@ -109,7 +116,7 @@ impl Turns {
         Turn(number.min(Turn::LAST) << 2 | u32::from(is_reputable) << 1 | u32::from(is_guess))
     }
 
-    /// A job is started.
+    /// Records that the job with this `turn` has started.
     pub(super) fn begin(&mut self, turn: Turn) {
         self.current = self.current.max(turn.number());
     }

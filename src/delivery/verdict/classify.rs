@@ -1,9 +1,10 @@
-//! What a rejection means: an unknown mailbox, the relay itself, something else, or a retry.
+//! Classifies a server's rejection as an unknown mailbox, a rejection of this relay, another
+//! permanent failure, or a temporary failure.
 //!
 //! # Unknown mailboxes
 //!
-//! Ten such rejections blacklist a recipient, so precision comes first: unclear replies do not
-//! count. The first rule that matches decides:
+//! Ten rejections of an unknown mailbox blacklist a recipient, so precision comes first: unclear
+//! replies do not count. The first rule that matches decides:
 //!
 //! 1. Only the reply to RCPT TO can count. At other stages a rejection is about more than the
 //!    mailbox.
@@ -19,8 +20,8 @@
 //!
 //! # The relay itself
 //!
-//! Every other 5xx is based on the message or on the relay that offers it: see `grounds.rs`. Before
-//! MAIL there is no message that it could be based on.
+//! A 5xx that is not about an unknown mailbox rejects either the message or this relay: see
+//! `grounds.rs`. Before MAIL, it cannot be about a message.
 
 use mxfleet_base::smtp::{Enhanced, Reply, Stage};
 
@@ -28,22 +29,22 @@ use super::grounds::{Grounds, grounds};
 use super::normalize::normalize;
 use super::patterns::PATTERNS;
 
-/// The class of a rejection.
+/// What a server's negative reply means for retries and for the blacklist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// The mailbox does not exist. Counts for the blacklist.
+    /// The mailbox does not exist. The rejection counts toward the blacklist.
     UnknownUser,
     /// The server rejects the relay, not the message: our address, our connection, or relayed mail.
     /// The message is retried, and the customer must fix the server.
     RelayRejected,
-    /// A permanent rejection for any other reason, or an unclear one.
+    /// The rejection is permanent, for some other or an unclear reason.
     OtherPermanent,
-    /// The message is retried.
+    /// The failure is temporary, and the message is retried.
     Temporary,
 }
 
 impl Class {
-    /// The name that the command line prints.
+    /// Returns the name of the class, as the command line prints it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::UnknownUser => "unknown_user",
@@ -54,13 +55,13 @@ impl Class {
     }
 }
 
-/// A class and the rule that decided it.
+/// The class of a rejection, and the rule that decided it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Classification {
     pub class: Class,
-    /// What a 5xx is based on, unless it is about an unknown mailbox.
+    /// What the server objects to in a 5xx reply. `None` if the reply is about an unknown mailbox.
     pub grounds: Option<Grounds>,
-    /// The rule, as an explanation for operators.
+    /// The rule that decided the class, explained for operators.
     pub why: String,
 }
 
@@ -69,7 +70,7 @@ impl Classification {
         Self { class, grounds: None, why: why.into() }
     }
 
-    /// For a 5xx that is not about an unknown mailbox.
+    /// Creates the classification of a 5xx reply that is not about an unknown mailbox.
     fn based_on(grounds: Grounds, why: impl Into<String>) -> Self {
         let class = match grounds {
             Grounds::Client | Grounds::Authentication => Class::RelayRejected,
@@ -79,20 +80,22 @@ impl Classification {
     }
 }
 
-/// Codes about the dialog, about authentication, or for a host that accepts no mail.
+/// The reply codes that never mean an unknown mailbox: they concern the SMTP dialog,
+/// authentication, or a host that accepts no mail.
 const CODES_NEVER: [std::ops::RangeInclusive<u16>; 7] =
     [500..=500, 502..=504, 521..=521, 523..=525, 530..=538, 541..=541, 555..=556];
 
-/// Codes with which 5.1.1 counts whatever the text.
+/// The reply codes with which status 5.1.1 means an unknown mailbox, even if the text does not
+/// confirm that.
 const CODES_USUAL: [u16; 5] = [511, 550, 551, 553, 554];
 
-/// Classify a reply to the command of `stage`.
+/// Classifies a server's reply to the SMTP command of `stage`.
 pub fn classify(stage: Stage, reply: &Reply) -> Classification {
     let text = reply.text();
     interpret(stage, Some(reply.code), reply.enhanced, &text)
 }
 
-/// Classify a 4xx reply as if it were permanent: some servers defer what others reject, with the
+/// Classifies a 4xx reply as if it were permanent: some servers defer what others reject, with the
 /// same words.
 pub fn classify_deferral(reply: &Reply) -> Classification {
     let enhanced = reply.enhanced.map(|Enhanced(_, subject, detail)| Enhanced(5, subject, detail));
@@ -104,32 +107,34 @@ pub fn classify_deferral(reply: &Reply) -> Classification {
     }
 }
 
-/// Whether a reply gives greylisting as its reason.
+/// Returns whether a reply gives greylisting as its reason.
 pub fn names_greylisting(reply: &Reply) -> bool {
     let text = reply.text().to_ascii_lowercase();
     ["greylist", "graylist", "postgrey"].iter().any(|word| text.contains(word))
 }
 
-/// Whether the rejection of a text may concern only some of its recipients. The recipient filter of
-/// Exchange rejects the whole message if one of them is unknown.
+/// Returns whether a rejection after DATA may concern only some of the message's recipients. The
+/// recipient filter of Exchange rejects the whole message if one recipient is unknown.
 pub(crate) fn names_a_recipient(reply: &Reply) -> bool {
     let text = reply.text().to_ascii_lowercase();
-    // RFC 3463: a destination address, a mailbox, or too many recipients. With x.2.3, Google rejects
-    // a large message for all recipients.
+    // These RFC 3463 codes concern a destination address, a mailbox, or too many recipients. X.2.3
+    // is left out, because Google uses it to reject a large message for all recipients.
     matches!(
         reply.enhanced,
         Some(Enhanced(_, 1, 0..=6 | 10) | Enhanced(_, 2, 0..=2 | 4) | Enhanced(_, 5, 3))
     ) || ["recipient", "rcpt", "user", "mailbox", "quota"].iter().any(|word| text.contains(word))
 }
 
-/// Classify a reply as it appears in a log or a bounce: one or more lines with their codes. A line
-/// end may be written as `\n`. A text without a reply code does not count.
+/// Classifies a reply as it appears in a log or a bounce: one or more lines with their codes. A
+/// line end may be escaped as a backslash and `n`. A text without a reply code never counts as an
+/// unknown mailbox.
 pub fn classify_text(stage: Stage, raw: &str) -> Classification {
     let (code, enhanced, text) = split(&raw.replace("\\n", "\n"));
     interpret(stage, code, enhanced, &text)
 }
 
-/// The code and enhanced code of the first line, and the text of all lines without them.
+/// Splits a reply into the code and enhanced code of its first line, and the text of all lines
+/// without those codes.
 fn split(raw: &str) -> (Option<u16>, Option<Enhanced>, String) {
     let mut code = None;
     let mut enhanced = None;
@@ -154,7 +159,7 @@ fn split(raw: &str) -> (Option<u16>, Option<Enhanced>, String) {
     (code, enhanced, text)
 }
 
-/// `550 rest`, `550-rest` or `550`.
+/// Splits the reply code off a line of the form `550 rest`, `550-rest` or `550`.
 fn leading_code(line: &str) -> Option<(u16, &str)> {
     let (code, rest) = line.split_at_checked(3)?;
     let code: u16 = code.bytes().all(|b| b.is_ascii_digit()).then(|| code.parse().ok())??;
@@ -183,7 +188,8 @@ fn interpret(
     find_grounds(stage, code, enhanced, text, classification)
 }
 
-/// Add what a reply is based on that is not about an unknown mailbox.
+/// Refines the classification of a reply that is not about an unknown mailbox, by finding what the
+/// server objects to.
 fn find_grounds(
     stage: Stage,
     code: u16,
@@ -200,7 +206,7 @@ fn find_grounds(
     Classification::based_on(grounds, why)
 }
 
-/// Whether a reply means that the mailbox does not exist.
+/// Classifies a reply by whether it means that the mailbox does not exist.
 fn classify_mailbox(
     stage: Stage,
     code: Option<u16>,
@@ -235,7 +241,8 @@ fn classify_mailbox(
     classify_words(code, enhanced, text)
 }
 
-/// Rules 4 to 6.
+/// Decides from the text and the enhanced code whether the mailbox is unknown (rules 4 to 6 of this
+/// module).
 fn classify_words(code: u16, enhanced: Option<Enhanced>, text: &str) -> Classification {
     use Class::{OtherPermanent, UnknownUser};
     let Some(words) = normalize(text) else {
@@ -270,15 +277,16 @@ fn classify_words(code: u16, enhanced: Option<Enhanced>, text: &str) -> Classifi
 }
 
 enum Weight {
-    /// Means an unknown user.
+    /// The enhanced code means an unknown mailbox.
     UnknownUser,
-    /// The text decides.
+    /// The enhanced code is missing or ambiguous, so the text of the reply decides.
     Text,
-    /// Means something else.
+    /// The enhanced code rules out an unknown mailbox.
     Other,
 }
 
-/// Rule 5.
+/// Returns what an enhanced code implies about the existence of the mailbox (rule 5 of this
+/// module).
 fn weight(enhanced: Option<Enhanced>) -> Weight {
     match enhanced {
         Some(Enhanced(_, 1, 1)) => Weight::UnknownUser,
@@ -294,32 +302,35 @@ fn weight(enhanced: Option<Enhanced>) -> Weight {
     }
 }
 
-/// Whether a status code can stand for an unknown mailbox at all.
+/// Returns whether a status code can stand for an unknown mailbox at all.
 pub(crate) fn may_be_unknown_user(status: Enhanced) -> bool {
     !matches!(weight(Some(status)), Weight::Other)
 }
 
-/// Replies of large providers that mean an unknown mailbox, with words that usually mean something
-/// else.
+/// Recognizes the replies in which large providers report an unknown mailbox with words that
+/// usually mean something else. Returns an explanation for operators.
 fn provider_reply(code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<&'static str> {
     let text = text.to_ascii_lowercase();
     let has = |part: &str| text.contains(part);
     match enhanced {
-        // RFC 7505 uses 5.1.10 for a domain that takes no mail, with code 556.
+        // The reply code must be 550, because RFC 7505 uses 556 5.1.10 for a domain that accepts no
+        // mail.
         Some(Enhanced(_, 1, 10))
             if code == 550
                 && (has("recipientnotfound") || has("not found by smtp address lookup")) =>
         {
             Some("Exchange did not find the recipient")
         }
-        // Directory based edge blocking. Postfix uses the same words for a policy, but with 5.7.1.
+        // This is Exchange Online's Directory-Based Edge Blocking. Postfix uses the same words for
+        // a policy rejection, but with 5.7.1.
         Some(Enhanced(_, 4, 1))
             if has("recipient address rejected: access denied")
                 && !has("all recipient addresses rejected") =>
         {
             Some("Exchange Online's directory does not have the recipient")
         }
-        // The words alone are what RFC 5321 suggests for any 550.
+        // "Mailbox unavailable" alone proves nothing, because RFC 5321 suggests that text for
+        // any 550.
         Some(Enhanced(_, 5, 0))
             if has("mailbox unavailable") && has("s2017062302") && has("outlook.com") =>
         {
@@ -329,12 +340,13 @@ fn provider_reply(code: u16, enhanced: Option<Enhanced>, text: &str) -> Option<&
     }
 }
 
-/// An enhanced code within the text, such as `(#5.1.1)`, for servers that do not put it in front.
+/// Finds an enhanced code within the text, such as `(#5.1.1)`, for servers that do not put the code
+/// in front.
 fn embedded_code(text: &str) -> Option<Enhanced> {
     text.split(|c: char| !c.is_ascii_digit() && c != '.')
         .map(|piece| piece.trim_end_matches('.'))
         .filter_map(|piece| Enhanced::parse_prefix(piece).map(|(code, _)| code))
-        // RFC 3463 has seven subjects; `4.96.2` is the version of some server.
+        // RFC 3463 has no subject above 7, so a number such as `4.96.2` is a software version.
         .find(|Enhanced(class, subject, _)| matches!(class, 4 | 5) && *subject <= 7)
 }
 

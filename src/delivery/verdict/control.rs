@@ -1,27 +1,30 @@
-//! The control envelope, which shows whether a refusal concerns a message or this relay. Pure.
+//! Interprets the reply to a control envelope, which shows whether a refusal concerns one message
+//! or this relay. This module does no I/O.
 //!
-//! The words of a reply do not show that: servers use the same ones for junk and for clients. So
-//! after a doubtful refusal of an envelope, the server is asked about one in which no stranger has
-//! chosen anything: from the postmaster of this host, to a mailbox that has received mail. No text
-//! follows it.
+//! Servers use the same words to reject junk and to reject clients. So after an ambiguous refusal,
+//! the server is offered an envelope in which no stranger has chosen anything: from the postmaster
+//! of this host, to a mailbox that has received mail. No message text follows.
 
 use mxfleet_base::smtp::{Failure, Response, Stage};
 
 use super::classify::{Class, classify};
 use super::grounds::Grounds;
 
-/// What a server has done with the control envelope.
+/// How a server has answered the control envelope, a harmless MAIL and RCPT that is sent after an
+/// ambiguous refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Control {
-    /// So it has refused the message for the sender or the recipient.
+    /// The server has accepted the control envelope, so it refused the message because of the
+    /// sender or the recipient.
     Accepted,
-    /// It has refused both in the same way, so the cause is this relay or the server itself.
+    /// The server has refused the control envelope in the same way as the message, so the cause is
+    /// this relay or the server itself.
     Refused,
 }
 
 impl Control {
-    /// Compare the response to the control envelope with the `failure` of a message. `None` if it
-    /// shows nothing, as after greylisting.
+    /// Compares the response to the control envelope with the `failure` of a message. Returns
+    /// `None` if the response is inconclusive, as after greylisting.
     pub(crate) fn of(response: &Response, failure: &Failure) -> Option<Self> {
         let features = |one: &Failure| {
             let found = one.reply.as_ref().map(|reply| classify(one.stage, reply));
@@ -29,7 +32,8 @@ impl Control {
         };
         match response {
             Response::Accepted { .. } => Some(Self::Accepted),
-            // The server has not seen the envelope. Rule 2 applies if it stays down.
+            // The server has not seen the control envelope. If the server stays down, rule 2 in
+            // `judge.rs` applies.
             Response::Failed(own) if own.stage < Stage::Mail => None,
             Response::Failed(own) => (features(own) == features(failure)).then_some(Self::Refused),
             Response::NotTried => None,
@@ -37,7 +41,8 @@ impl Control {
     }
 }
 
-/// Whether a failure is a rejection that may concern this relay. The smarthost's policy always may.
+/// Returns whether a failure is a rejection that may concern this relay. From the smarthost, every
+/// rejection may, except that of an unknown mailbox.
 pub(crate) fn is_doubtful(failure: &Failure, is_smarthost: bool) -> bool {
     let Some(reply) = failure.reply.as_ref().filter(|reply| reply.is_permanent()) else {
         return false;
@@ -47,7 +52,7 @@ pub(crate) fn is_doubtful(failure: &Failure, is_smarthost: bool) -> bool {
         || (is_smarthost && found.class != Class::UnknownUser)
 }
 
-/// Whether a failure is a rejection that gives this relay as its reason.
+/// Returns whether a failure is a rejection that gives this relay as its reason.
 pub(crate) fn names_relay(failure: &Failure) -> bool {
     let grounds = failure.reply.as_ref().and_then(|reply| classify(failure.stage, reply).grounds);
     grounds == Some(Grounds::Client)

@@ -1,5 +1,5 @@
-//! What a permanent rejection is based on, when it is not about an unknown mailbox: the message and
-//! the people it is from and to, or the relay that offers it.
+//! Determines what a server objects to in a permanent rejection that is not about an unknown
+//! mailbox: the message, its sender or its recipient, or this relay.
 //!
 //! A server that rejects the relay has a setup problem: it does not know our addresses, applies SPF
 //! or DMARC behind a relay, or wants TLS or a login. The message is good, so it must be kept. The
@@ -18,31 +18,33 @@
 //!    unless the server has accepted the envelope.
 //! 9. The subject of the enhanced code, if it is the mailbox or the content.
 //!
-//! The phrases are in `patterns.txt`.
+//! The phrases that these rules search for are in `patterns.txt`.
 
 use mxfleet_base::smtp::{Enhanced, Stage};
 
 use super::patterns::PATTERNS;
 
-/// What a permanent rejection is based on.
+/// What a server objects to in a permanent rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Grounds {
-    /// The message, its sender or its recipient.
+    /// The server objects to the message, its sender or its recipient.
     Message,
-    /// The client: any message from us would be rejected.
+    /// The server objects to this relay as its client, and would reject any message from us.
     Client,
-    /// SPF or DMARC, which a relay breaks: it depends on the sender's domain.
+    /// The message fails SPF or DMARC at the server. Whether a relay breaks these checks depends on
+    /// the sender's domain.
     Authentication,
-    /// The reply is unclear.
+    /// The reply gives no clear reason.
     Unclear,
 }
 
-/// Parts of links that look up an IP address in a blocklist.
+/// Substrings of URLs that look up an IP address in a blocklist.
 const ADDRESS_LOOKUPS: [&str; 6] = ["?ip=", "&ip=", "/ip/", "dnsbl", "/bl?", "-lookup?"];
-/// Parts of links that explain an SPF result.
+/// Substrings of URLs that explain an SPF result.
 const SPF_LINKS: [&str; 2] = ["openspf.", "spf.pobox."];
 
-/// Decide on what a 5xx reply is based, and return the reason. `words` are those of `text`.
+/// Returns what the server objects to in a 5xx reply, with an explanation for operators. `words` is
+/// the normalized form of `text`.
 pub(super) fn grounds(
     stage: Stage,
     code: u16,
@@ -93,23 +95,26 @@ pub(super) fn grounds(
     }
 }
 
-/// Codes that mean one thing, whatever the text.
+/// Returns the grounds of a rejection whose code is unambiguous whatever its text, with an
+/// explanation.
 fn by_code(code: u16, enhanced: Option<Enhanced>) -> Option<(Grounds, String)> {
     use Grounds::{Authentication, Client, Message};
     let found = match (code, enhanced) {
-        // Authentication or TLS is required, and a host that accepts no mail (RFC 4954, RFC 7504).
+        // These codes mean that authentication or TLS is required, or that the host accepts no mail
+        // (RFC 4954, RFC 7504).
         (521 | 530 | 534 | 535 | 538 | 556, _) => return Some((Client, format!("code {code}"))),
         (_, Some(Enhanced(_, 7, detail))) => match detail {
-            // RFC 7372, and Microsoft's codes for DMARC.
+            // These are the codes of RFC 7372, and Microsoft's codes for DMARC.
             23 | 24 | 26 | 509 | 515 => Authentication,
-            // Credentials, encryption, reverse DNS; connectors, relaying and banned addresses at
-            // Microsoft.
+            // These codes concern credentials, encryption and reverse DNS, and, at Microsoft,
+            // connectors, relaying and banned addresses.
             8 | 10 | 11 | 25 | 51 | 54 | 57 | 64 | 511 | 513 | 606..=649 | 700..=799 => Client,
-            // Lists and accounts; DKIM, which a relay does not break; restricted recipients.
+            // These codes concern mailing lists, accounts, DKIM (which a relay does not break) and
+            // restricted recipients.
             2 | 13 | 17 | 18 | 20..=22 | 120..=139 => Message,
             _ => return None,
         },
-        // Size, and a mail loop.
+        // These codes mean that the message is too large or is in a mail loop.
         (_, Some(Enhanced(_, 3, 4) | Enhanced(_, 4, 6 | 14))) => Message,
         _ => return None,
     };

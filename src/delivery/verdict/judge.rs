@@ -18,9 +18,9 @@
 //!
 //! **Invariant:** from MAIL on, a reply concerns only its own message. Other mail is sent.
 //!
-//! A recipient that waits is first offered to the next server of the route, except by rules 3 and
-//! 4. A refusal of the text is judged only when no other form is left to try (`attempt/form.rs`).
-//! The same table is explained in `ops/docs/design/delivery.md`.
+//! A deferred recipient is first offered to the next server of the route, unless rule 3 or 4
+//! applies. A refusal of the message text is judged only when no other form of the text is left to
+//! try (`attempt/form.rs`). `ops/docs/design/delivery.md` explains the rules.
 
 use std::time::Duration;
 
@@ -33,40 +33,43 @@ use super::normalize::normalize;
 use super::patterns::PATTERNS;
 use super::{Reason, Scope, Verdict};
 
-/// After each unconfirmed delivery, the next pause is longer by this factor. A server that never
+/// The factor by which the retry pause grows after each unconfirmed delivery. A server that never
 /// confirms receives six copies in five days instead of 120.
 const UNCONFIRMED_FACTOR: u32 = 6;
 
-/// What is known besides the failure itself.
+/// The facts about the server and earlier attempts that are needed to judge a failure.
 #[derive(Debug, Clone, Copy)]
 pub struct FailureContext {
-    /// How the attempt before this one failed.
+    /// How the previous attempt failed, if there was one.
     pub last: Option<FailureKind>,
-    /// What the server has done with the control envelope, right after this failure.
+    /// How the server answered the control envelope, if one was sent right after this failure.
     pub control: Option<Control>,
-    /// The server has accepted other mail since it last rejected this message.
+    /// Whether the server has accepted other mail since it last rejected this message.
     pub has_accepted_since: bool,
-    /// The server has accepted this message for another recipient, or belongs to no customer.
+    /// Whether the server has accepted this message for another recipient, or belongs to no
+    /// customer.
     pub accepts_relay: bool,
-    /// The server used to accept this sender, or seems to reject everybody.
+    /// Whether the server used to accept this sender, or seems to reject everybody.
     pub is_suspect: bool,
-    /// The server still refused every envelope when this connection was opened, or later.
+    /// Whether the server still refused every envelope when this connection was opened, or later.
     pub was_blocking: bool,
-    /// The server has rejected this message before, and this host remembers its replies since then.
-    /// After a restart or a takeover it does not.
+    /// Whether the server has rejected this message before, and this host has tracked the server's
+    /// replies ever since. A restart or a takeover loses that history.
     pub is_repeated: bool,
-    /// Another server of the route has not been asked, or may accept the recipient later.
+    /// Whether another server of the route has not been tried yet, or may accept the recipient
+    /// later.
     pub has_other_server: bool,
-    /// The server sees the original client instead of this relay: XCLIENT, or the PROXY protocol.
+    /// Whether the server sees the original client instead of this relay, through XCLIENT or the
+    /// PROXY protocol.
     pub sees_client: bool,
-    /// The server is the smarthost, whose policy concerns our account and not a recipient.
+    /// Whether the server is the smarthost, whose policy concerns our account and not a recipient.
     pub is_smarthost: bool,
-    /// An operator has declared that this rejection means an unknown recipient.
+    /// Whether an operator has declared that this rejection means an unknown recipient.
     pub is_declared_unknown: bool,
 }
 
 impl FailureContext {
-    /// For a reply by itself, as in a test of a server.
+    /// The context for judging a reply in isolation, as in a test of a server.
     pub const NONE: Self = Self {
         last: None,
         control: None,
@@ -82,13 +85,14 @@ impl FailureContext {
     };
 }
 
-/// A verdict without its failure.
+/// The decision to retry or to fail, which becomes a `Verdict` once the failure is attached.
 enum Ruling {
     Retry(Scope),
     Fail(Reason),
 }
 
-/// What a failure means for its recipient: rules 3 to 11.
+/// Decides whether a recipient is deferred or fails permanently after `failure` (rules 3 to 11 of
+/// this module).
 pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     let ruling = match &failure.reply {
         _ if lacks_extension(&failure) => match facts.has_other_server {
@@ -100,7 +104,8 @@ pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
                 true => Classification::new(Class::UnknownUser, "an operator has declared it"),
                 false => classify(failure.stage, reply),
             };
-            // RFC 3463 sections 3.2 and 3.8, for a reply that has no code of its own.
+            // A reply without an enhanced code gets one from its class (RFC 3463 sections 3.2 and
+            // 3.8).
             failure.status = match (reply.enhanced, found.class, failure.status) {
                 (None, Class::UnknownUser, _) => Enhanced(5, 1, 1),
                 (None, Class::RelayRejected, Enhanced(_, 0, 0)) => Enhanced(5, 7, 1),
@@ -116,18 +121,20 @@ pub fn judge(mut failure: Failure, facts: &FailureContext) -> Verdict {
     }
 }
 
-/// Rules 3 to 5.
+/// Judges a 4xx reply, a missing reply or a garbled reply (rules 3 to 5 of this module).
 fn deferral(failure: &Failure, facts: &FailureContext) -> Ruling {
     let kind = failure.kind();
     Ruling::Retry(match kind.stage {
-        // It has probably delivered the message twice, and does not receive it a third time.
+        // The server has probably delivered the message twice, so it does not get a third copy.
         Stage::FinalDot if kind.cause == Cause::Garbled && facts.last == Some(kind) => {
             return Ruling::Fail(Reason::Unconfirmed); // 4
         }
         Stage::FinalDot if kind.is_unconfirmed() => Scope::Unconfirmed, // 3, 4
-        // Servers have judged the client before they take the text.
+        // Servers check the client before they take the text, so a deferral this late concerns the
+        // message.
         Stage::FinalDot => Scope::Message,
-        // The server has refused XCLIENT itself, so it has not seen the client.
+        // The server has refused the XCLIENT command itself, so it has not seen the original
+        // client.
         Stage::Banner if kind.cause == Cause::Unsupported => Scope::Message,
         _ if facts.sees_client && !failure.reply.as_ref().is_some_and(is_about_system) => {
             Scope::Client
@@ -135,14 +142,15 @@ fn deferral(failure: &Failure, facts: &FailureContext) -> Ruling {
         _ if failure.ends_connection() && facts.control == Some(Control::Refused) => Scope::Relay,
         Stage::Rcpt => Scope::Recipient,
         Stage::Mail | Stage::Data => Scope::Message,
-        // A connection that was opened again, or for another client. The first one worked.
+        // A failure before MAIL gets here only from a connection that was reopened, or opened for
+        // another client. The first connection worked.
         Stage::Queue | Stage::Connect | Stage::Banner | Stage::Helo | Stage::StartTls => {
             Scope::Message
         }
     })
 }
 
-/// Rules 7 to 11.
+/// Judges a 5xx reply to MAIL or a later command (rules 7 to 11 of this module).
 fn rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> Ruling {
     use Ruling::{Fail, Retry};
     match found.grounds {
@@ -157,14 +165,17 @@ fn rejection(reply: &Reply, found: &Classification, facts: &FailureContext) -> R
     }
 }
 
-/// Rule 8. `is_named`: the reply gives this relay as its reason.
+/// Judges a 5xx reply that may concern this relay instead of the message (rule 8 of this module).
+/// `is_named` means that the reply gives this relay as its reason.
 fn doubtful(is_named: bool, facts: &FailureContext) -> Ruling {
     let (fails, waits) = (Ruling::Fail(Reason::OtherPermanent), Ruling::Retry(Scope::Relay));
     match facts.control {
-        // The block may have ended between the message and the control envelope.
+        // The server may have stopped blocking this relay between the message and the control
+        // envelope.
         Some(Control::Accepted) if facts.was_blocking => waits,
         Some(Control::Accepted) => fails,
-        // Whatever it has accepted meanwhile: it may limit our rate, or exempt some mailboxes.
+        // The message waits even if the server has accepted other mail meanwhile: the server may
+        // limit our rate, or exempt some mailboxes.
         Some(Control::Refused) if is_named => waits,
         _ if facts.has_accepted_since => fails,
         _ if is_named => waits,
@@ -176,9 +187,9 @@ fn doubtful(is_named: bool, facts: &FailureContext) -> Ruling {
     }
 }
 
-/// Rule 2: whether a failure to connect is the same for every domain at this address, so that they
-/// wait together. From STARTTLS on, it depends on a domain's name for the server and its TLS
-/// policy.
+/// Returns whether a failure to connect affects every domain at this address, so that all of them
+/// wait together (rule 2 of this module). From STARTTLS on, a failure depends on a domain's name
+/// for the server and on its TLS policy.
 pub(crate) fn is_server_down(failure: &Failure, uses_ehlo: bool) -> bool {
     match failure.stage {
         Stage::Connect | Stage::Banner => true,
@@ -192,9 +203,9 @@ pub(crate) fn is_server_down(failure: &Failure, uses_ehlo: bool) -> bool {
     }
 }
 
-/// Rule 3: the pause before a message is sent again that a server received and did not confirm.
-/// `last` has the failure before this one and the pause after it, `usual` is the pause after a
-/// deferral.
+/// Returns the pause before resending a message that a server received and did not confirm (rule 3
+/// of this module). `last` is the previous failure with the pause that followed it, and `usual` is
+/// the pause after an ordinary deferral.
 pub(crate) fn pause_after_unconfirmed(
     last: Option<(FailureKind, Duration)>,
     usual: Duration,
@@ -203,18 +214,20 @@ pub(crate) fn pause_after_unconfirmed(
     last.map_or(usual, |(_, pause)| usual.max(pause.saturating_mul(UNCONFIRMED_FACTOR)))
 }
 
-/// What is known only after the last server has replied, because it needs DNS or the disk.
+/// A fact that can change a verdict. It needs DNS or the disk, and so is known only after the last
+/// server has replied.
 #[derive(Debug, Clone, Copy)]
 pub enum Later<'a> {
-    /// The message has not passed SPF or DMARC here, either.
+    /// The message did not pass SPF or DMARC at this relay either.
     Forged,
-    /// `queue.lifetime` is over.
+    /// The message has been queued for longer than `queue.lifetime`.
     Expired,
     /// The bounce could not be stored, for this reason.
     NotReported(&'a str),
 }
 
-/// Rules 9, 12 and 13: the only ways in which a verdict changes.
+/// Revises a verdict for a fact that became known after the attempt (rules 9, 12 and 13 of this
+/// module). A verdict changes in no other way.
 pub(crate) fn revise(verdict: &mut Verdict, later: Later<'_>) {
     *verdict = match (&*verdict, later) {
         (Verdict::Retry { scope: Scope::Authentication, failure }, Later::Forged) => {
@@ -226,7 +239,7 @@ pub(crate) fn revise(verdict: &mut Verdict, later: Later<'_>) {
         (Verdict::Fail { .. }, Later::NotReported(why)) => {
             let text =
                 format!("{} (trying again: the bounce was not stored: {why})", verdict.text());
-            // RFC 3463 section 3.4: mail system full.
+            // 4.3.1 means "mail system full" (RFC 3463 section 3.4).
             let failure = Failure::local(Enhanced(4, 3, 1), text);
             Verdict::Retry { scope: Scope::Message, failure }
         }
@@ -234,8 +247,9 @@ pub(crate) fn revise(verdict: &mut Verdict, later: Later<'_>) {
     };
 }
 
-/// Whether the server lacks what the message needs. It may reject SMTPUTF8 although it has
-/// announced it: with X.6.7 or X.6.9 (RFC 6531 section 3.7), or as an unknown parameter.
+/// Returns whether the server lacks an SMTP extension that the message needs. A server may announce
+/// SMTPUTF8 and still reject it: with X.6.7 or X.6.9 (RFC 6531 section 3.7), or as an unknown
+/// parameter.
 fn lacks_extension(failure: &Failure) -> bool {
     let names_smtputf8 = |reply: &Reply| {
         matches!(reply.enhanced, Some(Enhanced(_, 6, 7 | 9)))
@@ -248,23 +262,24 @@ fn lacks_extension(failure: &Failure) -> bool {
             || failure.reply.as_ref().is_some_and(names_smtputf8))
 }
 
-/// Whether a rejection names security or policy (RFC 3463 section 3.8), or no reason. Without a
-/// login, the submission port of Postfix replies `5.7.1 Recipient address rejected: Access denied`.
+/// Returns whether a rejection cites security or policy (RFC 3463 section 3.8), or gives no reason.
+/// Without a login, the submission port of Postfix replies
+/// `5.7.1 Recipient address rejected: Access denied`.
 fn is_by_policy(reply: &Reply, found: &Classification) -> bool {
     matches!(reply.enhanced, Some(Enhanced(_, 7, _)))
         || matches!(found.grounds, Some(Grounds::Unclear))
 }
 
-/// Whether the server does not know the domain, or wants TLS or a login. Its administrator can
-/// repair that, so the message waits.
+/// Returns whether the reply shows that the server does not know the domain, or requires TLS or a
+/// login. The server's administrator can fix that, so the message waits.
 pub(crate) fn is_about_setup(reply: &Reply) -> bool {
     let words = normalize(&reply.text()).unwrap_or_default();
     reply.code == 530
         || [&PATTERNS.setup, &PATTERNS.domain].iter().any(|l| l.find(&words).is_some())
 }
 
-/// Whether the server reports a fault of its own (RFC 3463 section 3.4), such as a full disk. With
-/// 421 and 4.3.2, servers also turn away single clients.
+/// Returns whether the server reports a fault of its own (RFC 3463 section 3.4), such as a full
+/// disk. 421 and 4.3.2 do not count, because servers also use them to turn away single clients.
 fn is_about_system(reply: &Reply) -> bool {
     reply.code != 421 && matches!(reply.enhanced, Some(Enhanced(4, 3, 0 | 1 | 5)))
 }

@@ -1,7 +1,7 @@
-//! What a server's response means for one recipient. Pure.
+//! Decides what a server's response means for one recipient, without any I/O.
 //!
-//! `judge.rs` has all the rules, as a table and as one function. [`classify()`] reads the words of
-//! a rejection for it, and [`dsn`] those of a bounce.
+//! `judge.rs` has all the rules, as a table and as one function. [`classify()`] interprets the text
+//! of a rejection, and [`dsn`] interprets the text of a bounce.
 
 pub mod classify;
 mod control;
@@ -26,31 +26,32 @@ pub use judge::{FailureContext, Later, judge};
 pub(crate) use judge::{is_about_setup, is_server_down, pause_after_unconfirmed, revise};
 pub(crate) use normalize::normalize;
 
-/// What an attempt means for one recipient.
+/// The outcome of a delivery attempt for one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// The server accepted the message, with this reply to the final dot.
     Delivered { reply: Reply },
-    /// There will be another attempt.
+    /// The recipient is deferred, and there will be another attempt.
     Retry { scope: Scope, failure: Failure },
-    /// The recipient has failed for good.
+    /// The recipient has failed permanently.
     Fail { reason: Reason, failure: Failure },
 }
 
 impl Verdict {
-    /// The status code for the delivery log and for bounces. Its class follows the verdict.
+    /// Returns the enhanced status code for the delivery log and for bounces. The code's class (2,
+    /// 4 or 5) follows the verdict.
     pub fn dsn(&self) -> Enhanced {
         let with_class = |class, Enhanced(_, subject, detail)| Enhanced(class, subject, detail);
         match self {
             Self::Delivered { reply } => status_of(Stage::FinalDot, reply),
             Self::Retry { failure, .. } => with_class(4, failure.status),
-            // RFC 3463 section 3.5: delivery time expired.
+            // X.4.7 means "delivery time expired" (RFC 3463 section 3.5).
             Self::Fail { reason: Reason::Expired, .. } => Enhanced(5, 4, 7),
             Self::Fail { failure, .. } => with_class(5, failure.status),
         }
     }
 
-    /// The reply, or a description of the failure, in one line.
+    /// Returns the server's reply, or a description of the failure, as one line.
     pub fn text(&self) -> String {
         match self {
             Self::Delivered { reply } => reply.to_string(),
@@ -73,7 +74,7 @@ impl Verdict {
         }
     }
 
-    /// What a deferral is about; `None` if this is none.
+    /// Returns what a deferral applies to, or `None` if the verdict is not a deferral.
     pub fn scope(&self) -> Option<Scope> {
         match self {
             Self::Retry { scope, .. } => Some(*scope),
@@ -81,44 +82,45 @@ impl Verdict {
         }
     }
 
-    /// Whether another server of the route may accept the recipient, without the risk that it
-    /// receives the message twice.
+    /// Returns whether the next server of the route may be tried without the risk that the
+    /// recipient gets the message twice.
     pub(crate) fn may_try_next_server(&self) -> bool {
         self.scope().is_some_and(|scope| scope != Scope::Unconfirmed)
     }
 }
 
-/// What a deferral is about. It decides what `health` concludes about the server.
+/// What a deferral applies to. The scope determines what the `health` module concludes about the
+/// server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scope {
-    /// This recipient. The server works.
+    /// The deferral applies only to this recipient. The server works.
     Recipient,
-    /// This message, as far as one can see.
+    /// The deferral appears to apply only to this message.
     Message,
     /// The server received the whole message, and did not confirm that it accepted it.
     Unconfirmed,
-    /// This server will never accept the message, but another one may.
+    /// This server will never accept the message, but another server may.
     Unsupported,
-    /// The server seems to turn this relay away.
+    /// The server appears to reject this relay itself.
     Relay,
-    /// The server has rejected the message without a reason. It is probably junk.
+    /// The server has rejected the message without giving a reason. The message is probably junk.
     Unclear,
     /// SPF or DMARC fails at the server, as it does behind any relay.
     Authentication,
-    /// The original client, whom the server sees instead of this relay.
+    /// The server rejects the original client, whose address it sees instead of this relay's.
     Client,
 }
 
 /// Why a recipient failed permanently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// The mailbox does not exist. The only reason that counts for the blacklist.
+    /// The mailbox does not exist. Only this reason counts toward the blacklist.
     UnknownUser,
     /// The server rejected the message or recipient for another reason.
     OtherPermanent,
     /// The server received the message twice, and its replies are unclear.
     Unconfirmed,
-    /// `queue.lifetime` is over.
+    /// The message has been queued for longer than `queue.lifetime`.
     Expired,
     /// The domain has no server that accepts mail.
     Unroutable,
@@ -126,12 +128,12 @@ pub enum Reason {
     Unsupported,
     /// The message is in a mail loop.
     Loop,
-    /// An operator returned it.
+    /// An operator returned the message to its sender.
     Operator,
 }
 
 impl Reason {
-    /// The name in metrics.
+    /// Returns the label of this reason in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::UnknownUser => "unknown_user",

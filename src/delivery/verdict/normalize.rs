@@ -4,14 +4,14 @@
 //! Names are removed because a user called `spam@` or a domain `blocked.example` must not influence
 //! the verdict. An empty word marks the end of a sentence.
 
-/// Longer texts are not classified.
+/// The maximum number of words in a reply. Longer replies are not classified.
 pub(crate) const WORDS_MAX: usize = 600;
 
-/// The word for an address at the beginning of a text. Other addresses are removed, because it is
-/// unclear whose they are.
+/// The token that replaces an email address at the beginning of a reply. Other addresses are
+/// removed, because it is unclear whose they are.
 pub(crate) const ADDRESS: &str = "@";
 
-/// Split a text into words; `None` if there are more than [`WORDS_MAX`].
+/// Splits a text into normalized words. Returns `None` if there are more than [`WORDS_MAX`].
 pub(crate) fn normalize(text: &str) -> Option<Vec<String>> {
     let mut words = Words(Vec::new());
     for chunk in text.split(is_separator).filter(|chunk| !chunk.is_empty()) {
@@ -23,12 +23,13 @@ pub(crate) fn normalize(text: &str) -> Option<Vec<String>> {
     Some(words.0)
 }
 
-/// Separates chunks.
+/// Returns whether `c` always separates words, as white space, brackets, double quotes and commas
+/// do.
 fn is_separator(c: char) -> bool {
     c.is_whitespace() || c.is_control() || "<>()[]{}\"`|*,“”«»".contains(c)
 }
 
-/// Ends a sentence at the end of a chunk.
+/// Returns whether `c` ends a sentence when a separator follows it.
 fn ends_sentence(c: char) -> bool {
     matches!(c, '.' | '!' | '?' | ';' | '。' | '！' | '？' | '；' | '،')
 }
@@ -46,7 +47,8 @@ impl Words {
             }
             for piece in sentence.split_inclusive([':', '=', '/']) {
                 self.add_piece(piece.trim_matches(|c: char| !is_word(c) && c != '@'));
-                // `relay=` is a label, not a word about relaying.
+                // The `=` is kept, so that a label such as `relay=` does not match phrases about
+                // relaying.
                 if piece.ends_with('=')
                     && let Some(last) = self.0.last_mut()
                 {
@@ -76,7 +78,7 @@ impl Words {
 
     fn add_word(&mut self, word: &str) {
         let word = fold(word);
-        // "e-mail" and "email" are one word, and so are words that begin with it.
+        // "e-mail" is joined into "email", also at the start of a longer word.
         if word.starts_with("mail") && self.0.last().is_some_and(|last| last == "e") {
             self.0.pop();
             return self.0.push(format!("e{word}"));
@@ -99,23 +101,26 @@ impl Words {
     }
 }
 
-/// Ends a sentence anywhere, unlike the dot, which also occurs in names.
+/// Returns whether `c` ends a sentence wherever it appears. A dot does not, because it also occurs
+/// in host names.
 fn ends_sentence_inside(c: char) -> bool {
     ends_sentence(c) && c != '.'
 }
 
-/// An apostrophe belongs to its word (`doesn't`), and so does a byte that was not UTF-8.
+/// Returns whether `c` can be part of a word. That includes apostrophes (`doesn't`) and the
+/// replacement for a byte that was not UTF-8.
 fn is_word(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '\'' | '’' | '´' | '\u{fffd}') || is_mark(c)
 }
 
-/// Combining diacritical marks, as decomposed accents have them.
+/// Returns whether `c` is a combining diacritical mark, such as a decomposed accent.
 fn is_mark(c: char) -> bool {
     matches!(c, '\u{300}'..='\u{36f}')
 }
 
-/// A host name, an IP address, a status code, a version: labels joined by dots. Two sentences
-/// without a space between them (`rejected.User`) are not one.
+/// Returns whether `piece` consists of labels joined by dots, like a host name, an IP address, a
+/// status code or a version. Two sentences without a space between them (`rejected.User`) do not
+/// count.
 fn is_name_or_number(piece: &str) -> bool {
     let labels: Vec<&str> = piece.split('.').collect();
     let label_ok = |label: &&str| {
@@ -138,7 +143,7 @@ fn is_name_or_number(piece: &str) -> bool {
         && !labels.iter().any(camel)
 }
 
-/// Lower case, without apostrophes and accents.
+/// Converts a word to lowercase, and removes its apostrophes and accents.
 pub(crate) fn fold(word: &str) -> String {
     let mut folded = String::with_capacity(word.len());
     for c in word.chars().filter(|c| !is_mark(*c)) {
@@ -156,7 +161,7 @@ pub(crate) fn fold(word: &str) -> String {
     folded
 }
 
-/// The Latin letter without its accent.
+/// Returns a lowercase Latin letter without its accent, and any other character unchanged.
 fn plain(c: char) -> char {
     match c {
         'à' | 'á' | 'â' | 'ã' | 'ä' | 'å' | 'ā' | 'ă' | 'ą' => 'a',

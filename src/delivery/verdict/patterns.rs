@@ -1,17 +1,18 @@
-//! The phrases of `patterns.txt`, which explains their syntax.
+//! Parses the phrases in `patterns.txt` and finds them in SMTP replies. That file explains their
+//! syntax.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use super::normalize::{ADDRESS, fold};
 
-/// The phrases of `patterns.txt`.
+/// The phrase lists of `patterns.txt`, parsed on first use.
 pub(crate) static PATTERNS: LazyLock<Patterns> = LazyLock::new(|| {
     #[expect(clippy::expect_used, reason = "the text is a constant that every test reads")]
     Patterns::parse(include_str!("patterns.txt")).expect("patterns.txt is well-formed")
 });
 
-/// The maximum length of the gap `..`.
+/// The maximum number of words that the wildcard `..` in a phrase may skip.
 const GAP_WORDS: usize = 5;
 
 /// A syntax error in `patterns.txt`.
@@ -22,32 +23,33 @@ pub(crate) struct PatternError {
     why: &'static str,
 }
 
-/// The lists of phrases by which a text is classified.
+/// The lists of phrases by which the text of an SMTP reply is classified.
 #[derive(Debug)]
 pub(crate) struct Patterns {
-    /// Phrases that are removed before the text is searched for vetoes.
+    /// Phrases that are removed from a reply before it is searched for `veto` phrases.
     pub(crate) harmless: List,
-    /// Phrases that show that the rejection is about something else.
+    /// Phrases that show that a rejection is not about an unknown mailbox.
     pub(crate) veto: List,
-    /// Phrases that address the client, removed before the text is searched for doubts.
+    /// Phrases that speak to the client directly. They are removed from a reply before it is
+    /// searched for `doubt` phrases.
     pub(crate) addressed: List,
-    /// Phrases that suggest that the mailbox in question is the sender's.
+    /// Phrases that suggest that the unknown mailbox is the sender's, not the recipient's.
     pub(crate) doubt: List,
     /// Phrases for a mailbox that does not exist.
     pub(crate) unknown_user: List,
-    /// Phrases about the content, the size or the mailbox.
+    /// Phrases that blame a rejection on the content, the size or the mailbox.
     pub(crate) message: List,
-    /// Phrases about SPF and DMARC.
+    /// Phrases that blame a rejection on SPF or DMARC.
     pub(crate) authentication: List,
     /// Phrases about the client: its address, name, connection, login, rate, or relaying.
     pub(crate) client: List,
     /// Phrases about what a server demands of any client: local recipients, TLS, a login.
     pub(crate) setup: List,
-    /// Phrases about the sender, or about spam.
+    /// Phrases that blame a rejection on the sender, or on spam.
     pub(crate) sender: List,
     /// Phrases for a recipient domain that the server does not know.
     pub(crate) domain: List,
-    /// Phrases about the recipient.
+    /// Phrases that blame a rejection on the recipient.
     pub(crate) recipient: List,
     /// Phrases that deny access without naming a reason.
     pub(crate) denied: List,
@@ -55,7 +57,8 @@ pub(crate) struct Patterns {
     pub(crate) unavailable: List,
 }
 
-/// The sections that are lists. All others are sets that phrases refer to.
+/// The sections of `patterns.txt` that are phrase lists. All other sections are named sets that
+/// phrases refer to.
 const LISTS: [&str; 14] = [
     "harmless",
     "veto",
@@ -73,7 +76,7 @@ const LISTS: [&str; 14] = [
     "unavailable",
 ];
 
-/// Phrases, by the first letter of their first word.
+/// A list of phrases to search for, indexed by the first letter of their first word.
 #[derive(Debug, Default)]
 pub(crate) struct List {
     by_letter: HashMap<char, Vec<Phrase>>,
@@ -83,7 +86,7 @@ pub(crate) struct List {
 
 #[derive(Debug, Clone)]
 struct Phrase {
-    /// As the file has it.
+    /// The phrase as it is written in `patterns.txt`.
     source: String,
     parts: Vec<Part>,
 }
@@ -92,11 +95,11 @@ struct Phrase {
 enum Part {
     Word(String),
     Prefix(String),
-    /// All of these inside, in this order.
+    /// Matches a word that contains all of these substrings, in this order.
     Inside(Vec<String>),
-    /// One of several phrases.
+    /// Matches any one of several phrases.
     OneOf(Vec<Vec<Part>>),
-    /// Up to this number of words, all in one sentence.
+    /// Skips up to this number of words within one sentence.
     Gap(usize),
 }
 
@@ -177,12 +180,12 @@ fn parse_parts(
 }
 
 impl List {
-    /// The first phrase found in `words`, as the file has it.
+    /// Returns the first phrase that occurs in `words`, as it is written in `patterns.txt`.
     pub(crate) fn find(&self, words: &[String]) -> Option<&str> {
         (0..words.len()).find_map(|at| self.find_at(words, at)).map(|(phrase, _)| &*phrase.source)
     }
 
-    /// `words` without the phrases of this list.
+    /// Returns `words` with all occurrences of this list's phrases removed.
     pub(crate) fn remove_from(&self, words: &[String]) -> Vec<String> {
         let mut kept = Vec::with_capacity(words.len());
         let mut at = 0;
@@ -198,7 +201,8 @@ impl List {
         kept
     }
 
-    /// The phrase that begins at a word, and the index after it.
+    /// Returns a phrase that matches at the word index `at`, and the index of the first word after
+    /// the match.
     fn find_at(&self, words: &[String], at: usize) -> Option<(&Phrase, usize)> {
         let first = words[at].chars().next()?;
         // A byte that was not UTF-8 could have been any letter.
@@ -220,8 +224,8 @@ impl List {
         None
     }
 
-    /// A phrase that begins with a set becomes one phrase for each of its members, so that all
-    /// are found by their first letter.
+    /// Adds a phrase to the list. A phrase that begins with a set is added once for each member of
+    /// the set, so that each can be indexed by its first letter.
     fn add(&mut self, source: &str, parts: Vec<Part>) {
         if let Some((Part::OneOf(members), rest)) = parts.split_first() {
             for member in members {
@@ -239,7 +243,8 @@ impl List {
     }
 }
 
-/// Whether `parts` match from `at` on, and `then` accepts where they end.
+/// Returns whether `parts` match the words from index `at` on, and `then` accepts the index at
+/// which the match ends.
 fn matches(
     parts: &[Part],
     words: &[String],
@@ -270,7 +275,7 @@ fn matches(
     }
 }
 
-/// Whether a word has these pieces inside, one behind the other.
+/// Returns whether `word` contains all `pieces`, in order and without overlap.
 fn has_inside(word: &str, pieces: &[String]) -> bool {
     let mut rest = word;
     pieces.iter().all(|piece| match rest.split_once(&**piece) {
@@ -282,7 +287,8 @@ fn has_inside(word: &str, pieces: &[String]) -> bool {
     })
 }
 
-/// Compare letter by letter; a byte of the text that was not UTF-8 fits any letter.
+/// Returns whether `word` starts with `text`, or equals it if `whole` is set. A byte of `word` that
+/// was not UTF-8 matches any letter.
 fn starts_with(word: &str, text: &str, whole: bool) -> bool {
     let mut letters = word.chars();
     let same = text.chars().all(|wanted| {

@@ -1,4 +1,5 @@
-//! Sends the control envelope (`verdict/control.rs`).
+//! Sends the control envelope, which shows whether a server refuses one message or this relay (see
+//! `verdict/control.rs`).
 
 use std::time::Duration;
 
@@ -11,19 +12,22 @@ use crate::attempt::Attempt;
 use crate::health::suspicion;
 use crate::verdict::{Control, is_doubtful, names_relay};
 
-/// Mailboxes at which the server must do the same. A single one may be closed, or exempt from a block.
+/// The number of mailboxes for which the server must answer the control envelope alike. A single
+/// mailbox may be closed, or exempt from a block.
 const MAJORITY: usize = 2;
 
 impl Engine {
-    /// Ask a customer's server about the control envelope, if it has refused the envelope of a
-    /// message in a way that may concern all mail.
+    /// Sends control envelopes to a customer's server that has refused the envelope of a message in
+    /// a way that may concern all mail. Returns `None` if none is needed, or the replies are
+    /// inconclusive.
     pub(super) async fn control(
         &self,
         server: &mut Open,
         attempt: &Attempt,
         responses: &[(u32, Response)],
     ) -> Option<Control> {
-        // The result of a text must be recorded before anything else is sent.
+        // Once a message text has been sent, its result must be recorded before anything else is
+        // sent.
         let has_text = responses.iter().any(|(_, response)| match response {
             Response::Accepted { .. } => true,
             Response::Failed(failure) => failure.stage >= Stage::Data,
@@ -37,7 +41,8 @@ impl Engine {
         })?;
         let refused = attempt.message.envelope.recipients.get(recipient as usize)?;
         let (is_known, mut others) = self.control_recipients(refused);
-        // If the recipient may well exist, it is asked first: the server may exempt the others.
+        // If the refused recipient probably exists, it is tried first, because the server may
+        // exempt other mailboxes from a block.
         let mut own = None;
         if is_known || (names_relay(failure) && attempt.message.envelope.is_reputable()) {
             own = ask(server, refused.clone(), failure).await;
@@ -45,7 +50,8 @@ impl Engine {
         if own == Some(Control::Accepted) || (is_known && others.is_empty()) {
             return own;
         }
-        // Below a wildcard, a stranger may have invented the domain.
+        // Postmaster is no fallback below a wildcard, where a stranger may have invented the
+        // domain.
         if others.is_empty() && refused.wildcard.is_none() {
             others.extend(refused.with_local_part("postmaster"));
         }
@@ -67,7 +73,8 @@ impl Engine {
         (acceptances > refusals && !is_refused).then_some(Control::Accepted)
     }
 
-    /// Whether a recipient has received mail, and other mailboxes in its domain that have.
+    /// Returns whether the `refused` recipient has received mail before, and a few other mailboxes
+    /// in its domain that have.
     fn control_recipients(&self, refused: &Recipient) -> (bool, Vec<Recipient>) {
         let (view, key, now) = (self.parts.cluster.view(), refused.key(), wall_time());
         let neighbors = view.recipients().known_neighbors(&key, now);
@@ -76,18 +83,20 @@ impl Engine {
     }
 }
 
-/// Send one control envelope, and compare the response with the `failure` of a message.
+/// Sends one control envelope, and compares the response with the `failure` of a message.
 async fn ask(server: &mut Open, mut to: Recipient, failure: &Failure) -> Option<Control> {
     server.connection.hop().alias_of.iter().for_each(|target| to.rewrite(target));
     server.sent += 1;
-    // In a box: this future is large, and rarely needed.
+    // The future is boxed because it is large and rarely needed.
     let response = Box::pin(server.connection.verify_as_postmaster(&to.address)).await;
-    // Many servers exempt their postmaster from all checks.
+    // Many servers exempt their postmaster from all checks, so only a refusal of that address
+    // counts.
     let is_valid = |found: &Control| *found == Control::Refused || !to.address.is_postmaster();
     Control::of(&response, failure).filter(is_valid)
 }
 
-/// After a timeout, the control envelope could take as long.
+/// Returns whether a failure calls for a control envelope. A timeout does not, because the control
+/// envelope could take just as long.
 fn needs_control(failure: &Failure, attempt: &Attempt) -> bool {
     let age = Duration::from_micros(attempt.delays.total_us());
     failure.stage >= Stage::Mail

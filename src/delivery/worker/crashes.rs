@@ -1,13 +1,15 @@
-//! Counts for each message how often the node has ended while it was processing that message.
+//! Detects poison messages by counting, for each message, how often the node has died while
+//! processing it.
 //!
-//! A process cannot record its own end. So a file has, for each message in work, the count that
-//! applies if the process ends now. It is not synced: the page cache survives a crash, and a power
-//! loss is not the fault of a message.
+//! A process cannot record its own death. So for each message that is being processed, a file holds
+//! the count that applies if the process dies now. The file is not synced: the page cache survives
+//! a crash, and a power loss is not the fault of a message.
 //!
-//! The first count is cheap and coarse, and makes every message in work a *suspect*. A suspect
-//! counts again only while its own code is on a processor, and only one runs at a time. So neither
-//! a kill nor another message's crash counts for one that waits for a server, a disk or its turn.
-//! And only a crash counts in full, because on a busy host a kill often hits some suspect.
+//! The first count is cheap and coarse: it makes every message in progress a *suspect*. A suspect's
+//! count rises further only if the process dies while the suspect's future is being polled, and
+//! only one suspect is polled at a time. So a suspect that waits for a server, a disk or its turn
+//! is not blamed for a kill or for another message's crash. Only a crash counts in full, because on
+//! a busy host a kill often hits some suspect.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -22,41 +24,44 @@ use mxfleet_cluster::block_in_place;
 use mxfleet_spool::EntryId;
 use parking_lot::Mutex;
 
-/// What a crash adds to a count. Any other end adds 1, since it may be a crash that left no sign.
+/// The amount that a crash adds to a message's count. Any other death of the process adds 1, since
+/// it may be a crash that left no sign.
 pub(super) const CRASH: u8 = 5;
-/// A message with this count is poison.
+/// The crash count at which a message is considered poison.
 pub(super) const POISON: u8 = 3 * CRASH;
-/// A slot has a queue ID, a count, a zero, and a CRC-32.
+/// The size of a slot in the file, which holds a queue ID, a count, a zero byte and a CRC-32.
 const SLOT_BYTES: usize = 16;
-/// Allocated in advance, so that counting works on a full disk.
+/// The file space that is allocated in advance, so that counting works on a full disk.
 const RESERVED_BYTES: u64 = 64 << 10;
 
-/// How the previous process has ended.
+/// How the previous `mxfleet` process on this host ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// It has aborted, or has run out of memory.
+    /// The process aborted, or ran out of memory.
     Crash,
-    /// Most likely it was stopped or killed, or has lost power.
+    /// The process was most likely stopped or killed, or the machine lost power.
     Unexplained,
 }
 
-/// The counts of this host, and those that other hosts have reported.
+/// The crash count of each suspect message, as counted on this host or reported by other hosts.
 #[derive(Debug)]
 pub struct Crashes {
-    /// `None` if it cannot be opened.
+    /// The file that stores the counts, or `None` if it could not be opened.
     file: Option<File>,
     has_failed: AtomicBool,
-    /// Every delivery needs the table, so it is not locked during a write, which may hang.
+    /// The index of the file's slots. Every delivery needs it, so it is never locked during a
+    /// write, which may hang.
     table: Mutex<Table>,
-    /// Keeps the writes for a suspect in the order of its changes.
+    /// The lock that keeps file writes in the same order as the changes to a suspect's count.
     changing: Mutex<()>,
     turn: tokio::sync::Mutex<()>,
 }
 
-/// A message may have several slots. The highest count applies.
+/// The in-memory index of the slots in the crash file. If a message has several slots, the highest
+/// count applies.
 #[derive(Debug, Default)]
 struct Table {
-    /// The count and the slot of each suspect.
+    /// The crash count and the file slot of each suspect message.
     suspects: HashMap<EntryId, (u8, u64)>,
     free: Vec<u64>,
     slots: u64,
@@ -72,7 +77,8 @@ impl Table {
 }
 
 impl Crashes {
-    /// Open or create the file. Without it mail is still delivered, but nothing is counted.
+    /// Opens or creates the file of crash counts. If that fails, mail is still delivered, but
+    /// crashes are not counted.
     pub fn open(path: &Path, exit: Exit) -> Self {
         let mut bytes = Vec::new();
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path);
@@ -81,7 +87,7 @@ impl Crashes {
         let mut crashes = Self { file: None, has_failed, table, changing, turn };
         crashes.file = file.map_err(|error| crashes.warn(&error)).ok();
         if let Some(file) = &crashes.file {
-            // A file system without this call only lacks the reserve.
+            // The error is ignored: without `fallocate`, the file merely has no reserved space.
             let _ =
                 rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, RESERVED_BYTES);
         }
@@ -108,7 +114,8 @@ impl Crashes {
         Self { table: Mutex::new(table), ..crashes }
     }
 
-    /// Do work for a message. Calls must not be nested.
+    /// Runs `work` so that a crash during it counts against the message `id`. Calls must not be
+    /// nested.
     pub(super) async fn watch<F: Future>(&self, id: EntryId, mut work: Pin<&mut F>) -> F::Output {
         let count = self.count(id);
         if count == 0 {
@@ -130,22 +137,23 @@ impl Crashes {
         self.table.lock().suspects.get(&id).map_or(0, |(count, _)| *count)
     }
 
-    /// All suspects with their counts, in no order.
+    /// Returns all suspect messages with their crash counts, in no particular order.
     pub(super) fn suspects(&self) -> Vec<(EntryId, u8)> {
         self.table.lock().suspects.iter().map(|(id, (count, _))| (*id, *count)).collect()
     }
 
-    /// Continue the count of another host.
+    /// Raises the crash count of a message to the `count` that another host has reported.
     pub fn merge(&self, id: EntryId, count: u8) {
         self.change(id, |own| own.max(count));
     }
 
-    /// An operator has released a message. If it was poison, one more crash holds it again.
+    /// Lowers the count of a poison message that an operator has released, so that one more crash
+    /// holds it again.
     pub fn release(&self, id: EntryId) {
         self.change(id, |count| count.min(POISON - CRASH));
     }
 
-    /// A message has left the spool.
+    /// Deletes the crash count of a message that has left the spool.
     pub(super) fn forget(&self, id: EntryId) {
         self.change(id, |_| 0);
     }
@@ -194,7 +202,7 @@ impl Crashes {
     }
 }
 
-/// A count that applies only if the process ends before this is dropped.
+/// A guard for a crash count that applies only if the process dies before the guard is dropped.
 struct Mark<'a> {
     crashes: &'a Crashes,
     slot: u64,

@@ -20,23 +20,25 @@ use super::interface::{DelayReport, Delayed};
 use super::state::Job;
 use crate::attempt::Attempt;
 
-/// How often a part of the queue is searched.
+/// How often a part of the queue is searched for delayed messages.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Jobs that are checked under one lock.
+/// The maximum number of jobs that are checked each time the queue is locked.
 const CHECKED_MAX: usize = 4096;
-/// Locks in each interval.
+/// The maximum number of times that the search locks the queue in each interval.
 const LOCKS_MAX: usize = 64;
-/// Messages that are processed in each interval. Each must be read.
+/// The maximum number of delayed messages that are processed in each interval. Each must be read
+/// from the spool.
 const MESSAGES_MAX: usize = 200;
 
-/// One pass through the queue.
+/// The messages that one pass through the queue considers for a delay warning.
 #[derive(Debug, Default)]
 struct Pass {
-    /// It covers messages that are newer than this,
+    /// The exclusive lower bound for the arrival time of the messages in this pass.
     after_us: u64,
-    /// but not newer than this,
+    /// The inclusive upper bound for the arrival time of the messages in this pass.
     up_to_us: u64,
-    /// and those of earlier passes that were being delivered or could not be reported.
+    /// The messages left over from earlier passes, because they were being delivered or their delay
+    /// could not be reported.
     missed: HashSet<EntryId>,
 }
 
@@ -51,11 +53,11 @@ impl Pass {
     }
 }
 
-/// Searches the queue for delayed messages.
+/// The background task that searches the queue for messages that need a delay warning.
 pub(super) struct DelaySearch(pub(super) Arc<Engine>);
 
 impl DelaySearch {
-    /// Search until `stop`.
+    /// Searches for delayed messages every second, until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut ticks = Ticks::new(INTERVAL);
         let mut pass = Pass::default();
@@ -97,7 +99,8 @@ impl DelaySearch {
         }
     }
 
-    /// Returns `false` if this must be repeated.
+    /// Reports the delay of a job, and returns the job to the schedule. Returns `false` if the
+    /// report must be retried.
     async fn report(&self, mut job: Job, error: Option<String>) -> bool {
         let engine = &self.0;
         let message = match engine.load(&mut job).await {

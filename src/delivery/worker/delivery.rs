@@ -1,4 +1,4 @@
-//! The path of a delivery, from top to bottom.
+//! The steps of a delivery, in the order in which they run.
 //!
 //! [`Engine::deliver`] runs once for each connection. It finds the servers of the destination, and
 //! sends messages to the first one that answers until none is due. [`Engine::offer`] offers a
@@ -26,24 +26,26 @@ use crate::route::RouteInUse;
 use crate::schedule::{self, DeferredBy, Permit, Rest};
 use crate::verdict::{Reason, Scope, Verdict};
 
-/// The relay in the delivery log for mail that is not sent by SMTP.
+/// The relay name that the delivery log shows for mail that is not sent by SMTP.
 const LOCAL_RELAY: &str = "local";
 
-/// How long a message waits after its delivery could not be announced.
+/// How long a message waits after `declare_intent` has refused its delivery, because another host
+/// may deliver it.
 const UNANNOUNCED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Why a message cannot be loaded.
+/// Why a job's message cannot be loaded for delivery.
 pub(super) enum LoadError {
-    /// It has left the queue.
+    /// The message has left the queue.
     Gone,
-    /// The disk failed.
+    /// The message could not be read because of a disk error.
     Unreadable,
-    /// Another host may take it over.
+    /// The message must not be sent now, because another host may take it over.
     NoPermit,
 }
 
 impl Engine {
-    /// Deliver messages to one destination.
+    /// Delivers `job`, and then any further due jobs of its destination, over the connection that
+    /// `permit` allows.
     pub(super) async fn deliver(self: &Arc<Self>, permit: Permit, mut job: Job) {
         let (id, crashes) = (job.ticket.id, &self.parts.crashes);
         if let Some(maintenance) = maintenance(&self.parts.cluster, permit.destination()) {
@@ -67,7 +69,8 @@ impl Engine {
         });
     }
 
-    /// Whether a job is for an address of this host, or of the one that has accepted it.
+    /// Returns whether a job is for an address of this host, or of the host that accepted the
+    /// message.
     async fn is_local(&self, destination: &Destination, job: &mut Job) -> bool {
         let has_row = |_| destination.row(&self.parts.cluster.view()).is_some();
         if self.parts.local.accepts(destination) {
@@ -75,14 +78,15 @@ impl Engine {
         } else if destination.relayed_domain().is_none_or(has_row) {
             return false;
         }
-        // The caller loads it again if this fails.
+        // A load error can be ignored here, because the caller loads the message again.
         let Ok(message) = self.load(job).await else { return false };
         let recipients = &job.message.insert(message).envelope.recipients;
         let is_local = |at: &u32| recipients.get(*at as usize).is_some_and(|to| to.is_local);
         job.ticket.recipients.as_slice().iter().all(is_local)
     }
 
-    /// Deliver messages until none is due.
+    /// Delivers `first` and further messages to the servers in `hops`, until no message is due or
+    /// the route changes.
     async fn deliver_to_hops(
         self: &Arc<Self>,
         permit: &Permit,
@@ -106,7 +110,8 @@ impl Engine {
         servers.close().await;
     }
 
-    /// In a backlog, take the next job now, so that its envelope can follow the current text.
+    /// Reserves the next job of a backlog early, so that its envelope can be pipelined behind the
+    /// text of the current message.
     async fn look_ahead(self: &Arc<Self>, permit: &Permit, servers: &mut Servers) {
         let messages_max = self.parts.limits.messages_per_connection_max;
         let Some(open) = servers.pipelining().filter(|open| open.sent + 1 < messages_max) else {
@@ -117,7 +122,7 @@ impl Engine {
             Some(state.job(ticket, now))
         });
         let Some(mut job) = taken else { return };
-        // Its own attempt reports a message that cannot be loaded.
+        // A load error is ignored here, and handled when the message gets its own attempt.
         let id = job.ticket.id;
         let loaded = self.parts.crashes.watch(id, pin!(self.load(&mut job))).await;
         job.message = loaded.ok();
@@ -128,8 +133,8 @@ impl Engine {
         self.lock().keep_ahead(permit, job);
     }
 
-    /// Offer a message to one server after the other, until no recipient is left that the next one
-    /// may accept.
+    /// Offers a message to the servers of its route in order, until no recipient is left that the
+    /// next server may accept.
     async fn offer(self: &Arc<Self>, permit: &Permit, servers: &mut Servers, mut job: Job) -> Next {
         let mut tried = Tried::default();
         let messages_max = self.parts.limits.messages_per_connection_max;
@@ -154,7 +159,8 @@ impl Engine {
                 (*progress.form(), self.standing(permit.destination(), server, &message));
             let (responses, later) = self.transact(server, &job, &message, &mut progress).await;
             if responses.iter().all(|(_, response)| *response == Response::NotTried) {
-                // A server that hangs up after it has refused one form has not failed.
+                // A server that hangs up after refusing one form of the message has not failed, so
+                // the refusal counts as a transaction.
                 server.sent += u32::from(*progress.form() != before);
                 self.update(|state, now| state.release_ahead(permit, now));
                 servers.reopen(&mut tried).await;
@@ -181,7 +187,8 @@ impl Engine {
             }
             let goes_on = goes_on && self.settle(&attempt, &mut judged).await;
             if goes_on {
-                // The next connection may be to another server, or fail.
+                // This server's success is recorded now, because the next connection may go to
+                // another server, or fail.
                 self.update(|state, now| {
                     state.schedule.record_success(permit, now);
                     state.release_ahead(permit, now);
@@ -193,7 +200,8 @@ impl Engine {
             }
         }
         if let Some((attempt, mut judged)) = last {
-            // New recipients come first in the next attempt, so this does not repeat endlessly.
+            // Recipients that were never tried come first in the next attempt, so immediate retries
+            // cannot repeat endlessly.
             let has_new = judged.untried.iter().any(|one| message.attempts(*one) == 0);
             judged.has_progress |= judged.is_interrupted && !tried.has_moved && has_new;
 
@@ -204,8 +212,8 @@ impl Engine {
         self.end_without_attempt(permit, job, tried).await
     }
 
-    /// Send a message to its next recipients. Returns their responses, and the recipients that are
-    /// left for later transactions.
+    /// Sends a message to its next batch of recipients. Returns the server's response for each, and
+    /// the recipients that are left for later transactions.
     async fn transact(
         &self,
         server: &mut Open,
@@ -222,8 +230,9 @@ impl Engine {
         (attempt::send(&mut server.connection, paths, entry, message, &now, how).await, later)
     }
 
-    /// Whether a message lets other mail go first before it gets another connection, or sends its
-    /// text again. With a thousand recipients it may need a hundred of either.
+    /// Returns whether a message should let other mail go first before it opens another connection
+    /// or sends its text again. With a thousand recipients, it may have to do either a hundred
+    /// times.
     fn gives_way(
         &self,
         permit: &Permit,
@@ -235,7 +244,7 @@ impl Engine {
         is_costly && !tried.has_moved && self.lock().schedule.has_rivals(permit)
     }
 
-    /// No server has been offered the message.
+    /// Returns a job to the schedule when its message could not be offered to any server.
     async fn end_without_attempt(
         self: &Arc<Self>,
         permit: &Permit,
@@ -277,7 +286,8 @@ impl Engine {
         }
     }
 
-    /// The next message for this connection, which may have to wait for it.
+    /// Returns the next job for this connection, waiting for one if the connection is idle. `None`
+    /// means that the connection should close.
     async fn follow(&self, permit: &Permit, next: Next) -> Option<Job> {
         match next {
             Next::Deliver(job) => Some(job),
@@ -291,18 +301,19 @@ impl Engine {
         match tokio::time::timeout(timeout, &mut job).await {
             Ok(job) => job.ok(),
             Err(_) if self.lock().stop_waiting(permit.serial()) => None,
-            // A job was sent at the last moment.
+            // A job was handed to this connection just as its idle timeout expired.
             Err(_) => job.await.ok(),
         }
     }
 
-    /// A message is about to be sent. Returns `false` if it must wait.
+    /// Announces to the holders of copies that a message is about to be sent. Returns `false` if
+    /// the message must wait.
     async fn declare_intent(self: &Arc<Self>, permit: &Permit, job: &Job) -> bool {
         let queue = QueueManager { engine: Arc::clone(self) };
         self.parts.holders.declare_intent(&queue, job.ticket.id, permit.destination()).await
     }
 
-    /// The message of a job, from memory or from the spool.
+    /// Loads the message of a job, from memory or from the spool.
     pub(super) async fn load(&self, job: &mut Job) -> Result<Arc<LoadedMessage>, LoadError> {
         if let Some(message) = job.message.take() {
             return Ok(message);
@@ -321,7 +332,8 @@ impl Engine {
         }
     }
 
-    /// Go on without a message that cannot be loaded.
+    /// Postpones a job whose message cannot be loaded, or drops it if the message is gone. Returns
+    /// what the connection does next.
     pub(super) fn skip(
         self: &Arc<Self>,
         permit: &Permit,
@@ -348,7 +360,8 @@ impl Engine {
         })
     }
 
-    /// The destination or its servers fail: a message waits for them without using up its retries.
+    /// Returns a job to the schedule because its destination or servers are failing. The deferral
+    /// is logged, but does not count as an attempt.
     async fn postpone(
         self: &Arc<Self>,
         permit: &Permit,
@@ -370,9 +383,10 @@ impl Engine {
         self.update(|state, now| state.schedule.give_back(job.ticket, now));
     }
 
-    /// There is no server to connect to.
+    /// Handles a job whose route has no server to connect to. A temporary `failure` suspends the
+    /// destination, and a permanent one fails the recipients.
     async fn fail_route(self: &Arc<Self>, permit: &Permit, mut job: Job, failure: Failure) {
-        // If the state is not current, the domain may have another route by now.
+        // If the replicated state is outdated, the domain may have another route by now.
         if failure.status.0 == 4 || !self.parts.cluster.is_current() {
             suspend(self, permit, None, &failure);
             return self.postpone(permit, job, None, failure).await;
@@ -390,7 +404,7 @@ impl Engine {
         self.finish(permit, job, attempt, judged, None).await;
     }
 
-    /// An attempt over an open connection that ends now.
+    /// Describes the attempt that has just ended on the connection to `server`.
     fn attempt_at(
         &self,
         permit: &Permit,
@@ -414,7 +428,8 @@ impl Engine {
         }
     }
 
-    /// An attempt that ends now. `began`: when the server was ready for the message.
+    /// Describes an attempt that has just ended. `began` is when the server was ready for the
+    /// message.
     pub(super) fn attempt_of(
         &self,
         job: &Job,
@@ -436,7 +451,7 @@ impl Engine {
     }
 }
 
-/// The other mail of this destination waits, too.
+/// Suspends the destination of `permit`, so that all its mail waits until a probe succeeds.
 fn suspend(engine: &Arc<Engine>, permit: &Permit, relay: Option<Arc<str>>, failure: &Failure) {
     engine
         .update(|state, now| schedule::suspend(&mut state.schedule, permit, (relay, failure), now));

@@ -1,4 +1,4 @@
-//! Ends deliveries after `queue.lifetime`.
+//! Expires messages that have been queued for longer than `queue.lifetime`.
 //!
 //! **Invariant:** a message expires only if it, or its server, has just failed after its lifetime.
 //! Age alone causes a last attempt. So nothing expires while this host withholds the attempt, for
@@ -22,24 +22,27 @@ use super::state::Job;
 use crate::attempt::{Attempt, LoadedMessage};
 use crate::schedule::{DeferredBy, Rest};
 
-/// How often the queue is searched.
+/// How often the queue is searched for expired messages.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Destinations and jobs that are checked under one lock.
+/// The maximum number of destinations and jobs that are checked each time the queue is locked.
 const CHECKED_MAX: usize = 256;
-/// Locks in one search. A node with more destinations needs several searches.
+/// How often one search may lock the queue without expiring anything. A node with very many
+/// destinations needs several searches.
 const LOCKS_MAX: usize = 64;
-/// Messages that expire in parallel, since reports may need DNS lookups.
+/// The maximum number of messages that are expired in parallel. Their bounces may wait for DNS
+/// lookups.
 const PARALLEL_MAX: usize = 16;
 /// How long an expired message that cannot be read is left alone.
 const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
-/// How long a failure shows that a server still fails: longer than a search of all destinations.
+/// How long a failure counts as evidence that a server is still failing. This is longer than a
+/// search of all destinations takes.
 const EVIDENCE_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// Searches the queue for expired messages.
+/// The background task that searches the queue for expired messages.
 pub(super) struct Expiry(pub(super) Arc<Engine>);
 
 impl Expiry {
-    /// Search until `stop`.
+    /// Expires queued mail and releases old kept mail every second, until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
@@ -53,7 +56,8 @@ impl Expiry {
         let view = engine.parts.cluster.view();
         let lifetime = view.settings().get(settings::queue::LIFETIME);
         engine.update(|state, now| state.drop_stale(now));
-        // The age of a message is in its ID, and the local clock may be years behind.
+        // The queue clock must catch up with the fleet: a message's age follows from its ID, and
+        // the local clock may be years behind.
         engine.parts.clock.catch_up(engine.parts.cluster.clock(wall_time()).agreed());
         engine.parts.spool.skip_ids_to(engine.parts.clock.now());
         if !engine.parts.cluster.is_current() {
@@ -65,7 +69,8 @@ impl Expiry {
             return;
         }
         let is_expired = |destination: &Destination, id: EntryId| {
-            // A domain's own lifetime is never shorter.
+            // A domain's own lifetime is never shorter than `queue.lifetime`, so it is looked up
+            // only for mail older than that.
             let lifetime = || view.incidents().lifetime(destination.row(&view));
             id.time() <= newest
                 && id.time() <= timeline.before(lifetime())
@@ -79,13 +84,13 @@ impl Expiry {
                 let expired = state.schedule.expired(is_expired, CHECKED_MAX).into_iter();
                 expired.map(|(destination, ticket)| (state.job(ticket, now), destination)).collect()
             });
-            // Where some expired there may be more. Those that could not be ended are found again
-            // in the next search.
+            // If some jobs have expired, there may be more, so this round is not counted. Jobs that
+            // could not be ended are found again by the next search.
             locks += usize::from(self.expire_all(expired).await > 0);
         }
     }
 
-    /// Returns the number of jobs that ended.
+    /// Expires `jobs` in parallel, and returns how many of them have ended.
     async fn expire_all(&self, jobs: Vec<(Job, Destination)>) -> usize {
         let mut running = JoinSet::new();
         let mut ended = 0;
@@ -100,7 +105,8 @@ impl Expiry {
     }
 }
 
-/// End a job that is older than its lifetime, or give it a last attempt. Returns whether it ended.
+/// Ends a job that has exceeded its lifetime, or gives it a last attempt. Returns whether the job
+/// has ended.
 async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> bool {
     let message = match engine.load(&mut job).await {
         Ok(message) => message,
@@ -142,7 +148,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
     engine.parts.crashes.watch(id, pin!(engine.expire_recipients(job.ticket, attempt, error))).await
 }
 
-/// Whether an attempt has failed for each recipient of a job within the last `window`.
+/// Returns whether an attempt has failed for each recipient of a job within the last `window`.
 fn was_deferred_within(window: Duration, job: &Job, message: &LoadedMessage) -> bool {
     let period_us = wall_us().saturating_sub(clock::micros(window))..=wall_us();
     job.ticket.recipients.as_slice().iter().all(|recipient| {

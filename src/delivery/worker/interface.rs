@@ -1,7 +1,8 @@
 //! What the queue manager needs from the rest of the node.
 //!
-//! The queue manager only delivers. What follows from a result, and what is not sent by SMTP, is
-//! behind these traits. `node/delivery.rs` connects the implementations.
+//! The queue manager only delivers by SMTP. The consequences of a result, such as bounces, and all
+//! other kinds of delivery are behind these traits. `node/delivery.rs` connects the
+//! implementations.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,30 +14,31 @@ use mxfleet_spool::{EntryId, Message, Queued, RecoveredEntry, StatusUpdate};
 use super::QueueManager;
 use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 
-/// Reports the results of deliveries: bounces and the blacklist. It changes no result.
+/// The component that turns delivery results into bounces and blacklist events. It changes no
+/// result.
 pub trait Reporter: Send + Sync + 'static {
-    /// Whether the message has failed DMARC here, or passed neither SPF nor DKIM. May need DNS.
+    /// Returns whether the message has failed DMARC at this relay, or passed neither SPF nor DKIM.
+    /// May query DNS.
     fn is_forged<'a>(&'a self, message: &'a LoadedMessage) -> BoxFuture<'a, bool>;
 
-    /// Whether [`Reporter::report`] must run before the result is recorded.
+    /// Returns whether [`Reporter::report`] must run before the result is recorded in the spool.
     fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool;
 
-    /// Notify the sender and the fleet. When it completes, everything it wrote is on stable
-    /// storage.
+    /// Notifies the sender and the fleet of `results`. When the future completes, everything that
+    /// it wrote is on stable storage.
     fn report<'a>(
         &'a self,
         attempt: &'a Attempt,
         results: &'a [RecipientResult],
     ) -> BoxFuture<'a, Reported>;
 
-    /// The delivery was attempted, or was not possible: count it.
+    /// Counts the result of an attempt, or of a delivery that could not be attempted.
     fn attempted(&self, attempt: &Attempt, result: &RecipientResult);
 
-    /// The result is being recorded in the spool.
+    /// Notifies the reporter that a result is being recorded in the spool.
     fn recorded(&self, attempt: &Attempt, result: &RecipientResult);
 
-    /// Notify the sender of a message that is still queued. Returns `None` if this must be
-    /// repeated.
+    /// Warns the sender that a message is still queued. Returns `None` if the call must be retried.
     fn report_delay<'a>(
         &'a self,
         attempt: &'a Attempt,
@@ -44,58 +46,65 @@ pub trait Reporter: Send + Sync + 'static {
     ) -> BoxFuture<'a, Option<DelayReport>>;
 }
 
-/// What the sender was notified of.
+/// The outcome of notifying a sender of delivery results.
 pub struct Reported {
-    /// The recipients that failed without a bounce, and why; or why the bounce could not be stored.
+    /// The recipients that failed without a bounce, each with the reason. `Err` explains why the
+    /// bounce could not be stored.
     pub no_bounces: Result<Vec<(u32, &'static str)>, String>,
-    /// Messages to queue once the results are recorded.
+    /// The generated messages, which must be queued after the results are recorded.
     pub generated: Vec<Queued>,
 }
 
-/// Recipients that wait for longer than `queue.warn_after`.
+/// The recipients of a message that have waited for longer than `queue.warn_after`.
 pub struct Delayed<'a> {
-    /// Their indexes in the envelope.
+    /// The indexes of the delayed recipients in the envelope.
     pub recipients: &'a [u32],
-    /// The next attempt: microseconds since 1970, UTC.
+    /// The time of the next attempt, in microseconds since the Unix epoch.
     pub due_us: u64,
-    /// The last error of the destination itself.
+    /// The last error of the destination, if it is suspended or its server is failing.
     pub error: Option<String>,
 }
 
-/// A notification of a delay.
+/// A delay warning, and the spool updates that keep it from being sent twice.
 pub struct DelayReport {
-    /// Record that the sender was notified.
+    /// The spool updates that record that the sender was warned.
     pub updates: Vec<StatusUpdate>,
-    /// The notification, to be queued after that.
+    /// The delay warning, if any, which must be queued after `updates` are recorded.
     pub generated: Option<Queued>,
 }
 
 /// Completes what a crash interrupted: the results of a message are reported before they are
 /// recorded, so that after a crash the reports may exist without the record.
 pub trait Recovery: Send + Sync + 'static {
-    /// A message was found in the spool, or came from another host.
+    /// Notes a message that was found in the spool at startup, or came from another host.
     fn found(&self, entry: &RecoveredEntry);
 
-    /// The messages whose results may be missing, once all messages have been found.
+    /// Returns the messages whose results may be missing from the spool. Call this after all
+    /// messages have been found.
     fn incomplete(&self) -> BTreeSet<EntryId>;
 
-    /// The missing results of a message.
+    /// Returns the results of a message that were reported, but not recorded in the spool.
     fn complete<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Vec<StatusUpdate>>;
 
-    /// Whether only this host can complete the message, so that it must not be transferred.
+    /// Returns whether the message must not be transferred, because only this host can recover its
+    /// missing results.
     fn must_stay(&self, message: &Message) -> bool;
 
-    /// The message left the queue.
+    /// Notes that a message has left the queue.
     fn removed(&self, id: EntryId, envelope: &Envelope);
 }
 
 /// Delivers what is not sent by SMTP: mail to this host's own addresses and alerts to the webhook.
 pub trait LocalDelivery: Send + Sync + 'static {
-    /// Whether it delivers mail for this destination.
+    /// Returns whether mail for this destination is delivered locally instead of by SMTP.
     fn accepts(&self, destination: &Destination) -> bool;
 
-    /// Deliver a message to some of its recipients. After an `Err`, all mail of the destination
-    /// waits.
+    /// Delivers a message to the recipients at the given indexes of its envelope.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the destination as a whole is unavailable. The queue manager then suspends it, and
+    /// all its mail waits.
     fn deliver<'a>(
         &'a self,
         queue: &'a QueueManager,
@@ -107,16 +116,16 @@ pub trait LocalDelivery: Send + Sync + 'static {
 
 /// Limits the connections of the whole fleet to a server.
 pub trait ConnectionShares: Send + Sync + 'static {
-    /// How many of the `limit` connections to a server this host may use.
+    /// Returns how many of the fleet's `limit` connections to a server this host may use.
     fn share(&self, server: SocketAddr, limit: u32) -> u32;
 }
 
-/// Those who must know which messages may have been delivered if this process ends: its successor,
-/// and the hosts with copies.
+/// The parties that must know which messages may have been delivered if this process dies: the next
+/// process on this host, and the hosts that hold copies.
 pub trait Holders: Send + Sync + 'static {
-    /// A server has accepted a connection, and a message is about to be sent over it. Completes
-    /// when the holders know that, or do not answer. `false`: the message must wait, because
-    /// another host may deliver it.
+    /// Announces that a message is about to be sent over an open connection. Completes when the
+    /// holders have been informed, or do not answer. Returns `false` if the message must wait,
+    /// because another host may deliver it.
     fn declare_intent<'a>(
         &'a self,
         queue: &'a QueueManager,
@@ -124,7 +133,7 @@ pub trait Holders: Send + Sync + 'static {
         to: &'a Destination,
     ) -> BoxFuture<'a, bool>;
 
-    /// How often the node has ended while processing these messages. Completes when the other hosts
-    /// know that, or do not answer.
+    /// Reports the crash counts of suspected poison messages to the other hosts. Completes when
+    /// they have been informed, or do not answer.
     fn report_crashes(&self, counts: Vec<(EntryId, u8)>) -> BoxFuture<'_, ()>;
 }

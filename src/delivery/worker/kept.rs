@@ -1,4 +1,5 @@
-//! Keeps mail that has failed without a bounce, finds it, and releases it when its time is over.
+//! Keeps and indexes mail that has failed without a bounce, and releases it after
+//! `queue.keep_failed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,26 +14,28 @@ use parking_lot::Mutex;
 use super::{Engine, OperateError, QueueManager};
 use crate::kept::{KeptFilter, KeptRecipient, KeptSummary, displaced};
 
-/// Kept mail gets at most this fraction of the free disk space, so it gives way to queued mail.
+/// Kept mail may use at most the free disk space divided by this number, so that it gives way to
+/// queued mail.
 const ROOM_FRACTION: u64 = 4;
-/// Mail may stay for this fraction of its time longer, seven minutes by default. So it is released
-/// in batches, which share a sync.
+/// Kept mail may overstay by `queue.keep_failed` divided by this number, seven minutes by default,
+/// so that it is released in batches that share a sync.
 const GRACE_FRACTION: u32 = 1000;
 
-/// What the queue manager knows about kept mail.
+/// The queue manager's state for kept mail, which has failed without a bounce and can be requeued.
 #[derive(Default)]
 pub(super) struct Kept {
-    /// Only blocking threads wait for this lock, since its holder reads the disk.
+    /// The index of kept mail. The disk is read under this lock, so only blocking threads may wait
+    /// for it.
     index: Mutex<KeptIndex>,
-    /// The messages that are being queued again or deleted.
+    /// The kept messages that are being requeued or deleted right now.
     pub(super) busy: Mutex<BTreeSet<EntryId>>,
 }
 
-/// The kept recipients in the spool. All of it is derived from the spool.
+/// An in-memory index of the recipients of kept mail, derived entirely from the spool.
 #[derive(Default)]
 struct KeptIndex {
     messages: BTreeMap<EntryId, Vec<KeptRecipient>>,
-    /// The messages that could not be read, and are tried again.
+    /// The messages that could not be read, and are tried again at the next refresh.
     unread: BTreeSet<EntryId>,
 }
 
@@ -65,7 +68,7 @@ impl KeptIndex {
         }
     }
 
-    /// Release the recipients that `choose` returns. Returns their number.
+    /// Stops keeping mail for the recipients that `choose` selects, and returns their number.
     fn release(&mut self, spool: &Spool, choose: impl FnOnce(&Self) -> Vec<&KeptRecipient>) -> u64 {
         let chosen: Vec<_> = choose(self).into_iter().map(|row| (row.id, row.index)).collect();
         for &(id, index) in &chosen {
@@ -77,17 +80,30 @@ impl KeptIndex {
 }
 
 impl QueueManager {
-    /// The kept mail that matches, at a glance.
+    /// Summarizes the kept mail that matches `filter`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OperateError::Stopping`] if the node is shutting down.
     pub async fn kept_summary(&self, filter: &KeptFilter) -> Result<KeptSummary, OperateError> {
         self.select_kept(filter, KeptSummary::of).await
     }
 
-    /// The kept messages that match, oldest first.
+    /// Returns the IDs of the kept messages that match `filter`, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OperateError::Stopping`] if the node is shutting down.
     pub async fn kept_ids(&self, filter: &KeptFilter) -> Result<BTreeSet<EntryId>, OperateError> {
         self.select_kept(filter, |rows| rows.iter().map(|row| row.id).collect()).await
     }
 
-    /// Delete the kept mail from and to a person. Returns the number of recipients.
+    /// Deletes the kept mail from and to a person. Returns the number of deleted recipients.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OperateError::NotStored`] if the deletion cannot be synced to disk, and
+    /// [`OperateError::Stopping`] if the node is shutting down.
     pub async fn erase_kept(&self, person: Person) -> Result<u64, OperateError> {
         let erase = self.engine.with_kept(move |engine, kept| {
             kept.release(&engine.parts.spool, |all| {
@@ -114,7 +130,8 @@ impl QueueManager {
 }
 
 impl Engine {
-    /// Record results in the spool. Customers' mail that fails without a bounce is kept.
+    /// Records delivery results in the spool. Customers' mail that fails without a bounce is marked
+    /// as kept.
     pub(super) fn store_results(
         &self,
         id: EntryId,
@@ -134,7 +151,8 @@ impl Engine {
         self.parts.spool.record(id, updates);
     }
 
-    /// Release the kept mail whose time is over, or that exceeds the budget.
+    /// Releases the kept mail that is older than `queue.keep_failed`, or that exceeds the disk
+    /// budget.
     pub(super) async fn sweep_kept(self: &Arc<Self>) {
         let is_empty = self.kept.index.try_lock().is_some_and(|index| index.is_empty());
         if (!is_empty || self.parts.spool.has_kept_changes())
@@ -146,7 +164,8 @@ impl Engine {
 
     fn sweep(&self, kept: &mut KeptIndex) {
         let (spool, lifetime) = (&self.parts.spool, self.keep_failed());
-        // The clock of the queue does not jump, so a wrong wall clock releases no new mail.
+        // The age is also checked on the queue clock, which does not jump, so a wrong wall clock
+        // releases no recent mail.
         let (now, newest) = (wall_time(), self.parts.clock.timeline().before(lifetime));
         let is_older =
             |row: &KeptRecipient, age| row.id.time() <= newest && row.failed_at + age <= now;
@@ -161,7 +180,7 @@ impl Engine {
         self.parts.cluster.view().settings().get(settings::queue::KEEP_FAILED)
     }
 
-    /// Bring the index up to date, and work on it.
+    /// Refreshes the index of kept mail and runs `work` on it, on a blocking thread.
     async fn with_kept<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self, &mut KeptIndex) -> T + Send + 'static,

@@ -13,12 +13,13 @@ use crate::attempt::AttemptResults;
 use crate::schedule::{DeferredBy, Permit, Recipients, Rest};
 use crate::verdict::{Scope, Verdict};
 
-/// Maintenance may end early, so a message waits no longer than this at a time.
+/// The longest that a message waits before it is checked again, since maintenance may end early.
 const WAIT_MAX: Duration = Duration::from_mins(15);
-/// RFC 3463 section 3.4: system not accepting network messages.
+/// The status code for "system not accepting network messages" (RFC 3463 section 3.4).
 const NOT_ACCEPTING: Enhanced = Enhanced(4, 3, 2);
 
-/// How long the maintenance of a destination's servers will take, and its end.
+/// Returns the remaining duration and the end of a destination's maintenance, if any is in
+/// progress.
 pub(super) fn maintenance(
     cluster: &Cluster,
     destination: &Destination,
@@ -30,7 +31,7 @@ pub(super) fn maintenance(
 }
 
 impl Engine {
-    /// Let a message wait without an attempt.
+    /// Defers a message without an attempt until the maintenance ends, but for at most `WAIT_MAX`.
     pub(super) async fn wait_for_maintenance(
         self: &Arc<Self>,
         permit: &Permit,

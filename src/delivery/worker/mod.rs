@@ -1,4 +1,4 @@
-//! The queue manager: delivers queued messages .
+//! The queue manager, which delivers queued messages.
 //!
 //! [`QueueManager::accept`] takes a message that was just stored, [`QueueManager::recover`] those
 //! that were found at startup. [`QueueManager::run`] delivers them until each recipient has a final
@@ -9,7 +9,7 @@
 //! **Invariant:** a result is recorded in the spool before the schedule forgets the job, so that a
 //! crash in between repeats an attempt but loses nothing.
 //!
-//! **Invariant:** the lock is not held during I/O or an `await`.
+//! **Invariant:** the lock on the queue's state is not held during I/O or an `await`.
 
 mod control;
 mod crashes;
@@ -76,41 +76,39 @@ pub use transfer::TakeError;
 
 /// How often messages that could not be read at startup are read again.
 const REREAD_PAUSE: Duration = Duration::from_mins(1);
-/// Connections for generated mail to one server: there is little of it, and it can wait.
+/// The connection limit per server for generated mail, which is rare and can wait.
 const GENERATED_CONNECTIONS_MAX: u32 = 2;
 
-/// What the queue manager works with.
+/// The components that the queue manager depends on.
 pub struct Parts {
-    /// The stored messages.
     pub spool: Spool,
-    /// Finds the servers of a destination.
+    /// The router, which finds the servers of a destination.
     pub router: Router,
-    /// Opens connections to them.
+    /// The SMTP client, which opens connections to next hops.
     pub client: Client,
-    /// Has the settings, and the limits of domains.
+    /// The replicated state, which has the settings and the connection limits of domains.
     pub cluster: Cluster,
-    /// Reports results.
+    /// The component that acts on delivery results, for example by writing bounces.
     pub reporter: Arc<dyn Reporter>,
-    /// Completes what a crash interrupted.
+    /// The component that completes work that a crash interrupted.
     pub recovery: Arc<dyn Recovery>,
-    /// Delivers mail to this host's own addresses.
+    /// The component that delivers mail to this host's own addresses.
     pub local: Arc<dyn LocalDelivery>,
-    /// Replaces return paths.
+    /// The component that replaces the return paths of relayed messages.
     pub return_paths: Arc<dyn ReturnPaths>,
-    /// Measures the age of messages.
+    /// The clock that measures the age of messages.
     pub clock: Arc<QueueClock>,
-    /// Limits the connections of the whole fleet.
+    /// This host's shares of the fleet's connections to each server.
     pub connections: Arc<dyn ConnectionShares>,
-    /// Have copies of the messages.
+    /// The interface to the hosts that hold copies of this host's messages.
     pub holders: Arc<dyn Holders>,
-    /// Finds poison messages.
+    /// The crash count of each message, by which poison messages are found.
     pub crashes: Crashes,
     pub log: DeliveryLog,
-    /// Limits of the configuration.
     pub limits: Arc<Limits>,
 }
 
-/// Delivers all queued messages of a node. Clones are handles to the same queue.
+/// The service that delivers all queued mail of a node. Clones are handles to the same queue.
 #[derive(Clone)]
 pub struct QueueManager {
     engine: Arc<Engine>,
@@ -120,25 +118,25 @@ struct Engine {
     parts: Parts,
     state: Mutex<QueueState>,
     kept: kept::Kept,
-    /// Wakes the main loop when something is due earlier than planned.
+    /// The signal that wakes the main loop when something is due earlier than planned.
     alarm: Notify,
-    /// No new attempts.
+    /// The token that is canceled when shutdown begins, so that no new attempts start.
     stopping: CancellationToken,
-    /// Running attempts are cut off.
+    /// The token that is canceled after `shutdown_timeout`, to cut off running attempts.
     aborting: CancellationToken,
     tasks: TaskTracker,
-    /// Limits the messages whose results are being reported.
+    /// The semaphore that limits how many messages have their results reported at once.
     reporting: Arc<Semaphore>,
     runtime: Handle,
 }
 
 impl QueueManager {
-    /// The replicated state.
+    /// Returns the current view of the replicated state.
     pub fn state(&self) -> Arc<State> {
         self.engine.parts.cluster.view()
     }
 
-    /// Must be called in a tokio runtime. Deliveries begin with [`QueueManager::run`].
+    /// Creates the manager, within a Tokio runtime. Deliveries begin with [`QueueManager::run`].
     pub fn new(parts: Parts) -> Self {
         attempts::create_series();
         let limits = &parts.limits;
@@ -164,12 +162,12 @@ impl QueueManager {
         Self { engine: Arc::new(engine) }
     }
 
-    /// Deliver a message that was just stored. An idle connection receives it at once.
+    /// Schedules a message that was just stored. An idle connection receives it at once.
     pub fn accept(&self, queued: Queued) {
         self.engine.accept(queued);
     }
 
-    /// Deliver until `stop`; then let running transactions end, within `shutdown_timeout`.
+    /// Delivers mail until `stop`, then gives running transactions `shutdown_timeout` to end.
     pub fn run(&self, stop: CancellationToken) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let engine = &self.engine;
@@ -215,8 +213,8 @@ impl QueueManager {
         })
     }
 
-    /// In place of [`QueueManager::run`]: process no message until `stop`. Operators can still
-    /// list, hold and delete them.
+    /// Runs in place of [`QueueManager::run`], and delivers nothing until `stop`. Operators can
+    /// still list, hold and delete messages.
     pub async fn pause(&self, stop: CancellationToken) {
         self.report_suspects().await;
         let mut ticks = Ticks::new(REREAD_PAUSE);
@@ -235,35 +233,35 @@ impl QueueManager {
         }
     }
 
-    /// Apply changed limits of connections.
+    /// Applies the current connection limits and connection shares to the schedule.
     pub fn apply_limits(&self) {
         self.engine.apply_limits();
     }
 
-    /// Read the schedule, under the lock: `read` must be quick.
+    /// Calls `read` with the schedule. The queue is locked meanwhile, so `read` must be quick.
     pub fn schedule<R>(&self, read: impl FnOnce(&Schedule<EntryId>) -> R) -> R {
         read(&self.engine.lock().schedule)
     }
 
-    /// Start what is due. A test calls this after it has advanced the clock.
+    /// Starts the deliveries that are due. A test calls this after advancing the clock.
     #[cfg(feature = "testing")]
     pub fn start_due(&self) {
         self.engine.update(|_, _| ());
     }
 
-    /// The connections that are not idle.
+    /// Returns the number of connections that are not idle.
     #[cfg(feature = "testing")]
     pub fn busy_connections(&self) -> usize {
         let state = self.engine.lock();
         state.schedule.counts().connections - state.idle_connections()
     }
 
-    /// The messages with an attempt in progress.
+    /// Returns the IDs of the messages with an attempt in progress.
     pub fn running(&self) -> HashSet<EntryId> {
         self.engine.lock().schedule.jobs.running_ids()
     }
 
-    /// The messages that are probably next at a destination: up to `count` of each lane.
+    /// Returns the messages that a destination will probably get next: up to `count` per lane.
     pub fn upcoming(&self, to: &Destination, count: usize) -> Vec<EntryId> {
         self.engine.lock().schedule.jobs.upcoming(to, clock::now(), count)
     }
@@ -272,37 +270,41 @@ impl QueueManager {
         &self.engine.parts.spool
     }
 
-    /// The limits of the configuration.
+    /// Returns the `[limits]` section of this host's configuration.
     pub fn limits(&self) -> &Limits {
         &self.engine.parts.limits
     }
 
-    /// What this host has learned about servers.
+    /// Returns what this host has concluded about servers from their recent replies.
     pub fn health(&self) -> &ServerHealth {
         self.engine.health()
     }
 
-    /// The clock that is in queue IDs.
+    /// Returns the clock that supplies the timestamps in queue IDs.
     pub fn clock(&self) -> &QueueClock {
         &self.engine.parts.clock
     }
 
-    /// The time by which messages get older.
+    /// Returns the timeline on which the age of queued messages is measured.
     pub fn timeline(&self) -> Timeline {
         self.engine.parts.clock.timeline()
     }
 
-    /// Read a message with its current state.
+    /// Reads a message and its current state from the spool. Returns `None` if it is not there.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk cannot be read, or the stored message is damaged.
     pub async fn read(&self, id: EntryId) -> Result<Option<Message>, ReadError> {
         self.engine.read(id).await
     }
 
-    /// Run a task that the shutdown waits for.
+    /// Spawns a task that the queue manager waits for at shutdown.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.engine.tasks.spawn_on(task, &self.engine.runtime);
     }
 
-    /// Cancelled when the node stops and no new attempts begin.
+    /// Returns the token that is canceled when the node stops and no new attempts begin.
     pub fn stopping(&self) -> &CancellationToken {
         &self.engine.stopping
     }
@@ -358,10 +360,10 @@ impl Engine {
         });
     }
 
-    /// Deliver waiting mail of domains whose servers, TLS policy or options differ from those in
-    /// `known`, because the reason for the delay may be gone.
+    /// Retries the mail of domains whose servers, TLS policy or options have changed between
+    /// `known` and `view`, because the reason for the delay may be gone.
     fn retry_rerouted(self: &Arc<Self>, known: &State, view: &State) {
-        // Mail of a new domain has just arrived: nothing has delayed it, and no reply is outdated.
+        // New domains are skipped: nothing has delayed their mail, and no reply is outdated.
         let is_new = |domain: &str| {
             known.row_of(domain).is_none() && known.domains().former_owners(domain).next().is_none()
         };
@@ -381,14 +383,14 @@ impl Engine {
         self.update(|state, now| state.schedule.retry_where(is_rerouted, now));
     }
 
-    /// The position of the server that a connection may be opened to now. Without `servers`, the
-    /// destination has none.
+    /// Returns the index in `servers` of the server that the connection may be opened to now. An
+    /// empty `servers` records that the destination has no server.
     fn enter(self: &Arc<Self>, permit: &Permit, servers: &[SocketAddr]) -> Option<usize> {
         let share = |server, limit| self.parts.connections.share(server, limit);
         self.update(|state, now| state.schedule.enter(permit, servers, share, now))
     }
 
-    /// Change the state under the lock, then start the deliveries that this made possible.
+    /// Changes the state under the lock, then starts the deliveries that have become possible.
     fn update<R>(self: &Arc<Self>, change: impl FnOnce(&mut QueueState, Instant) -> R) -> R {
         let mut state = self.lock();
         let now = clock::now();
@@ -420,7 +422,7 @@ impl Engine {
         self.tasks.spawn_on(delivery, &self.runtime);
     }
 
-    /// Let running transactions end, but not longer than the limit.
+    /// Stops delivering, and waits up to `shutdown_timeout` for running transactions to end.
     async fn stop(self: &Arc<Self>) {
         self.stopping.cancel();
         let dismissed = {
@@ -444,7 +446,7 @@ impl Engine {
         }
     }
 
-    /// Log a result that is not the reply to an attempt.
+    /// Writes a delivery log line for a result that did not come from an attempt.
     fn log_status(
         &self,
         message: &Message,
@@ -480,7 +482,7 @@ impl Engine {
     }
 }
 
-/// Limits the connections to the server of a destination.
+/// Returns the maximum number of connections to the server of a destination.
 fn limit(view: &State, destination: &Destination) -> Limit {
     if destination.relayed_domain().is_none() {
         return Limit::Default(GENERATED_CONNECTIONS_MAX);

@@ -20,24 +20,24 @@ use crate::verdict::{Reason, Verdict};
 pub(super) const REMOVED: &str = "removed by an operator";
 const RETURNED: &str = "canceled by an operator";
 
-/// Why an action on a message failed.
+/// Why an operator's action on a message failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OperateError {
-    /// There is no such message.
+    /// This host has no such message, or none of its recipients matches the request.
     #[error(
         "message {0} is not in this host's queue; `mxfleet trace {0}` shows what happened to it"
     )]
     NotFound(EntryId),
-    /// It is being delivered.
+    /// The message is being delivered, or another request is changing it.
     #[error("message {0} is being delivered; try again in a moment")]
     Running(EntryId),
-    /// It is being transferred, or another host may have taken it over.
+    /// The message is being transferred, or another host may have taken it over.
     #[error(
         "message {0} is being transferred to another host, or waits until its host has contact \
          with the fleet; try again later"
     )]
     InTransfer(EntryId),
-    /// It cannot be read.
+    /// The message cannot be read from the spool.
     #[error(transparent)]
     Unreadable(#[from] ReadError),
     /// The bounce could not be stored.
@@ -52,14 +52,15 @@ pub enum OperateError {
 }
 
 impl QueueManager {
-    /// Make all waiting messages due. Returns the number of these and of held messages, counted
-    /// once for each destination.
+    /// Makes all waiting messages due. Returns the numbers of due and of held messages, where a
+    /// message counts once for each of its destinations.
     pub fn retry_all(&self, by: &str) -> (usize, usize) {
         self.engine.parts.log.operated(None, "retry of everything", by);
         self.engine.update(|state, now| state.schedule.retry_all(now))
     }
 
-    /// The same for one destination.
+    /// Makes the waiting messages of one destination due. Returns the numbers of due and of held
+    /// messages.
     pub fn retry_destination(&self, destination: &Destination, by: &str) -> (usize, usize) {
         self.engine.parts.log.operated(
             None,
@@ -72,14 +73,19 @@ impl QueueManager {
         })
     }
 
-    /// Retry a domain because a client asks for it. Anybody can, so this causes no duplicates.
+    /// Retries a domain at the request of a client (ETRN). Anybody can ask, so unconfirmed
+    /// deliveries, which could become duplicates, are not retried early.
     pub fn retry_for_client(&self, domain: &str, by: &str) {
         self.engine.parts.log.operated(None, &format!("retry of {domain}"), by);
         let destination = Destination::of(&self.state(), domain);
         self.engine.update(|state, now| state.schedule.retry_for_client(&destination, now));
     }
 
-    /// Make one message due at all its destinations. Returns `false` if it is held.
+    /// Makes one message due at all its destinations. Returns `false` if the message is held.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is not in this host's queue, cannot be read, or is being transferred.
     pub async fn retry(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
         let each =
             |state: &mut QueueState, to: &Destination, now| state.schedule.retry(id, to, now);
@@ -90,7 +96,12 @@ impl QueueManager {
         Ok(is_due)
     }
 
-    /// Hold a message until it is released, also after a restart. Returns `false` if it was held.
+    /// Puts a message on hold until it is released, even across restarts. Returns `false` if it was
+    /// already held.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is not in this host's queue, cannot be read, or is being transferred.
     pub async fn hold(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
         let each = |state: &mut QueueState, to: &Destination, _| {
             state.drop_fresh(id);
@@ -103,12 +114,16 @@ impl QueueManager {
         Ok(is_changed)
     }
 
-    /// Whether a message is held.
+    /// Returns whether the spool has the message on hold.
     pub fn is_held(&self, id: EntryId) -> bool {
         self.spool().hold_of(id).is_some_and(|hold| hold.is_held())
     }
 
-    /// Release a held message. Returns `false` if it was not held.
+    /// Releases a held message. Returns `false` if it was not held.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is not in this host's queue, cannot be read, or is being transferred.
     pub async fn release(&self, id: EntryId, by: &str) -> Result<bool, OperateError> {
         let each = |state: &mut QueueState, to: &Destination, now| {
             self.crashes().release(id);
@@ -121,7 +136,12 @@ impl QueueManager {
         Ok(is_changed)
     }
 
-    /// Remove a message without notifying anybody, for the recipients that are `meant`.
+    /// Deletes a message for the recipients that match `meant`, without notifying anybody.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OperateError::NotFound`] if the message is not queued here for a matching
+    /// recipient. Also fails if it cannot be read, or is being delivered or transferred.
     pub async fn delete(&self, id: EntryId, meant: &Matcher, by: &str) -> Result<(), OperateError> {
         let (message, recipients, others) = self.engine.remove_jobs(id, meant).await?;
         let text = format!("{REMOVED}: {by}");
@@ -145,7 +165,14 @@ impl QueueManager {
         Ok(())
     }
 
-    /// Return a message to its sender now, as if it had expired for the recipients that are `meant`.
+    /// Returns a message to its sender now, as if it had expired for the recipients that match
+    /// `meant`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OperateError::NotReported`] if the bounce cannot be stored; the message then stays
+    /// queued. Also fails if the message is not queued here for a matching recipient, cannot be
+    /// read, or is being delivered or transferred.
     pub async fn bounce(&self, id: EntryId, meant: &Matcher, by: &str) -> Result<(), OperateError> {
         let (message, recipients, others) = self.engine.remove_jobs(id, meant).await?;
         let failure = Failure::local(Enhanced(5, 0, 0), RETURNED);
@@ -186,8 +213,8 @@ impl Engine {
         message.ok_or(OperateError::NotFound(id))
     }
 
-    /// Change the message's job at each destination, and with `is_held` its record in the spool.
-    /// Returns whether a job changed.
+    /// Applies `each` to the message's job at every destination, and stores `is_held` in the spool
+    /// if it is given. Returns whether any job changed.
     ///
     /// **Invariant:** a message without jobs is not this host's to change: it is being transferred.
     async fn for_each_destination(
@@ -204,17 +231,17 @@ impl Engine {
             }
             let changed = destinations.iter().filter(|(to, _)| each(state, to, now)).count();
             if let Some(is_held) = is_held {
-                // Under the same lock, so that a transfer that follows finds it.
+                // The hold is stored under the queue lock, so that any later transfer sees it.
                 self.parts.spool.set_held(id, is_held);
             }
             Ok(changed > 0)
         })
     }
 
-    /// Remove all jobs of a message. Returns the recipients that had no final outcome: those that
-    /// are `meant`, and the others.
+    /// Removes all jobs of a message from the schedule. Returns the message, its pending recipients
+    /// that match `meant`, and its other pending recipients.
     ///
-    /// **Invariant:** only who removes a job from the schedule records the outcome of its
+    /// **Invariant:** only the task that removes a job from the schedule records the outcome of its
     /// recipients.
     async fn remove_jobs(
         self: &Arc<Self>,
@@ -257,7 +284,7 @@ impl Engine {
         Ok((message, meant, others))
     }
 
-    /// Record the outcomes of some recipients, and schedule the `others` again.
+    /// Records the final outcomes in `updates`, and reschedules the remaining recipients, `others`.
     fn remove(self: &Arc<Self>, message: &Message, updates: Vec<StatusUpdate>, others: &[u32]) {
         self.store_results(message.id, &message.envelope, updates);
         if !others.is_empty() {
@@ -268,7 +295,7 @@ impl Engine {
     }
 }
 
-/// The part of an entry that concerns these recipients.
+/// Returns `entry` reduced to the given recipients.
 fn only(mut entry: RecoveredEntry, recipients: &[u32]) -> RecoveredEntry {
     for destination in &mut entry.destinations {
         destination.recipients.retain(|recipient| recipients.contains(recipient));

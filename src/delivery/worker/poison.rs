@@ -1,4 +1,5 @@
-//! Puts a poison message on hold: one during whose processing the node has ended three times.
+//! Puts poison messages on hold. A message is poison if a node has died three times while
+//! processing it.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use mxfleet_spool::EntryId;
 use super::crashes::{CRASH, Crashes, POISON};
 use super::{Engine, QueueManager};
 
-/// RFC 3463 section 3.4: other mail system status.
+/// The status code for "other or undefined mail system status" (RFC 3463 section 3.4).
 const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
 const REASON: &str = "held as a poison message: a node ended three times while processing it";
 
@@ -18,7 +19,7 @@ impl QueueManager {
         &self.engine.parts.crashes
     }
 
-    /// The poison messages in this host's queue, the oldest first.
+    /// Returns the IDs of the poison messages in this host's queue, oldest first.
     pub fn poison(&self) -> Vec<EntryId> {
         let suspects = self.crashes().suspects().into_iter().map(|(id, _)| id);
         let mut ids: Vec<_> =
@@ -27,7 +28,8 @@ impl QueueManager {
         ids
     }
 
-    /// Let the holders continue the counts, before a suspect can end this node again.
+    /// Sends the crash counts of suspect messages to the holders of their copies, before such a
+    /// message can crash this node again.
     pub(super) async fn report_suspects(&self) {
         let mut suspects = self.crashes().suspects();
         suspects.retain(|(id, _)| self.has(*id));
@@ -40,7 +42,7 @@ impl QueueManager {
         }
     }
 
-    /// Forget the suspects of which this host has neither the message nor a copy.
+    /// Deletes the crash counts of messages that this host no longer has, not even as a copy.
     pub(super) fn forget_suspects(&self) {
         for (id, _) in self.crashes().suspects() {
             if self.spool().hold_of(id).is_none() {
@@ -55,7 +57,8 @@ impl Engine {
         self.parts.crashes.count(id) >= POISON
     }
 
-    /// Hold a message that is about to be scheduled if it is poison. Returns whether it is.
+    /// Puts a message that is about to be scheduled on hold if it is poison. Returns whether it is
+    /// poison.
     pub(super) fn hold_if_poison(self: &Arc<Self>, id: EntryId) -> bool {
         if !self.is_poison(id) {
             return false;
@@ -64,7 +67,8 @@ impl Engine {
         self.parts.spool.set_held(id, true);
         let engine = Arc::clone(self);
         let record = async move {
-            // Only after the hold is durable, since even this may be what ends the node.
+            // The message is read only after the hold is durable, since even reading it may crash
+            // the node.
             if engine.parts.spool.flush().await.is_ok()
                 && let Ok(Some(message)) = engine.read(id).await
             {

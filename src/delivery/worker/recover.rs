@@ -1,4 +1,4 @@
-//! Messages that were found in the spool at startup, or came from another host.
+//! Schedules the messages that were found in the spool at startup, or came from another host.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::schedule::{Arrival, Due, Flow, Recipients, Removal};
 const GENERATED_PAUSE: Duration = Duration::from_secs(5);
 
 impl QueueManager {
-    /// Schedule the messages found in the spool. Returns their number.
+    /// Schedules the messages that were found in the spool, and returns their number.
     pub fn recover(
         &self,
         entries: impl Iterator<Item = Result<RecoveredEntry, ReadError>>,
@@ -43,12 +43,14 @@ impl QueueManager {
         recovered
     }
 
-    /// Complete the messages that a crash interrupted, before any delivery begins.
+    /// Records the results that a crash kept from reaching the spool. This runs before any delivery
+    /// begins.
     pub(super) async fn complete_interrupted(&self) {
         let engine = &self.engine;
         for id in engine.parts.recovery.incomplete() {
             match engine.read(id).await {
-                // One without jobs waits, because another host may have taken it over.
+                // A message without jobs stays unscheduled, because another host may have taken it
+                // over.
                 Ok(Some(message)) => self.complete(message, false).await,
                 Ok(None) => {}
                 Err(error) => tracing::debug!(%id, %error, "reading it again later"),
@@ -56,7 +58,7 @@ impl QueueManager {
         }
     }
 
-    /// Read messages that could not be read at startup.
+    /// Tries again to read and schedule the messages that could not be read at startup.
     pub(super) async fn reread(&self) {
         let engine = &self.engine;
         let ids = std::mem::take(&mut engine.lock().unread);
@@ -69,8 +71,8 @@ impl QueueManager {
         }
     }
 
-    /// Record the results that are missing in the spool, and schedule the other recipients if the
-    /// message was scheduled before, or is new.
+    /// Records the results of a message that are missing from the spool. Schedules its remaining
+    /// recipients if the message was scheduled before, or `is_new` is set.
     pub async fn complete(&self, mut message: Message, is_new: bool) {
         let engine = &self.engine;
         let id = message.id;
@@ -127,7 +129,7 @@ impl Engine {
         self.update(|state, now| {
             for RecoveredDestination { destination, recipients, due_us } in &entry.destinations {
                 let Some(recipients) = Recipients::new(recipients) else { continue };
-                // Limited, in case the clock was turned back.
+                // The wait is capped below, in case the wall clock was turned back.
                 let wait = Duration::from_micros(due_us.saturating_sub(now_us));
                 let due = match is_held {
                     true => Due::Held,

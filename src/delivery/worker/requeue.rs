@@ -1,7 +1,7 @@
 //! Queues kept mail again, or deletes it.
 //!
-//! The message has ended, and other hosts have a tombstone for its ID. So it returns as a new
-//! message, like one that Postfix requeues, and gets a copy and a lifetime as any other.
+//! A kept message has ended, and other hosts have a tombstone for its ID. So it returns as a new
+//! message, like one that Postfix requeues, with a new copy and a new lifetime.
 //!
 //! **Invariant:** the new message is on stable storage before the kept one is released.
 
@@ -26,10 +26,10 @@ impl Drop for Claim<'_> {
 }
 
 impl QueueManager {
-    /// Read a message that this host has to deliver, or keeps.
+    /// Reads a message of this host, whether it is queued or kept.
     ///
     /// # Errors
-    /// If there is no such message, or it cannot be read.
+    /// Fails if this host does not own such a message, cannot read it, or is stopping.
     pub async fn read_any(&self, id: EntryId) -> Result<Message, OperateError> {
         let spool = self.spool().clone();
         let read = spawn_blocking(move || spool.load_any(id)).await;
@@ -37,11 +37,12 @@ impl QueueManager {
         message.filter(|message| message.hold.is_ours()).ok_or(OperateError::NotFound(id))
     }
 
-    /// Queue a kept message again for the recipients that match. Returns `false` if their domains
-    /// have left the customer that it was accepted for.
+    /// Requeues a kept message for the recipients that match `filter`. Returns `false` if their
+    /// domains no longer belong to the customer that the message was accepted for.
     ///
     /// # Errors
-    /// If it is not kept for such a recipient, is being changed, or cannot be stored.
+    /// Fails if the message is not kept for a matching recipient, is being changed by another
+    /// request, or cannot be read or stored.
     pub async fn requeue(
         &self,
         id: EntryId,
@@ -62,10 +63,11 @@ impl QueueManager {
         Ok(true)
     }
 
-    /// Delete a kept message for the recipients that match.
+    /// Deletes a kept message for the recipients that match `filter`.
     ///
     /// # Errors
-    /// As [`QueueManager::requeue`].
+    /// Fails if the message is not kept for a matching recipient, is being changed by another
+    /// request or cannot be read, or if the deletion cannot be synced to disk.
     pub async fn discard(
         &self,
         id: EntryId,
@@ -77,7 +79,8 @@ impl QueueManager {
         Ok(self.spool().flush().await?)
     }
 
-    /// The spool shows a release only after a flush, so the claim must last until then.
+    /// Locks a kept message, and returns it with its recipients that match `filter`. Keep the guard
+    /// until the spool is flushed, because a release is visible only then.
     async fn claim(
         &self,
         id: EntryId,

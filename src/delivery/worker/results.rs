@@ -22,12 +22,12 @@ use crate::attempt::{Attempt, AttemptResults, LoadedMessage, RecipientResult};
 use crate::schedule::{DeferredBy, Permit, Recipients, Rest, Ticket, retry};
 use crate::verdict::{Control, Later, Reason, Scope, Verdict, pause_after_unconfirmed, revise};
 
-/// Maximum length of a reply in the spool.
+/// The maximum length of a server's reply as it is stored in the spool.
 const REPLY_BYTES_MAX: usize = 512;
-/// Maximum length of a reply in the log if the reason for a missing bounce follows.
+/// The maximum bytes of a reply in the delivery log, if the reason for a missing bounce follows it.
 const REPLY_LOGGED_MAX: usize = 300;
 
-/// The next attempt for recipients that were deferred.
+/// When the deferred recipients of a job are tried next, and why they were deferred.
 struct Retry {
     deferred_by: DeferredBy,
     attempts: u32,
@@ -35,24 +35,25 @@ struct Retry {
     due_us: u64,
 }
 
-/// The results of an attempt on their way into the spool.
+/// The results of an attempt while they are being reported and recorded in the spool.
 struct Unrecorded {
     ticket: Ticket<EntryId>,
     attempt: Attempt,
     retry: Retry,
-    /// Results that are already recorded.
+    /// The results that are already recorded in the spool.
     recorded: Vec<RecipientResult>,
-    /// Results that must be reported first.
+    /// The results that must be reported, for example in a bounce, before they are recorded.
     unreported: Vec<RecipientResult>,
     untried: Vec<u32>,
-    /// Untried recipients need not wait, even if none of these results is final.
+    /// Whether the attempt made progress, so that untried recipients need not wait even if no
+    /// result is final.
     has_progress: bool,
     generated: Vec<Queued>,
 }
 
 impl Engine {
-    /// Process the results of an attempt and select what the connection does next. `sent`: the
-    /// number of messages it has sent, if it can send more.
+    /// Processes the results of an attempt, and returns what the connection does next. `sent` is
+    /// the number of messages that the connection has sent, or `None` if it cannot send more.
     ///
     /// The connection does not wait for reports, which may need DNS lookups and a disk, unless too
     /// many are in progress.
@@ -100,8 +101,8 @@ impl Engine {
         })
     }
 
-    /// Whether the messages that the server has rejected get another attempt now: it has accepted
-    /// mail, or has stopped turning away the message that probes it.
+    /// Returns whether the messages that the server has rejected should be retried now: the server
+    /// has accepted mail, or no longer turns away the message that probes it.
     fn unblocks(&self, job: &Job, attempt: &Attempt, judged: &AttemptResults) -> bool {
         let is_turned_away =
             |result: &RecipientResult| result.verdict.scope() == Some(Scope::Relay);
@@ -112,8 +113,8 @@ impl Engine {
                 && attempt.domain.as_deref().is_some_and(is_rejecting))
     }
 
-    /// Record the final results of one server before the message is offered to the next one, and
-    /// keep the others in `judged`. Returns `false` if a bounce could not be stored.
+    /// Records the final results from one server before the message goes to the next server, and
+    /// leaves the other results in `judged`. Returns `false` if a bounce could not be stored.
     pub(super) async fn settle(
         self: &Arc<Self>,
         attempt: &Attempt,
@@ -140,8 +141,8 @@ impl Engine {
         is_settled
     }
 
-    /// End the delivery to recipients whose time has expired. `error`: the last error of each.
-    /// Returns `false` if this must be repeated for some of them.
+    /// Fails the recipients of an expired job. `error` returns the last error of each recipient.
+    /// Returns `false` if some recipients remain and must be expired again later.
     pub(super) async fn expire_recipients(
         self: &Arc<Self>,
         ticket: Ticket<EntryId>,
@@ -159,7 +160,7 @@ impl Engine {
         self.report_and_conclude(unrecorded).await
     }
 
-    /// Record the results that need no report, and keep the others.
+    /// Records the results that need no report, and returns the work that remains.
     fn begin_recording(
         &self,
         ticket: Ticket<EntryId>,
@@ -184,7 +185,8 @@ impl Engine {
         }
     }
 
-    /// Returns whether every recipient of the job has a final outcome.
+    /// Reports and records the remaining results, and finishes the job. Returns whether every
+    /// recipient of the job has a final outcome.
     async fn report_and_conclude(self: &Arc<Self>, mut unrecorded: Unrecorded) -> bool {
         let mut results = std::mem::take(&mut unrecorded.unreported);
         let attempt = &unrecorded.attempt;
@@ -195,10 +197,13 @@ impl Engine {
         self.conclude(unrecorded, |_, _| (), |_, _| ()).0
     }
 
-    /// Everything is recorded: queue the generated messages, and return the remaining recipients to
-    /// the schedule. `record` runs before that, because a job that must be repeated at once does
-    /// not wait for a server that has just failed. `select` runs after it, under the same lock.
-    /// Returns whether none remained.
+    /// Finishes a job whose results are all recorded: queues the generated messages, and returns
+    /// the remaining recipients to the schedule. Returns whether no recipient remains, and the
+    /// result of `select`.
+    ///
+    /// `record` runs before the job returns to the schedule, because a job that must be repeated at
+    /// once does not wait for a server that has just failed. `select` runs afterward, under the
+    /// same lock.
     fn conclude<R>(
         self: &Arc<Self>,
         unrecorded: Unrecorded,
@@ -218,8 +223,8 @@ impl Engine {
         generated.into_iter().for_each(|message| self.accept(message));
         let (done, deferred): (Vec<_>, Vec<_>) =
             recorded.iter().partition(|result| result.outcome().is_some());
-        // Untried recipients are due at once, but only if the last attempt made progress. Deferred
-        // ones go with them, so none of those may have received the message.
+        // Untried recipients are due at once if the last attempt made progress. Deferred recipients
+        // are retried with them, so this is safe only if no delivery is unconfirmed.
         let is_due = !untried.is_empty()
             && (has_progress || !done.is_empty())
             && !deferred.iter().any(|result| result.is_unconfirmed());
@@ -232,7 +237,7 @@ impl Engine {
             deferred_by: retry.deferred_by,
         });
         let is_done = remaining.is_none();
-        // Most messages have one destination, which is done.
+        // Most messages have a single destination, so there are no other jobs to look for.
         let recipients = &attempt.message.envelope.recipients;
         let has_others = recipients.iter().any(|other| other.queue() != recipients[0].queue());
         let destinations = match is_done && has_others {
@@ -254,7 +259,8 @@ impl Engine {
         (is_done, result)
     }
 
-    /// Record deliveries, and results that need no report. Returns those to report, and the others.
+    /// Records successful deliveries, and results that need no report. Returns the results that
+    /// still need a report, and then the rest.
     fn record_ready(
         &self,
         attempt: &Attempt,
@@ -268,7 +274,8 @@ impl Engine {
         (unreported, ready)
     }
 
-    /// Record results that were reported. Deliveries are recorded already.
+    /// Records results after they have been reported, except successful deliveries, which are
+    /// already recorded.
     fn record_reported(&self, attempt: &Attempt, results: &[RecipientResult], retry: &Retry) {
         self.record(attempt, results.iter().filter(|result| !result.is_delivered()), retry);
     }
@@ -327,7 +334,8 @@ impl Engine {
         Retry { deferred_by, attempts, due: clock::now() + pause, due_us }
     }
 
-    /// The pause of a refused message, if it is the one that probes the server.
+    /// Returns the pause before a refused message is retried, if that message is chosen to probe
+    /// the server.
     fn probe_pause(&self, attempt: &Attempt) -> Option<Duration> {
         let bounds = (self.parts.limits.probe_pause_min, self.parts.limits.probe_pause_max);
         let (health, domain) = (self.health(), attempt.domain.as_deref()?);
@@ -335,7 +343,7 @@ impl Engine {
         is_general.then(|| health.claim_probe(domain, attempt.id, bounds, clock::wall_time()))?
     }
 
-    /// Log and count a result.
+    /// Writes a result to the delivery log, and counts it in the metrics.
     pub(super) fn log(&self, attempt: &Attempt, result: &RecipientResult) {
         self.parts.reporter.attempted(attempt, result);
         let (verdict, relay) = (&result.verdict, attempt.relay.as_deref());
@@ -357,7 +365,8 @@ impl Engine {
                 match no_bounce {
                     None => (Status::Bounced, text),
                     Some(why) => {
-                        // The log cuts long replies, and must not cut the reason.
+                        // The log truncates long texts, so the reply is shortened to leave room for
+                        // the reason why no bounce was sent.
                         let text = &text[..text.floor_char_boundary(REPLY_LOGGED_MAX)];
                         (Status::Failed, format!("{text}, no bounce: {why}"))
                     }
@@ -380,8 +389,8 @@ impl Engine {
     }
 }
 
-/// The pause before the next attempt, given the usual one. It is longer if the server received the
-/// message and did not confirm it.
+/// Returns the pause before the next attempt: `usual`, or longer if the server has repeatedly
+/// received the message without confirming it.
 fn unconfirmed_pause(
     message: &LoadedMessage,
     results: &[RecipientResult],
@@ -416,7 +425,7 @@ fn status_update(message: &LoadedMessage, result: &RecipientResult, retry: &Retr
     }
 }
 
-/// The part of a reply that is kept in the spool.
+/// Truncates a reply to the length that is stored in the spool.
 pub fn excerpt(mut reply: String) -> String {
     reply.truncate(reply.floor_char_boundary(REPLY_BYTES_MAX));
     reply

@@ -15,20 +15,20 @@ use crate::client::{Connection, Hop};
 use crate::schedule::{self, Addressing, Permit};
 use crate::verdict::is_server_down;
 
-/// The servers of a destination. At most one connection is open at a time.
+/// The servers in the route of a destination, with at most one open connection at a time.
 pub(super) struct Servers {
     hops: Vec<Hop>,
     open: Option<Open>,
 }
 
-/// An open connection.
+/// An open SMTP connection to one server of a route.
 pub(super) struct Open {
     /// The position of the server in the route.
     pub(super) server: usize,
     pub(super) connection: Connection,
     pub(super) relay: Arc<str>,
     pub(super) since: Instant,
-    /// Number of transactions.
+    /// The number of SMTP transactions that this connection has carried.
     pub(super) sent: u32,
 }
 
@@ -36,9 +36,9 @@ pub(super) struct Open {
 #[derive(Default)]
 pub(super) struct Tried {
     servers: BTreeSet<usize>,
-    /// One of them answered, and was left for the next one.
+    /// Whether a server has answered, and the message has then moved on to the next server.
     pub(super) has_moved: bool,
-    /// One of them was not tried, because it fails or has too many connections.
+    /// Whether a server was skipped, because it is failing or has too many connections.
     has_skipped: bool,
     /// The last server that could not be reached, and why.
     pub(super) unavailable: Option<(Arc<str>, Failure)>,
@@ -55,13 +55,14 @@ impl Tried {
         self.unavailable = Some((relay, failure));
     }
 
-    /// The last failure shows nothing about other destinations.
+    /// Attributes the last failure to this destination alone, not to others that use the same
+    /// server.
     fn blame_destination(&mut self) {
         self.own_error.clone_from(&self.unavailable);
     }
 }
 
-/// An address has answered, or is down.
+/// Records in the server health and in the schedule whether an address has answered or is down.
 fn note_connected(engine: &Arc<Engine>, permit: &Permit, hop: &Hop, is_up: bool) {
     engine.health().addresses().connected(hop.address, is_up, clock::now());
     engine.update(|state, now| state.schedule.record_greeting(permit, is_up, now));
@@ -78,8 +79,8 @@ impl Servers {
         Self { hops, open: None }
     }
 
-    /// The open connection, or one to the next server that answers. `None` if the message was
-    /// offered to all servers, or must wait for its turn.
+    /// Returns the open connection, or connects to the next server that answers. Returns `None` if
+    /// the message was offered to all servers, or must wait for a free connection.
     pub(super) async fn next(
         &mut self,
         engine: &Arc<Engine>,
@@ -130,7 +131,8 @@ impl Servers {
                 Ok(connection) => {
                     return Some(Open { server, connection, relay, since: clock::now(), sent: 0 });
                 }
-                // The router knows the address now, and leaves it out of the next route.
+                // The router now knows that this address causes a mail loop, and leaves it out of
+                // the next route.
                 Err(failure) if failure.cause == Cause::Loop => {
                     tried.has_skipped = true;
                     return None;
@@ -154,8 +156,9 @@ impl Servers {
         }
     }
 
-    /// No address of a server could be used. It fails for all destinations only if all are down,
-    /// also the one that identifies it: anybody can add the address of another server to a name.
+    /// Records that no address of `server` could be used. The server fails for all destinations
+    /// only if all its addresses are down, including the one that identifies it: anybody can add
+    /// another server's address to a DNS name.
     fn record_unavailable(
         &self,
         engine: &Arc<Engine>,
@@ -175,8 +178,8 @@ impl Servers {
         }
     }
 
-    /// The servers that the message was not offered to, in order. Addresses that failed recently
-    /// are the last ones of their server.
+    /// Returns the indexes of the hops that the message has not been offered to, in order. Among
+    /// the addresses of one server, those that failed recently come last.
     fn untried(&self, engine: &Engine, tried: &Tried) -> Vec<usize> {
         let mut untried: Vec<usize> =
             (0..self.hops.len()).filter(|server| !tried.servers.contains(server)).collect();
@@ -188,8 +191,8 @@ impl Servers {
         untried
     }
 
-    /// The server closed the connection without a reply. If it did so after other messages, that
-    /// shows nothing, and it gets a new connection.
+    /// Discards a connection that the server has closed without a reply. If the connection had
+    /// carried other messages, the server is not blamed and gets a new connection.
     pub(super) async fn reopen(&mut self, tried: &mut Tried) {
         if let Some(open) = self.open.as_ref().filter(|open| open.sent == 0) {
             let failure =
@@ -200,16 +203,15 @@ impl Servers {
         self.close().await;
     }
 
-    /// Whether the route has a server besides the current one that was not asked, or did not
-    /// answer.
+    /// Returns whether the route has another server that has not been tried, or did not answer.
     pub(super) fn has_unasked(&self, tried: &Tried) -> bool {
         tried.servers.len() + 1 < self.hops.len()
             || tried.has_skipped
             || tried.unavailable.is_some()
     }
 
-    /// The server did not accept the message for all recipients. Returns whether there is another
-    /// one to offer it to.
+    /// Moves on from a server that did not accept the message for all recipients. Returns whether
+    /// there is another server to try.
     pub(super) async fn leave(&mut self, tried: &mut Tried) -> bool {
         tried.servers.extend(self.open.as_ref().map(|open| open.server));
         let has_next = tried.servers.len() < self.hops.len();
@@ -220,8 +222,8 @@ impl Servers {
         has_next
     }
 
-    /// After a message has gone on to a further server, other mail does not wait for that one if it
-    /// fails.
+    /// Keeps other mail from waiting for a failing fallback server that this message has moved on
+    /// to.
     fn avoid_failing(
         &self,
         engine: &Engine,
@@ -237,14 +239,16 @@ impl Servers {
         }
     }
 
-    /// The number of messages sent over the connection, if it can send more. Once a server deferred
-    /// a message that the next one took, other messages begin with the first server again.
+    /// Returns the number of messages sent over the connection, or `None` if it cannot be reused. A
+    /// connection is not reused after a message has moved on to it from another server, so that
+    /// other mail begins with the first server.
     pub(super) fn reusable(&mut self, tried: &Tried, messages_max: u32) -> Option<u32> {
         let open = self.open.as_mut().filter(|_| !tried.has_moved)?;
         (open.sent < messages_max && open.connection.is_usable()).then_some(open.sent)
     }
 
-    /// The open connection, if the envelope of another message may follow its next text.
+    /// Returns the open connection, if another message's envelope may be pipelined behind its next
+    /// text.
     pub(super) fn pipelining(&mut self) -> Option<&mut Open> {
         self.open.as_mut().filter(|open| open.connection.can_send_ahead())
     }

@@ -14,26 +14,26 @@ use crate::schedule::{self, Permit, Schedule, Start, Ticket};
 /// A message to be delivered to the recipients at one destination.
 pub(super) struct Job {
     pub(super) ticket: Ticket<EntryId>,
-    /// The message, if it is in memory.
+    /// The job's message, or `None` if it must still be read from the spool.
     pub(super) message: Option<Arc<LoadedMessage>>,
     /// When a connection received the job.
     pub(super) started: Instant,
 }
 
-/// What a connection does next.
+/// What a connection does after it has finished a job.
 pub(super) enum Next {
-    /// Deliver this message.
+    /// The connection delivers this job.
     Deliver(Job),
-    /// Wait for a message.
+    /// The connection stays idle until a job arrives on this channel.
     Wait(oneshot::Receiver<Job>),
-    /// Close the connection.
+    /// The connection closes.
     Close,
 }
 
 /// A new message whose text is kept in memory.
 struct Fresh {
     message: Arc<LoadedMessage>,
-    /// Jobs that have not started.
+    /// The number of the message's jobs that have not started yet.
     jobs: u32,
 }
 
@@ -44,18 +44,20 @@ const FRESH_FOR: Duration = Duration::from_secs(5);
 pub(super) struct QueueState {
     pub(super) schedule: Schedule<EntryId>,
 
-    /// Connections may be opened and used.
+    /// Whether connections may be opened and used.
     pub(super) is_running: bool,
-    /// Messages that a crash interrupted are complete, so that messages may be transferred.
+    /// Whether crash recovery has finished, so that messages may be transferred.
     pub(super) is_recovered: bool,
     /// Messages that could not be read at startup.
     pub(super) unread: VecDeque<EntryId>,
     fresh: HashMap<EntryId, Fresh>,
-    /// IDs of new messages by arrival. Most of them have been delivered since.
+    /// The arrival times and IDs of cached messages, oldest first. Most have since been delivered.
     fresh_since: VecDeque<(Instant, EntryId)>,
-    /// Idle connections by number. Each waits for a message, and closes when its sender is dropped.
+    /// The channel to each idle connection, by serial number. Dropping a sender closes its
+    /// connection.
     idle: HashMap<u64, oneshot::Sender<Job>>,
-    /// The jobs that busy connections deliver next, by number.
+    /// The job that each busy connection has reserved to deliver next, by the connection's serial
+    /// number.
     ahead: HashMap<u64, Job>,
     /// When the main loop will wake up.
     armed: Option<Instant>,
@@ -77,8 +79,8 @@ impl QueueState {
         }
     }
 
-    /// Keep the text of a message until each of its `jobs` has started, unless all destinations
-    /// fail.
+    /// Caches a new message in memory until all its `jobs` have started, unless all its
+    /// destinations are failing.
     pub(super) fn keep_fresh(
         &mut self,
         queued: Queued,
@@ -98,7 +100,7 @@ impl QueueState {
         }
     }
 
-    /// Drop texts that were not needed in time.
+    /// Evicts the cached messages whose delivery has not started within `FRESH_FOR`.
     pub(super) fn drop_stale(&mut self, now: Instant) {
         while let Some((since, id)) = self.fresh_since.front().copied() {
             if now.saturating_duration_since(since) < FRESH_FOR {
@@ -110,12 +112,12 @@ impl QueueState {
         self.fresh_since.shrink_to(2 * self.fresh_since.len());
     }
 
-    /// Drop the text of a message from memory.
+    /// Evicts a message from the in-memory cache.
     pub(super) fn drop_fresh(&mut self, id: EntryId) {
         self.fresh.remove(&id);
     }
 
-    /// The job of a ticket, with the message if it is in memory.
+    /// Creates the job for a ticket, with its message if that is cached in memory.
     pub(super) fn job(&mut self, ticket: Ticket<EntryId>, now: Instant) -> Job {
         let message = match self.fresh.get_mut(&ticket.id) {
             Some(fresh) if fresh.jobs > 1 => {
@@ -128,7 +130,7 @@ impl QueueState {
         Job { ticket, message, started: now }
     }
 
-    /// Return a job without an attempt, for another connection.
+    /// Returns a job to the schedule without an attempt, so that another connection can take it.
     pub(super) fn give_back(&mut self, job: Job, now: Instant) {
         let id = job.ticket.id;
         if let Some(message) = job.message.filter(|message| message.is_in_memory()) {
@@ -139,8 +141,8 @@ impl QueueState {
         self.schedule.give_back(job.ticket, now);
     }
 
-    /// Pass due messages to idle connections. Returns the connections to open, with their first
-    /// message.
+    /// Passes due jobs to idle connections. Returns the new connections to open, each with its
+    /// first job.
     pub(super) fn starts(&mut self, now: Instant) -> Vec<(Permit, Job)> {
         let mut opened = Vec::new();
         if !self.is_running {
@@ -168,8 +170,8 @@ impl QueueState {
         opened
     }
 
-    /// What a connection does after a message. `sent`: the number of messages it has sent, if it
-    /// can send more.
+    /// Decides what a connection does after a message. `sent` is the number of messages that the
+    /// connection has sent, or `None` if it cannot send more.
     pub(super) fn next(&mut self, permit: &Permit, sent: Option<u32>, now: Instant) -> Next {
         let ahead = self.ahead.get(&permit.serial());
         let is_held = ahead.is_some_and(|job| self.schedule.jobs.is_held(&job.ticket));
@@ -191,19 +193,20 @@ impl QueueState {
         }
     }
 
-    /// A connection delivers this job after its current one.
+    /// Reserves `job` for a connection to deliver after its current job.
     pub(super) fn keep_ahead(&mut self, permit: &Permit, job: Job) {
         self.ahead.insert(permit.serial(), job);
     }
 
-    /// Let another connection have that job.
+    /// Returns the job that a connection has reserved, if any, to the schedule.
     pub(super) fn release_ahead(&mut self, permit: &Permit, now: Instant) {
         if let Some(job) = self.ahead.remove(&permit.serial()) {
             self.give_back(job, now);
         }
     }
 
-    /// Let an idle connection close. `false` if it has just received a job, or closes already.
+    /// Closes an idle connection. Returns `false` if it has just received a job, or is already
+    /// closing.
     pub(super) fn stop_waiting(&mut self, connection: u64) -> bool {
         let is_idle = self.idle.remove(&connection).is_some();
         if is_idle {
@@ -212,7 +215,7 @@ impl QueueState {
         is_idle
     }
 
-    /// Let all idle connections close. Returns their number.
+    /// Closes all idle connections, and returns their number.
     pub(super) fn dismiss_all(&mut self) -> usize {
         let idle: Vec<u64> = self.idle.keys().copied().collect();
         idle.into_iter().filter(|connection| self.stop_waiting(*connection)).count()
@@ -223,13 +226,14 @@ impl QueueState {
         self.idle.len()
     }
 
-    /// When the main loop must wake up, which it will do.
+    /// Returns when the main loop must wake up next, and records that its timer is set to that
+    /// time.
     pub(super) fn arm(&mut self) -> Option<Instant> {
         self.armed = self.schedule.next_wake();
         self.armed
     }
 
-    /// Whether the main loop would wake up too late.
+    /// Returns whether something is now due before the main loop's timer would fire.
     pub(super) fn must_arm(&self) -> bool {
         match (self.schedule.next_wake(), self.armed) {
             (Some(wake), Some(armed)) => wake < armed,

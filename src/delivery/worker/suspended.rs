@@ -12,16 +12,17 @@ use tokio_util::sync::CancellationToken;
 use super::Engine;
 use crate::schedule::Suspended;
 
-/// How often they are searched.
+/// How often the queue is searched for messages that wait for a failing server.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Messages that are logged in each interval. Each must be read.
+/// The maximum number of messages that are logged in each interval. Each must be read from the
+/// spool.
 const MESSAGES_MAX: usize = 1000;
 
-/// Searches the queue for messages whose server has failed since they were accepted.
+/// The background task that logs messages whose server has failed since they were accepted.
 pub(super) struct SuspendedSearch(pub(super) Arc<Engine>);
 
 impl SuspendedSearch {
-    /// Log them until `stop`.
+    /// Logs newly suspended messages every second, until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let engine = &self.0;
         let mut ticks = Ticks::new(INTERVAL);
@@ -38,7 +39,7 @@ impl SuspendedSearch {
     }
 }
 
-/// Log that a message waits until its server answers again. That may take hours.
+/// Logs that a message is deferred until its server answers again, which may take hours.
 pub(super) fn log_suspended(
     log: &DeliveryLog,
     id: EntryId,

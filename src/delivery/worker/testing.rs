@@ -1,4 +1,4 @@
-//! Stands in for the higher layers in tests.
+//! Test doubles for the traits through which the queue manager calls higher layers.
 
 use futures_util::future::BoxFuture;
 use mxfleet_base::smtp::{Destination, Failure};
@@ -8,7 +8,7 @@ use super::QueueManager;
 use super::interface::{Holders, LocalDelivery};
 use crate::attempt::{AttemptResults, LoadedMessage};
 
-/// There are no other hosts, and no local addresses.
+/// A test double for a fleet without other hosts and without local addresses.
 pub struct Absent;
 
 impl Holders for Absent {

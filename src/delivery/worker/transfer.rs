@@ -14,29 +14,36 @@ use super::operate::OperateError;
 use super::{Engine, QueueManager};
 use crate::schedule::{JobState, Removal};
 
-/// RFC 3463 section 3.4: other mail system status.
+/// The status code for "other or undefined mail system status" (RFC 3463 section 3.4).
 const MAIL_SYSTEM: Enhanced = Enhanced(4, 3, 0);
-/// RFC 3463 section 3.5: no answer from host.
+/// The status code for "no answer from host" (RFC 3463 section 3.5).
 const NO_ANSWER: Enhanced = Enhanced(4, 4, 1);
 
 /// Why a message cannot be transferred now.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeError {
-    /// It is being delivered, or cannot be read.
+    /// The message is being delivered or transferred, or cannot be read.
     #[error(transparent)]
     Busy(#[from] OperateError),
-    /// A crash interrupted it, and only this host can complete it.
+    /// A crash may have kept results of the message from being recorded, and only this host can
+    /// recover them.
     #[error("this host must complete message {0} first")]
     Incomplete(EntryId),
-    /// Its latest results are not on stable storage.
+    /// The latest results of the message could not be synced to stable storage.
     #[error(transparent)]
     Unsynced(#[from] SpoolError),
 }
 
 impl QueueManager {
-    /// Take a message out of the schedule, for a transfer to another host; `None` if nothing is
-    /// left to deliver. The message stays in the spool, and [`QueueManager::adopt`] or a restart
-    /// schedules it again.
+    /// Takes a message out of the schedule for a transfer to another host. Returns `None` if
+    /// nothing is left to deliver. The message stays in the spool, and [`QueueManager::adopt`] or a
+    /// restart schedules it again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message is busy or unreadable, still needs crash recovery on this host, or has
+    /// results that cannot be synced. The message then stays with this host, and the caller may try
+    /// again later.
     pub async fn take(&self, id: EntryId) -> Result<Option<Message>, TakeError> {
         let engine = &self.engine;
         let Some(message) = engine.read(id).await.map_err(OperateError::from)? else {
@@ -46,7 +53,7 @@ impl QueueManager {
             return Err(TakeError::Incomplete(id));
         }
         unschedule(engine, &message)?;
-        // What is read after the flush includes all results.
+        // The message is read again after the flush, so that it includes all results.
         let read = match engine.parts.spool.flush().await {
             Ok(()) => engine.read(id).await.map_err(|e| TakeError::from(OperateError::from(e))),
             Err(error) => Err(error.into()),
@@ -57,14 +64,15 @@ impl QueueManager {
         read
     }
 
-    /// Take a message out of the schedule, if it is there. Returns `false` if it is busy. The spool
-    /// must be flushed before the message is read for [`QueueManager::adopt`].
+    /// Takes a message out of the schedule, if it is there. Returns `false` if it is being
+    /// delivered, or crash recovery has not finished. The spool must be flushed before the message
+    /// is read for [`QueueManager::adopt`].
     pub fn withdraw(&self, message: &Message) -> bool {
         let is_recovered = self.engine.lock().is_recovered;
         is_recovered && !matches!(unschedule(&self.engine, message), Err(OperateError::Running(_)))
     }
 
-    /// Record that a message which was taken goes to another host.
+    /// Logs that a message moves to `host`, because this host cannot deliver it.
     pub fn log_move(&self, message: &Message, host: &str) {
         let text = format!("moved to {host}, because this host cannot deliver it");
         for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
@@ -73,12 +81,14 @@ impl QueueManager {
         }
     }
 
-    /// Whether a message is in the spool, and so not finished here.
+    /// Returns whether a message is still queued on this host. A copy for another host does not
+    /// count.
     pub fn has(&self, id: EntryId) -> bool {
         self.spool().hold_of(id).is_some_and(|hold| !hold.is_copy())
     }
 
-    /// Schedule a message that is in the spool but not in the schedule.
+    /// Schedules a message that is in the spool but not in the schedule, and logs it as
+    /// transferred.
     pub fn adopt(&self, message: &Message) {
         let id = message.id.to_string();
         let (envelope, bytes) = (&message.envelope, message.bytes);
@@ -87,8 +97,8 @@ impl QueueManager {
         self.engine.schedule(&message.pending());
     }
 
-    /// Log that this host delivers the message of another one. `is_possible`: a recipient may
-    /// have received it already.
+    /// Logs that this host has taken over a message from `host`. `is_possible` means that a
+    /// recipient may already have received it.
     pub fn log_takeover(&self, message: &Message, host: &str, is_possible: bool) {
         let also = if is_possible { ", which may have delivered it already" } else { "" };
         for recipient in message.pending().destinations.iter().flat_map(|to| &to.recipients) {
@@ -104,7 +114,7 @@ impl QueueManager {
         }
     }
 
-    /// Record that the open recipients of a message may receive it twice.
+    /// Records that the pending recipients of a message may receive it twice.
     pub fn mark(&self, message: &Message, cause: DuplicateCause) {
         for to in message.pending().destinations {
             mark(&self.engine, message.id, &message.envelope, &to.recipients, cause);
@@ -112,7 +122,7 @@ impl QueueManager {
     }
 }
 
-/// Record in the log and the trace that recipients may receive a message twice.
+/// Records in the delivery log and the trace that `recipients` may receive a message twice.
 fn mark(
     engine: &Engine,
     id: EntryId,
@@ -149,7 +159,7 @@ fn mark(
     METRICS.message_copies_total.with_label_values(&["possible_duplicate"]).inc();
 }
 
-/// The last result for a recipient; `None` before the first attempt.
+/// Returns the last result for a recipient, or `None` before the first attempt.
 fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierResult<'_>> {
     let status = match state.outcome {
         None => Status::Deferred,
@@ -163,10 +173,10 @@ fn earlier_result((recipient, state): (u32, &RecipientState)) -> Option<EarlierR
     Some(EarlierResult { recipient, at_us, dsn, status, reply })
 }
 
-/// Remove all jobs of a message, unless one is running.
+/// Removes all jobs of a message from the schedule, unless one of them is running.
 ///
-/// **Invariant:** a message without jobs belongs to somebody else: it was just stored and will
-/// be scheduled, or an operator is ending it. Otherwise two hosts could deliver it.
+/// **Invariant:** a message without jobs belongs to another task: it was just stored and will be
+/// scheduled, or an operator is ending it. Transferring it could make two hosts deliver it.
 fn unschedule(engine: &Arc<Engine>, message: &Message) -> Result<(), OperateError> {
     let (id, destinations) = (message.id, message.envelope.by_destination(|_| true));
     engine.update(|state, now| {

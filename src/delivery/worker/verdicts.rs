@@ -1,4 +1,4 @@
-//! Collects the facts for a verdict, and passes the verdict on to the memory of servers and to the
+//! Collects the facts for a verdict, and passes the verdict on to the server health and to the
 //! reporter. The rules themselves are in `verdict/judge.rs`.
 
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::health::{Observation, Standing};
 use crate::verdict::{Control, FailureContext, Later, Reason, Scope, Verdict, revise};
 
 impl Engine {
-    /// Judge the responses of one server. `sees_client` and `has_other_server` are those of
-    /// [`FailureContext`].
+    /// Turns the responses of one server into verdicts. `sees_client` and `has_other_server` supply
+    /// the fields of those names in [`FailureContext`].
     pub(super) fn judge(
         &self,
         attempt: &Attempt,
@@ -31,7 +31,8 @@ impl Engine {
             matches!(response, Response::Accepted { .. })
                 && to.is_some_and(|to| !to.address.is_postmaster())
         };
-        // Nobody repairs a stranger's server for our bounces, so they do not wait for that.
+        // Nobody will fix a stranger's server so that it accepts our bounces, so they do not wait
+        // for a fix.
         let accepts_relay = domain.is_none() || responses.iter().any(is_accepted);
         AttemptResults::judge(responses, |recipient, failure| {
             let (rejection, view) = (failure.rejection_of_recipient(), self.parts.cluster.view());
@@ -54,7 +55,7 @@ impl Engine {
         })
     }
 
-    /// What the earlier replies of a server would mean for its rejection of a message.
+    /// Returns what is known from a server's earlier replies, for judging a rejection of `message`.
     pub(super) fn standing(
         &self,
         to: &Destination,
@@ -66,19 +67,21 @@ impl Engine {
         to.relayed_domain().map(of).unwrap_or_default()
     }
 
-    /// Whether the server seems to reject everybody by now. Attempts that ran in parallel count.
+    /// Returns whether the server now seems to reject all senders, counting attempts that ran in
+    /// parallel.
     pub(super) fn rejects_everybody(&self, attempt: &Attempt) -> bool {
         let of = |domain| self.health().standing(domain, None, wall_time()).is_suspect;
         attempt.domain.as_deref().is_some_and(of)
     }
 
-    /// Whether [`Engine::report`] must run before a result is recorded.
+    /// Returns whether [`Engine::report`] must run before a result is recorded.
     pub(super) fn must_report(&self, attempt: &Attempt, result: &RecipientResult) -> bool {
         is_spf_rejection(result) || self.parts.reporter.must_report(attempt, result)
     }
 
-    /// Notify the sender and the fleet, and revise the verdicts by what that brings to light.
-    /// Returns the messages to queue once the results are recorded.
+    /// Notifies the sender and the fleet, and revises the verdicts if the message turns out to be
+    /// forged or its bounce cannot be stored. Returns the messages to queue once the results are
+    /// recorded.
     pub(super) async fn report(
         &self,
         attempt: &Attempt,
@@ -101,7 +104,7 @@ impl Engine {
         reported.generated
     }
 
-    /// Remember how an attempt has ended for a recipient, for incidents.
+    /// Records a recipient's result in the server health, from which incidents are detected.
     pub(super) fn observe(&self, attempt: &Attempt, result: &RecipientResult) {
         let Attempt { message, delays, domain: Some(domain), control, .. } = attempt else {
             return;
@@ -136,7 +139,8 @@ impl Engine {
     }
 }
 
-/// Whether a deferral is a rejection of a message for which nothing speaks.
+/// Returns whether a deferral stands for the rejection of a message that is probably junk, rather
+/// than for a problem of the server.
 pub(super) fn is_junk(attempt: &Attempt, scope: Scope) -> bool {
     let is_credible = attempt.control == Some(Control::Refused)
         || attempt.standing.is_suspect
@@ -144,8 +148,8 @@ pub(super) fn is_junk(attempt: &Attempt, scope: Scope) -> bool {
     scope == Scope::Unclear || (scope == Scope::Relay && !is_credible)
 }
 
-/// Whether a recipient waits for the server to accept other mail. If it has been rejected again after
-/// such a delivery, the next one will not help it, either.
+/// Returns whether a recipient should be retried as soon as the server accepts other mail. If it
+/// was rejected again after such a delivery, the next delivery will not help either.
 pub(super) fn is_blocked(attempt: &Attempt, result: &RecipientResult) -> bool {
     let Verdict::Retry { scope, failure } = &result.verdict else { return false };
     let may_be_server =
@@ -156,7 +160,8 @@ pub(super) fn is_blocked(attempt: &Attempt, result: &RecipientResult) -> bool {
         && before.is_none_or(|at| attempt.standing.accepted_at <= at)
 }
 
-/// The time of the last attempt for a recipient, if it has failed at the same stage in the same way.
+/// Returns the time of a recipient's previous attempt, if that attempt failed at the same stage and
+/// in the same way as `failure`.
 fn refused_before(attempt: &Attempt, recipient: u32, failure: &Failure) -> Option<UnixTime> {
     let state = attempt.message.state(recipient)?;
     state.at_us.filter(|_| state.failure == Some(failure.kind())).map(UnixTime::from_us)
@@ -166,8 +171,8 @@ fn is_spf_rejection(result: &RecipientResult) -> bool {
     result.verdict.scope() == Some(Scope::Authentication)
 }
 
-/// Whether a recipient exists as far as the fleet knows: its customer listed it, or it accepted
-/// mail recently.
+/// Returns whether a recipient exists as far as the fleet knows: its domain has a recipient list,
+/// or its server has recently accepted mail for it.
 fn is_valid(view: &State, address: &str, now: UnixTime) -> bool {
     let entry = || view.blacklist().entry(address, now);
     let is_trusted = || entry().is_some_and(|entry| entry.trusted_until > Some(now));

@@ -5,8 +5,9 @@
 //! very same ones. Otherwise the connection is closed without another byte: after a 354, nothing
 //! else cancels a message.
 //!
-//! **Invariant:** only one plain positive line confirms a text that commands have followed, since
-//! the reply to MAIL looks alike. A refusal does not count: the commands may have caused it.
+//! **Invariant:** if commands were pipelined behind a text, only a positive reply of one line
+//! confirms that text, since the reply to MAIL looks alike. A refusal does not count, because the
+//! pipelined commands may have caused it.
 
 use std::time::Duration;
 
@@ -19,26 +20,28 @@ use crate::client::dialog::{Before, Ending, Transaction};
 use crate::client::wire::WireError;
 use crate::client::workarounds::objects_to_pipelining;
 
-/// Texts that a server must have confirmed on a connection, with one line each, before it is used.
+/// The number of messages in a row that a server must have confirmed on a connection, with one line
+/// each, before commands are pipelined behind a text.
 const CONFIRMED_MIN: u32 = 2;
-/// Time for the reply to MAIL. Some servers discard what follows a text.
+/// How long the reply to a MAIL that was pipelined behind a text is awaited. Some servers discard
+/// what follows a text.
 pub(super) const MAIL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The commands that a connection sends ahead.
+/// The state of sending the next message's commands ahead, before the reply to the current text.
 #[derive(Debug, Default)]
 pub(super) struct Ahead {
-    /// Those that will follow the next text.
+    /// The commands that will be sent right after the next text.
     planned: Option<Vec<u8>>,
-    /// Those that have followed the last text. Their replies are unread.
+    /// The commands that were sent right after the last text. Their replies are unread.
     pub(super) sent: Option<Vec<u8>>,
-    /// Texts in a row that were confirmed with one line.
+    /// The number of texts in a row that the server has confirmed with a reply of one line.
     confirmed: u32,
-    /// The server has accepted a message whose commands were sent ahead.
+    /// Whether the server has accepted a message whose commands were sent ahead.
     works: bool,
 }
 
 impl Connection {
-    /// Whether commands may follow the next text.
+    /// Returns whether the commands of another message may be pipelined behind the next text.
     pub(crate) fn can_send_ahead(&self) -> bool {
         let workarounds = self.workarounds;
         let max = workarounds.transactions_max.or(self.capabilities.transactions_max);
@@ -49,7 +52,7 @@ impl Connection {
             && max.is_none_or(|max| self.transactions + 1 < max)
     }
 
-    /// Let the commands for this request follow the text of the next transaction.
+    /// Prepares the commands for `next`, to be sent right after the text of the coming transaction.
     pub(crate) fn plan(&mut self, next: Request<'_>) {
         let batch_max = self.limits.pipelined_commands_max;
         let begun = Transaction::new(next, &self.capabilities, batch_max, Before::Kept);
@@ -60,14 +63,16 @@ impl Connection {
         });
     }
 
-    /// Let no commands follow the next text.
+    /// Discards the commands that were to be sent right after the next text.
     pub(crate) fn cancel_plan(&mut self) {
         self.ahead.planned = None;
     }
 
-    /// Send the planned commands, after a text. If that fails, so will the next read.
+    /// Sends the planned commands after a text. A write error is ignored, because the next read
+    /// fails too.
     pub(super) async fn send_ahead(&mut self, transaction: &Transaction<'_>) {
-        // After a refusal, the next transaction begins differently, or is for the same message.
+        // Nothing is sent ahead after a refused recipient, because the next transaction then begins
+        // differently, or is for the same message.
         let is_plain = transaction.has_accepted_all() && !self.wire.has_had_surplus();
         if let Some(commands) = self.ahead.planned.take().filter(|_| is_plain) {
             _ = self.wire.write(&commands[..], self.limits.reply_timeout).await;
@@ -75,7 +80,7 @@ impl Connection {
         }
     }
 
-    /// Read the reply to a text that commands have followed.
+    /// Reads the reply to a final dot behind which the next message's commands were sent.
     pub(super) async fn read_before_commands(&mut self) -> Result<Reply, WireError> {
         let reply = self.wire.read_one_of_several(self.limits.final_reply_timeout).await?;
         let confirms = reply.is_positive() && reply.code != 221 && reply.lines.len() <= 1;
@@ -85,9 +90,9 @@ impl Connection {
         }
     }
 
-    /// After a transaction, withdraw the refusals that commands sent ahead may have caused, and
-    /// stop sending ahead to a server that cannot cope. `began_ahead`: its own commands were sent
-    /// ahead, and `has_text`: its text was sent, or begun.
+    /// Withdraws the refusals in a finished transaction that commands sent ahead may have caused,
+    /// and stops sending ahead to a server that cannot cope. `began_ahead` means that the
+    /// transaction's own commands were sent ahead, and `has_text` that its text was sent or begun.
     pub(super) fn review_ahead(
         &mut self,
         responses: &mut [Response],

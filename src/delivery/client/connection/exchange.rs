@@ -1,4 +1,4 @@
-//! The input and output of one transaction.
+//! Does the network I/O of one SMTP transaction.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::client::{Text, TextError};
 
 /// A text is written in blocks of this size, each with its own timeout.
 const BLOCK_BYTES: usize = 64 * 1024;
-/// How long a surplus reply is awaited after DATA was deferred. The next server waits meanwhile.
+/// How long an extra reply is awaited after DATA was deferred. The time is short, because it delays
+/// trying the next server.
 const AFTER_DEFERRAL: Duration = Duration::from_millis(200);
 
 impl Connection {
@@ -47,8 +48,9 @@ impl Connection {
                     continue;
                 }
                 Action::Send => {
-                    // A rejection before a surplus reply may belong to another recipient. If the
-                    // client has waited for late replies, the server repeats those to RCPT.
+                    // If the server has sent an extra reply, an earlier rejection may belong to
+                    // another recipient. The exception is a server whose late replies were awaited:
+                    // its extra replies only repeat those to RCPT.
                     let has_surplus = self.wire.skip_surplus();
                     if has_surplus && transaction.refusals() > 0 && !self.workarounds.waits {
                         transaction.out_of_step(MISMATCH);
@@ -86,7 +88,7 @@ impl Connection {
         responses
     }
 
-    /// Write a text, and the commands that are planned to follow it.
+    /// Writes the text of a message, and the commands that are planned to follow it.
     async fn send_message(
         &mut self,
         text: Option<Text>,
@@ -106,7 +108,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Read the reply to the oldest command. `began_ahead`: MAIL has followed the last text.
+    /// Reads the reply to the oldest pending command, and passes it to the transaction.
+    /// `began_ahead` means that MAIL was pipelined behind the last text.
     async fn receive(
         &mut self,
         stage: Stage,
@@ -125,7 +128,8 @@ impl Connection {
             Err(error @ (WireError::Closed | WireError::Io(_))) => {
                 transaction.hang_up(error.cause(), &error.to_string());
             }
-            // It may not answer for one recipient, for example while a directory lookup hangs.
+            // The server may be silent for only one recipient, for example while a directory lookup
+            // hangs.
             Err(error @ WireError::Timeout) if !is_grouped => {
                 transaction.hang_up(error.cause(), &error.to_string())
             }
@@ -151,8 +155,8 @@ impl Connection {
         }
     }
 
-    /// Read the reply to the final dot. A misread success would create another copy, so everything
-    /// that an administrator would read as success is one.
+    /// Reads the reply to the final dot. Mistaking a success for a failure would cause a duplicate,
+    /// so everything that an administrator would read as success counts as such.
     async fn read_final_reply(&mut self) -> Result<Reply, WireError> {
         let within = self.limits.final_reply_timeout;
         let reply = match self.wire.read_final_reply(within).await {
@@ -163,8 +167,8 @@ impl Connection {
             }
             result => return result,
         };
-        // A repeated 354. Either the reply to the final dot follows, or the server still waits for
-        // the end of the text. Another dot is harmless in both cases.
+        // The server has repeated its 354. Either the reply to the final dot follows, or the server
+        // still waits for the end of the text. Another dot is harmless in both cases.
         let next = match self.wire.read_reply(self.limits.last_reply_timeout).await {
             Err(WireError::Timeout) => match self.send_block(Bytes::new(), b".\r\n").await {
                 Ok(()) => self.wire.read_final_reply(within).await,
@@ -183,7 +187,7 @@ impl Connection {
         self.wire.read_reply(within).await.ok()
     }
 
-    /// Write the text and the final dot. A small text needs one write.
+    /// Writes the text and the final dot. A small text needs one write.
     async fn send_text(&mut self, text: Option<Text>) -> Result<(), TextFailure> {
         let mut text = text.unwrap_or(Text::Whole(Bytes::new()));
         let mut block = text.next().await?.unwrap_or_default();
@@ -199,7 +203,8 @@ impl Connection {
             let Some(following) = following else {
                 // A reply that arrives before the final dot does not confirm the message.
                 self.wire.skip_surplus();
-                // The write would succeed, and the message would count as possibly delivered.
+                // The final dot is not sent to a server that has closed the connection: the write
+                // would succeed, and the message would count as possibly delivered.
                 if self.wire.has_ended() {
                     return Err(WireError::Closed.into());
                 }
@@ -246,7 +251,8 @@ impl Tail {
         }
     }
 
-    /// If the text does not end with a line end, one is added (RFC 5321 section 4.1.1.4).
+    /// Returns the line with the final dot, preceded by CRLF if the text does not end with one
+    /// (RFC 5321 section 4.1.1.4).
     fn end(&self) -> &'static [u8] {
         match (self.0, self.1) {
             (_, None) | (Some(b'\r'), Some(b'\n')) => b".\r\n",

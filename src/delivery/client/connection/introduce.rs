@@ -1,7 +1,8 @@
-//! Passes on the original client, if the customer wants it.
+//! Passes the identity of the original client to the server, with XCLIENT or the PROXY protocol, if
+//! the customer wants that.
 //!
-//! **Invariant:** a connection belongs to one client. The header of the PROXY protocol comes first
-//! on it, and after XCLIENT a server no longer trusts it.
+//! **Invariant:** a connection belongs to one original client. The PROXY header can be sent only at
+//! the start of a connection, and after XCLIENT the server no longer trusts the connection.
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Origin, Stage};
 
@@ -11,19 +12,21 @@ use crate::client::connect::IGNORE;
 use crate::client::introduce::{ClientName, Introduction, require_xclient};
 
 impl Connection {
-    /// Whether the server sees the original client of the last message instead of this host.
+    /// Returns whether the server sees the original client of the last message instead of this
+    /// host.
     pub(crate) fn is_introduced(&self) -> bool {
         self.introduced.is_some()
     }
 
-    /// Whether XCLIENT has tied the connection to another client than this one.
+    /// Returns whether XCLIENT has tied the connection to a client other than that of `origin`.
     pub(crate) fn is_for_other_client(&self, origin: &Origin) -> bool {
         self.hop.smtp.xclient
             && self.is_introduced()
             && self.introduced != Introduction::of(origin, self.hop.smtp)
     }
 
-    /// Let the server see the client of a message. An `Err` is the failure of its recipients.
+    /// Passes the original client of a message to the server, on a new connection if necessary. An
+    /// `Err` applies to all recipients of the message.
     pub(super) async fn introduce(&mut self, origin: &Origin) -> Result<(), Failure> {
         if self.closed {
             return Ok(()); // nothing will be sent
@@ -34,12 +37,13 @@ impl Connection {
             self.introduced = wanted;
             if !is_fresh {
                 self.send_quit().await;
-                // What helped with the last client may weaken the connection of this one.
+                // The workarounds that the previous client needed are dropped, because they may
+                // weaken the connection for this client.
                 self.try_reopen(self.client.known_workarounds(&self.hop)).await?;
             }
         }
         match self.introduced.clone() {
-            // In a box: this future is large, and rarely needed.
+            // The future of `send_xclient` is boxed, because it is large and rarely needed.
             Some(client) if self.hop.smtp.xclient && !self.has_sent_xclient => {
                 Box::pin(self.send_xclient(&client)).await
             }
@@ -52,11 +56,12 @@ impl Connection {
         let name = client.name_of(introduction).await;
         let attributes = require_xclient(self.capabilities.xclient.as_deref())?;
         let command = introduction.xclient(&name, attributes);
-        // If this fails, or the caller drops this future, it is unknown whom the server sees.
+        // The connection counts as closed until XCLIENT has succeeded: after a failure, or if the
+        // caller drops this future, it is unknown which client the server sees.
         self.closed = true;
         let reply = client.ask(&mut self.wire, &command, Stage::Banner, IGNORE).await?;
-        // XCLIENT_README of Postfix: this host may not use the command. Other replies greet the
-        // client.
+        // `550 5.7.0` means that this host may not use XCLIENT (Postfix's XCLIENT_README). Any
+        // other reply is the server's greeting for the original client.
         if (reply.code, reply.enhanced) == (550, Some(Enhanced(5, 7, 0))) {
             let text =
                 format!("XCLIENT is required for this domain: the server refuses it: {reply}");
@@ -65,10 +70,10 @@ impl Connection {
         if !reply.is_positive() {
             return Err(Failure::reply(Stage::Banner, reply));
         }
-        // The server has begun again with its greeting.
+        // XCLIENT has restarted the session, so EHLO must be sent again.
         let without = self.workarounds.without.and(self.hop.smtp.without);
         let greeted = client.greet(&mut self.wire, &introduction.helo(), without, IGNORE).await?;
-        // It may have been lowered for this message.
+        // The limit of recipients is preserved, because it may have been lowered for this message.
         let recipients_max = self.capabilities.recipients_max;
         self.capabilities = greeted.without(without);
         self.capabilities.recipients_max =
@@ -79,8 +84,9 @@ impl Connection {
 }
 
 impl Client {
-    /// The name of a client. If it had none at arrival, the lookup may have failed or been left
-    /// out, so the resolver is asked. Usually it still has the result.
+    /// Returns the hostname of an original client. If the client had no name at arrival, the lookup
+    /// may have failed or been skipped, so the resolver is asked, which usually has the result
+    /// cached.
     async fn name_of(&self, client: &Introduction) -> ClientName {
         if let Some(name) = &client.name {
             return ClientName::Confirmed(name.clone());

@@ -1,4 +1,4 @@
-//! Tries again in other ways if a server does not work as it announces.
+//! Retries a transaction with workarounds if a server does not work as it announces.
 
 use mxfleet_base::smtp::{Cause, Enhanced, Failure, Reply, Response, Stage};
 use mxfleet_base::system::clock;
@@ -13,22 +13,24 @@ use crate::client::dialog::{Before, Ending};
 use crate::client::workarounds::{Tried, is_about_parameters, needs_tls, suggest};
 use crate::health::Workarounds;
 
-/// The most attempts to send one message in other ways.
+/// The most transactions in which one message is tried with different workarounds.
 const TRIES_MAX: u32 = 4;
 
-/// What was tried for one message.
+/// The retries and workarounds that were tried for one message.
 #[derive(Default)]
 struct Tries {
     count: u32,
-    /// The last suggestion. The server may have made the client fall back from it.
+    /// The workarounds that were last suggested. The connection may use others, if the server made
+    /// the client fall back.
     suggested: Option<Workarounds>,
-    /// The messages that the server accepted on the last connection, if it may limit them.
+    /// The number of messages that the server took on the previous connection, if that may be its
+    /// limit.
     transactions: Option<u32>,
 }
 
 impl Connection {
-    /// Run a transaction. Without a text it is a callout. If the server may accept the message in
-    /// another way, and cannot have received the text, try that at once.
+    /// Runs a transaction, which is a callout if there is no text. Retries at once if the server
+    /// may accept the message with a workaround, and cannot have received the text.
     pub(super) async fn transact(
         &mut self,
         request: Request<'_>,
@@ -54,7 +56,8 @@ impl Connection {
             }
             self.learn(&responses, tries.transactions);
             if self.ending == Ending::ClosedAt(0) {
-                // The cause may be this recipient, which must not stop the mail for the others.
+                // The server has hung up at the first recipient. That recipient may be the cause,
+                // and must not stop the mail for the others.
                 responses.iter_mut().skip(1).for_each(|other| *other = Response::NotTried);
             }
             if let Some(why) = &self.no_tls {
@@ -64,7 +67,8 @@ impl Connection {
         }
     }
 
-    /// Open a new connection if the server may accept the message in another way.
+    /// Opens a new connection if the server may accept the message there, perhaps with a
+    /// workaround. Returns whether the transaction should be repeated.
     async fn try_again(
         &mut self,
         request: Request<'_>,
@@ -97,8 +101,8 @@ impl Connection {
         is_open
     }
 
-    /// Whether a refusal may be about this connection instead of the message. Servers limit the
-    /// messages on one connection, and reject the next one with various replies.
+    /// Returns whether a refusal may be about this connection instead of the message. Servers limit
+    /// the messages on one connection, and reject the next message with various replies.
     fn may_be_worn(&self, responses: &[Response]) -> bool {
         let may_be = |failure: &Failure| match &failure.reply {
             Some(reply) if failure.stage == Stage::Rcpt => {
@@ -113,13 +117,14 @@ impl Connection {
         }
     }
 
-    /// Other ways in which the server may accept the message.
+    /// Returns other workarounds with which the server may accept the message.
     fn suggestion(&self, request: Request<'_>, responses: &[Response]) -> Option<Workarounds> {
         match self.ending {
             Ending::Confused if !self.workarounds.resets => {
                 return Some(Workarounds { resets: true, ..self.workarounds });
             }
-            // A late reply to the previous message cannot disturb the first one on a connection.
+            // Replies that are out of step in the first transaction need a workaround, because no
+            // late reply to a previous message can be the cause.
             Ending::OutOfStep if self.transactions <= 1 => {
                 let next = Workarounds { waits: true, ..self.workarounds.without(Pipelining) };
                 return (next != self.workarounds).then_some(next);
@@ -128,7 +133,8 @@ impl Connection {
             _ => {}
         }
         let failure = responses.iter().find(|one| **one != Response::NotTried)?.failure()?;
-        // The other recipients must not lose encryption because the server hangs up at one.
+        // The other recipients must not lose encryption because the server hangs up at one
+        // recipient.
         let may_be_recipient = failure.stage >= Stage::Rcpt && request.recipients.len() > 1;
         suggest(&Tried {
             failure,
@@ -141,13 +147,14 @@ impl Connection {
         })
     }
 
-    /// Whether the connection is encrypted, and need not be.
+    /// Returns whether the connection is encrypted although TLS is optional for this hop.
     fn may_drop_tls(&self) -> bool {
         let is_optional = self.hop.tls == TlsPolicy::Opportunistic && !self.hop.has_implicit_tls();
         is_optional && self.wire.socket().tls_version().is_some()
     }
 
-    /// Note for the next attempt that TLS may be why the connection broke after the text had begun.
+    /// Notes for the next attempt that TLS may be why the connection broke after the text had
+    /// begun.
     fn suspect_tls(&self, responses: &mut [Response]) {
         for failure in failures(responses) {
             let has_broken = matches!(failure.cause, Cause::Closed | Cause::Timeout);
@@ -157,9 +164,9 @@ impl Connection {
         }
     }
 
-    /// Send one message without TLS, if that is optional: see `suspect_tls`. Rejections do not
-    /// count, because the server may require TLS. `None` if the text was not sent, and the
-    /// connection is encrypted again.
+    /// Sends one message without TLS, if TLS is optional: see `suspect_tls`. Rejections before DATA
+    /// do not count, because the server may require TLS. Returns `None` if the text was not sent;
+    /// the connection is then encrypted again.
     pub(super) async fn try_plaintext(
         &mut self,
         request: Request<'_>,
@@ -188,12 +195,14 @@ impl Connection {
         None
     }
 
-    /// Replace the connection by a new one with other workarounds.
+    /// Replaces the connection by a new one with the workarounds `next`. Returns whether that has
+    /// succeeded.
     async fn reopen(&mut self, next: Workarounds) -> bool {
         self.try_reopen(next).await.is_ok()
     }
 
-    /// The same; an `Err` is the reason why there is no new connection.
+    /// Replaces the connection by a new one with the workarounds `next`. After an `Err`, the
+    /// connection is closed.
     pub(super) async fn try_reopen(&mut self, next: Workarounds) -> Result<(), Failure> {
         tracing::debug!(server = %self.hop.name, workarounds = %next, "trying again");
         self.closed = true;
@@ -211,7 +220,8 @@ impl Connection {
             }
         })?;
         *self = Self { introduced, ..Self::new(client, hop, opened) };
-        // One lost connection is no reason to do without TLS for longer.
+        // Dropping TLS is not remembered as a workaround, because one lost connection is no reason
+        // to do without TLS for longer.
         self.is_trial |= !loses_tls && (was_trial || is_new);
         if loses_tls {
             self.no_tls = Some("the session failed after the TLS handshake".to_owned());
@@ -221,8 +231,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Some recipients were rejected because of their DSN parameters, and others have received the
-    /// message. The rejected ones get another transaction without parameters.
+    /// Gives the recipients that were rejected for their DSN parameters another transaction without
+    /// parameters, after other recipients have received the message.
     fn postpone_rejected_parameters(&mut self, request: Request<'_>, responses: &mut [Response]) {
         if commands::parameters(&request, &self.capabilities, Stage::Rcpt).is_empty() {
             return;
@@ -240,8 +250,9 @@ impl Connection {
         }
     }
 
-    /// Remember new workarounds once the server replies to RCPT or later commands. `transactions`:
-    /// the number that it took on the last connection, if it refused this one there.
+    /// Remembers new workarounds once the server replies to RCPT or later commands. `transactions`
+    /// is the number of messages that the server took on the previous connection, if it refused
+    /// this message there.
     fn learn(&mut self, responses: &[Response], transactions: Option<u32>) {
         let is_delivered =
             |one: &Response| matches!(one, Response::Accepted { stage: Stage::FinalDot, .. });
@@ -260,7 +271,8 @@ impl Connection {
             }
             Response::Failed(_) | Response::NotTried => false,
         };
-        // How the server treats one client shows nothing about others.
+        // Nothing is learned with XCLIENT or PROXY, because how the server treats one original
+        // client shows nothing about others.
         if self.is_trial && !self.is_introduced() && responses.iter().any(helped) {
             self.is_trial = false;
             if self.workarounds == Workarounds::default() {
@@ -280,8 +292,8 @@ fn failures(responses: &mut [Response]) -> impl Iterator<Item = &mut Failure> {
     })
 }
 
-/// Make a rejection temporary: the server may accept the message on a new connection, and has
-/// refused one for now.
+/// Makes a rejection temporary, because the server may accept the message on a new connection,
+/// which cannot be opened now.
 fn defer(failure: &mut Failure) {
     let is_about_mailbox = |reply| is_about_mailbox(failure.stage, reply);
     if failure.status.0 == 5 && !failure.reply.as_ref().is_some_and(is_about_mailbox) {
@@ -291,13 +303,13 @@ fn defer(failure: &mut Failure) {
     }
 }
 
-/// Whether a reply to RCPT is about the address (X.1.X) or the mailbox (X.2.X).
+/// Returns whether a reply to RCPT is about the address (X.1.X) or the mailbox (X.2.X).
 fn is_about_mailbox(stage: Stage, reply: &Reply) -> bool {
     stage == Stage::Rcpt && matches!(reply.enhanced, Some(Enhanced(_, 1 | 2, _)))
 }
 
-/// TLS has failed for `why`. A rejection for lack of TLS, or of an extension that the server may
-/// offer only with TLS, is temporary: with TLS the server accepts the message.
+/// Makes a rejection temporary if it results from TLS having failed for the reason `why`: the
+/// server demands TLS, or lacks an extension that it may offer only with TLS.
 fn blame_tls(failure: &mut Failure, why: &str) {
     let (stage, cause) = match (&failure.reply, failure.cause, failure.status) {
         (Some(reply), _, _) if needs_tls(reply) => (Stage::StartTls, Cause::Tls),

@@ -10,7 +10,7 @@ use rustls::{AlertDescription, CertificateError, Error};
 pub(crate) struct TlsFault {
     /// What went wrong, in words that name the remedy where there is one.
     pub(crate) why: String,
-    /// The server may have only old versions or ciphers.
+    /// Whether the server may support only old versions or ciphers of TLS.
     pub(crate) is_old: bool,
 }
 
@@ -51,7 +51,7 @@ impl From<&io::Error> for TlsFault {
     }
 }
 
-/// Why a certificate is not valid.
+/// Explains in plain words why a certificate is not valid.
 pub(crate) fn certificate(fault: &CertificateError) -> String {
     match fault {
         CertificateError::Expired => "the server's certificate has expired".to_owned(),
@@ -85,7 +85,8 @@ fn days(from: UnixTime, to: UnixTime) -> u64 {
     to.as_secs().saturating_sub(from.as_secs()) / 86_400
 }
 
-/// `DnsName("a.test")` is how the library prints a name.
+/// Lists the first five names of a certificate, which the library prints in the form
+/// `DnsName("a.test")`.
 fn names(presented: &[String]) -> String {
     let plain = |name: &String| match name.split_once("(\"") {
         Some((_, rest)) => rest.trim_end_matches("\")").to_owned(),

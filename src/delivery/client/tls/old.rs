@@ -11,12 +11,13 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_openssl::SslStream;
 
-/// Everything that the library implements. Weak encryption is better than none.
+/// All ciphers that OpenSSL implements, for opportunistic TLS. Weak encryption is better than none.
 const ANY_CIPHER: &str = "ALL:@SECLEVEL=0";
-/// What is still considered secure enough for domains that require TLS.
+/// The ciphers that are still considered secure enough for domains that require TLS.
 const SECURE_CIPHERS: &str = "HIGH:!aNULL:@SECLEVEL=1";
 
-/// Settings for servers whose certificate need not, or must, be valid.
+/// The OpenSSL contexts for old servers: one for opportunistic TLS, and a stricter one for required
+/// TLS.
 pub(crate) struct OldTls {
     any: SslContext,
     secure: SslContext,
@@ -28,7 +29,7 @@ impl OldTls {
         Ok(Self { any, secure: context(SECURE_CIPHERS, SslVersion::TLS1_2)? })
     }
 
-    /// The TLS handshake. The certificate is not verified.
+    /// Performs the TLS handshake, without verifying the certificate.
     pub(crate) async fn connect(
         &self,
         name: &str,
@@ -69,7 +70,7 @@ fn context(ciphers: &str, oldest: SslVersion) -> Result<SslContext, ErrorStack> 
     Ok(context.build())
 }
 
-/// The certificates that the server sent, its own first.
+/// Returns the certificate chain that the server sent, beginning with the server's own certificate.
 pub(crate) fn chain(stream: &SslStream<TcpStream>) -> Vec<CertificateDer<'static>> {
     let chain = stream.ssl().peer_cert_chain();
     let certificates = chain.into_iter().flatten().filter_map(|one| one.to_der().ok());

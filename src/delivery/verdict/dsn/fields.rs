@@ -1,15 +1,16 @@
-//! The machine-readable part of a notification: blocks of fields (RFC 3464 section 2.1).
+//! Parses the machine-readable part of a DSN, which consists of blocks of fields (RFC 3464 section
+//! 2.1).
 
 use mxfleet_base::smtp::{Enhanced, xtext};
 
-/// The fields about one recipient.
+/// The machine-readable DSN fields that describe one recipient.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Block {
-    /// Lower-case name and unfolded value.
+    /// The lowercase name and the unfolded value of each field.
     fields: Vec<(String, String)>,
 }
 
-/// The blocks about recipients, without the one about the message.
+/// Parses the per-recipient blocks of a DSN, and skips the block that describes the whole message.
 pub(super) fn parse(text: &str) -> Vec<Block> {
     let mut blocks = vec![Block::default()];
     for line in text.lines() {
@@ -37,13 +38,14 @@ impl Block {
         self.fields.iter().find(|(known, _)| known == name).map(|(_, value)| &**value)
     }
 
-    /// The address the message was for in the end, or else the one it was first for.
+    /// Returns the address in `Final-Recipient`, or in `Original-Recipient` if that field is
+    /// missing.
     pub(super) fn recipient(&self) -> Option<String> {
         let field = self.get("final-recipient").or_else(|| self.get("original-recipient"))?;
         Some(address(field)).filter(|address| !address.is_empty())
     }
 
-    /// Whether the address the message was first for is another: an alias or a forward.
+    /// Returns whether the original and the final recipient differ, as with an alias or a forward.
     pub(super) fn is_redirected(&self) -> bool {
         match (self.get("original-recipient"), self.get("final-recipient")) {
             (Some(original), Some(last)) => !same(&address(original), &address(last)),
@@ -51,19 +53,19 @@ impl Block {
         }
     }
 
-    /// The action, in lower case.
+    /// Returns the first word of the `Action` field, in lowercase.
     pub(super) fn action(&self) -> String {
         let action = self.get("action").unwrap_or_default();
         let word = action.split(|c: char| !c.is_ascii_alphabetic()).find(|word| !word.is_empty());
         word.unwrap_or_default().to_ascii_lowercase()
     }
 
-    /// The status, without the comment that may follow it.
+    /// Returns the code in the `Status` field, without the comment that may follow it.
     pub(super) fn status(&self) -> Option<Enhanced> {
         Enhanced::parse_prefix(self.get("status")?).map(|(status, _)| status)
     }
 
-    /// The diagnostic, without its type.
+    /// Returns the text of the `Diagnostic-Code` field, without a type prefix such as `smtp;`.
     pub(super) fn diagnostic(&self) -> Option<String> {
         let value = self.get("diagnostic-code")?;
         let text = match value.split_once(';') {
@@ -76,10 +78,11 @@ impl Block {
     }
 }
 
-/// `rfc822; <user@domain>` without type, brackets and source route.
+/// Extracts the address from a field such as `rfc822; <user@domain>`, dropping the type, the
+/// brackets and any source route.
 fn address(field: &str) -> String {
     let mut rest = field;
-    // Some write the type twice.
+    // Some servers write the address type twice.
     while let Some((kind, after)) = rest.split_once(';') {
         if !matches!(kind.trim().to_ascii_lowercase().as_str(), "rfc822" | "utf-8") {
             break;
@@ -94,7 +97,7 @@ fn address(field: &str) -> String {
     }
 }
 
-/// The same address, one of them perhaps in xtext.
+/// Returns whether two addresses are equal, ignoring case. Either address may be encoded as xtext.
 fn same(a: &str, b: &str) -> bool {
     let plain = |text: &str| xtext::decode(text).unwrap_or_else(|| text.to_owned());
     a.eq_ignore_ascii_case(b)

@@ -1,7 +1,7 @@
 //! Classifies the recipients of a delivery status notification (RFC 3464).
 //!
-//! Servers that accept all mail report unknown users this way. Anyone can forge a notification, so
-//! the caller must verify that it is about a message of ours before it counts anything.
+//! Servers that accept all mail report unknown users in a later notification. Anyone can forge one,
+//! so the caller must verify that it is about a message of ours before counting anything.
 //!
 //! If there is a machine-readable part, it decides: only `failed` with 5.x.x can count, and the
 //! reply that it quotes is classified like a reply to us. Otherwise the known forms of plain text
@@ -18,23 +18,22 @@ use self::fields::Block;
 use self::notification::Notification;
 use super::classify::{Class, Classification, classify_text};
 
-/// Maximum number of recipients that are classified; our messages have no more.
+/// The maximum number of recipients that are classified in one DSN. No message of ours has more.
 const RECIPIENTS_MAX: usize = 1000;
 
-/// One recipient of a notification.
+/// What a delivery status notification reports about one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DsnRecipient {
-    /// The address, as the notification has it.
+    /// The recipient's address, as it is written in the notification.
     pub recipient: String,
-    /// The class of the failure.
     pub class: Class,
-    /// The status code, if there is one.
+    /// The enhanced status code, if the notification gives one.
     pub status: Option<Enhanced>,
-    /// The rule that decided the class.
+    /// The rule that decided the class of the failure, explained for operators.
     pub why: String,
-    /// The quoted reply of the server.
+    /// The server's reply, if the notification quotes it.
     pub reply: Option<String>,
-    /// The delivery failed; otherwise it is delayed or succeeded.
+    /// Whether the delivery has failed, as opposed to being delayed or successful.
     pub is_failure: bool,
 }
 
@@ -46,8 +45,8 @@ struct QuotedReply {
     reply: String,
 }
 
-/// Classify the recipients of a notification, given as the whole message. Any other message has no
-/// recipients.
+/// Classifies the recipients of a DSN, given as the whole message. Returns an empty list if the
+/// message is not a DSN.
 pub fn classify_dsn(bytes: &[u8]) -> Vec<DsnRecipient> {
     let notification = Notification::parse(bytes);
     let mut quoted = plain_text::findings(&notification);
@@ -89,7 +88,8 @@ fn from_fields(block: &Block, quoted: &[QuotedReply]) -> Option<DsnRecipient> {
     Some(DsnRecipient { recipient, class, status, why, reply, is_failure })
 }
 
-/// `quoted` is the reply about the same recipient in the text for people.
+/// Classifies the machine-readable DSN fields of one recipient. `quoted` is the reply about that
+/// recipient in the human-readable part.
 fn classify_block(
     block: &Block,
     status: Option<Enhanced>,
@@ -139,7 +139,8 @@ fn classify_block(
     }
 }
 
-/// Whether the status excludes an unknown mailbox and is not part of the diagnostic.
+/// Returns whether `status` rules out an unknown mailbox and differs from the code in the
+/// diagnostic.
 fn contradicts(status: Enhanced, diagnostic: &str) -> bool {
     !super::classify::may_be_unknown_user(status) && reply::status(diagnostic) != Some(status)
 }

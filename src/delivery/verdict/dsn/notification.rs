@@ -1,24 +1,26 @@
-//! Parses a notification into its text for people and its machine-readable fields.
+//! Splits a DSN into its human-readable text and its machine-readable fields.
 
 use mxfleet_base::mime::{Entity, Text};
 
 use super::fields::{self, Block};
 
-/// The part of the text for people that is searched for replies, which are at its beginning.
+/// How much of the human-readable text is searched for SMTP replies, which appear near its
+/// beginning.
 const TEXT_BYTES_MAX: usize = 64 << 10;
-/// Each address in the text is compared with these. A notification has two.
+/// The maximum number of From and To addresses that are kept, since each address in the text is
+/// compared with all of them. A normal DSN has two.
 const CORRESPONDENTS_MAX: usize = 16;
 
-/// The parts of a notification.
+/// The parts of a DSN that are needed to classify its recipients.
 #[derive(Debug, Default)]
 pub(super) struct Notification {
-    /// The text for people, up to the copy of the returned message.
+    /// The human-readable text, up to the copy of the returned message.
     pub(super) text: String,
-    /// The fields about each recipient.
+    /// The machine-readable fields of each recipient.
     pub(super) blocks: Vec<Block>,
-    /// Exim's and Gmail's header field with the addresses that failed.
+    /// The addresses in the `X-Failed-Recipients` header field, which Exim and Gmail write.
     pub(super) failed_recipients: Vec<String>,
-    /// The addresses in From and To, in lower case, which are no failed recipients.
+    /// The lowercase addresses in From and To, which must not be mistaken for failed recipients.
     pub(super) correspondents: Vec<String>,
 }
 
@@ -33,7 +35,7 @@ impl Notification {
         let text = before_the_copy(&plain.replace("\r\n", "\n").replace('\r', "\n"));
         let blocks = fields::parse(&status);
         Self {
-            // Some servers put the fields into the text for people.
+            // Some servers put the machine-readable fields into the human-readable text.
             blocks: if blocks.is_empty() { fields::parse(&text) } else { blocks },
             text,
             failed_recipients: failed.map(str::to_owned).collect(),
@@ -45,7 +47,7 @@ impl Notification {
     }
 }
 
-/// Line prefixes, in lower case, that introduce the returned message.
+/// The lowercase line prefixes that introduce the returned message in a bounce.
 const COPY: [&str; 13] = [
     "--- below this line is a copy",
     "--- enclosed is a copy",
@@ -62,10 +64,11 @@ const COPY: [&str; 13] = [
     "below is a copy of the original message",
 ];
 
-/// Header fields with which a returned message begins.
+/// The header fields with which the returned message in a bounce may begin.
 const COPY_HEADERS: [&str; 3] = ["return-path:", "received:", "message-id:"];
 
-/// The text before the returned message, whose content does not count.
+/// Returns the text of a bounce up to the returned message, whose content must not affect the
+/// classification.
 fn before_the_copy(text: &str) -> String {
     let is_copy = |line: &&str| {
         let line = line.to_ascii_lowercase();

@@ -1,13 +1,15 @@
-//! Notifications in plain text: the forms of qmail, Postfix, Exim, OpenSMTPD, DragonFly, Sendmail,
-//! Exchange, IMail, Notes and Netscape, and of the large providers that write like them.
+//! Parses plain-text bounces in the formats of qmail, Postfix, Exim, OpenSMTPD, DragonFly,
+//! Sendmail, Exchange, IMail, Notes and Netscape, and of the large providers that use similar
+//! formats.
 
 use mxfleet_base::smtp::Stage;
 
 use super::notification::Notification;
 use super::{QuotedReply, RECIPIENTS_MAX, reply};
 
-/// One text or address may be copied for many recipients, so both are bounded. A reply line has 512
-/// bytes (RFC 5321 section 4.5.3.1).
+/// The maximum length of the text about one recipient. Texts and addresses are bounded because each
+/// may be copied for many recipients. A reply line has at most 512 bytes (RFC 5321 section
+/// 4.5.3.1).
 const WORDS_BYTES_MAX: usize = 2048;
 const ADDRESS_BYTES_MAX: usize = 512;
 
@@ -15,15 +17,15 @@ fn cut(words: &str) -> &str {
     &words[..words.floor_char_boundary(WORDS_BYTES_MAX)]
 }
 
-/// The replies in a text, read in the first form that matches.
+/// Extracts the SMTP replies from a plain-text bounce, using the first format that matches.
 pub(super) fn findings(notification: &Notification) -> Vec<QuotedReply> {
     let forms: [fn(&Notification) -> Vec<QuotedReply>; 9] =
         [labelled, transcript, listed, dragonfly, notes, named, lone, announced, inline];
     forms.iter().map(|form| form(notification)).find(|found| !found.is_empty()).unwrap_or_default()
 }
 
-/// The reply in the text about a recipient. Without a reply code the text itself is the reply, if
-/// `codeless` is set because this form reports failures that way.
+/// Extracts the SMTP reply from `words`, the text about one recipient. If the text has no reply
+/// code and `codeless` allows that for this format, the whole text is the reply.
 fn finding(recipient: &str, words: &str, codeless: bool) -> Option<QuotedReply> {
     let words = cut(words);
     let found = reply::find(words);
@@ -37,8 +39,8 @@ fn finding(recipient: &str, words: &str, codeless: bool) -> Option<QuotedReply> 
     })
 }
 
-/// `<address>: words` or `<address>:` and words in the lines below (qmail, Postfix, Yahoo,
-/// Courier), and `address: 550 words` (OpenSMTPD).
+/// Parses bounces with `<address>:` followed by the reason on the same or the next lines (qmail,
+/// Postfix, Yahoo, Courier), or with `address: 550 reason` (OpenSMTPD).
 fn labelled(notification: &Notification) -> Vec<QuotedReply> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut open = false;
@@ -67,7 +69,7 @@ fn label(line: &str) -> Option<(&str, &str)> {
     (is_address(recipient) && is_reply).then_some((recipient, words.trim()))
 }
 
-/// Whether the notification reports a permanent failure in its own words.
+/// Returns whether the human-readable text of a DSN describes the failure as permanent.
 fn is_permanent(notification: &Notification) -> bool {
     let text = notification.text.to_ascii_lowercase();
     let has = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
@@ -82,8 +84,8 @@ fn is_permanent(notification: &Notification) -> bool {
     ]) && !has(&["delayed", "will be retried", "keep trying", "continue to try", "warning"])
 }
 
-/// A line that is an address, and the lines below about it (Exim, Exchange, Domino, old Gmail,
-/// MessageLabs, 1&1).
+/// Parses bounces that have each address on a line of its own, and the reason below it (Exim,
+/// Exchange, Domino, old Gmail, MessageLabs, 1&1).
 fn listed(notification: &Notification) -> Vec<QuotedReply> {
     let lines: Vec<&str> = notification.text.lines().map(str::trim).collect();
     let permanent = is_permanent(notification);
@@ -98,12 +100,14 @@ fn listed(notification: &Notification) -> Vec<QuotedReply> {
     found
 }
 
-/// Whether Exim reports that the failed address is not the one that the message was sent to.
+/// Returns whether Exim reports that the failed address is not the address that the message was
+/// sent to.
 fn is_alias(words: &str) -> bool {
     words.contains("generated from")
 }
 
-/// The paragraphs about an address, up to the one with the reply.
+/// Joins the lines that follow an address in a bounce, up to the end of the paragraph with the SMTP
+/// reply.
 fn words_below(lines: &[&str]) -> String {
     let mut words = String::new();
     let about_it = lines.iter().take(LINES_ABOUT_MAX).take_while(|l| lone_address(l).is_none());
@@ -120,10 +124,11 @@ fn words_below(lines: &[&str]) -> String {
     words
 }
 
-/// Lines below an address that may be about it.
+/// The maximum number of lines below an address that are searched for the reason of its failure.
 const LINES_ABOUT_MAX: usize = 12;
 
-/// `address`, `<address>`, `"address":`, `address<mailto:address>` or `address on Thu, 29 Apr`.
+/// Returns the address in a line of the form `address`, `<address>`, `"address":`,
+/// `address<mailto:address>` or `address on Thu, 29 Apr`.
 fn lone_address(line: &str) -> Option<&str> {
     let line = line.trim().trim_start_matches("* ");
     let line = line.split_once(" on ").map_or(line, |(address, _)| address);
@@ -135,9 +140,9 @@ fn lone_address(line: &str) -> Option<&str> {
     is_address(line).then_some(line)
 }
 
-/// Sendmail's transcript of the session: `>>> RCPT To:<address>`, `<<< 550 words`, and its own
-/// summary `550 <address>... words` where there was no session. A summary after a session is
-/// ignored, because it has less information than the reply.
+/// Parses Sendmail's session transcript (`>>> RCPT To:<address>`, `<<< 550 reason`), or its summary
+/// `550 <address>... reason` if there was no session. A summary after a session is ignored, because
+/// it has less information than the reply.
 fn transcript(notification: &Notification) -> Vec<QuotedReply> {
     let mut found = Vec::new();
     let mut command = "";
@@ -171,7 +176,7 @@ fn transcript(notification: &Notification) -> Vec<QuotedReply> {
     found
 }
 
-/// The address in `RCPT TO:<address>`.
+/// Returns the address in a `RCPT TO:<address>` command.
 fn rcpt_to(command: &str) -> Option<&str> {
     let prefix = command.get(..8).filter(|p| p.eq_ignore_ascii_case("rcpt to:"))?;
     let address = command[prefix.len()..].trim().trim_start_matches('<');
@@ -191,7 +196,8 @@ fn stage_of(command: &str) -> Option<Stage> {
     }
 }
 
-/// `550 <address>... words` and `550 5.1.1 address... words`.
+/// Splits a Sendmail summary, `550 <address>... reason` or `550 5.1.1 address... reason`, into the
+/// address and the reply.
 fn summary(line: &str) -> Option<(&str, String)> {
     let reply = reply::find(line).filter(|reply| reply.len() == line.len())?;
     let (front, words) = reply.split_once("...")?;
@@ -202,7 +208,8 @@ fn summary(line: &str) -> Option<(&str, String)> {
         .then(|| (recipient, reply::with_code(&format!("{codes} {}", words.trim_start()), None)))
 }
 
-/// DragonFly: the address in a sentence, the reply on a line of its own.
+/// Parses a bounce of the DragonFly Mail Agent, which has the address in a sentence and the reply
+/// on a line of its own.
 fn dragonfly(notification: &Notification) -> Vec<QuotedReply> {
     let sentence = "error delivering your mail to <";
     let Some((_, rest)) = notification.text.split_once(sentence) else { return Vec::new() };
@@ -210,7 +217,7 @@ fn dragonfly(notification: &Notification) -> Vec<QuotedReply> {
     finding(recipient, words, false).into_iter().collect()
 }
 
-/// Notes: the words first, the address below.
+/// Parses a bounce of Lotus Notes, which has the reason first and the address on the next line.
 fn notes(notification: &Notification) -> Vec<QuotedReply> {
     let Some((_, rest)) = notification.text.split_once("Failure Reasons") else {
         return Vec::new();
@@ -220,8 +227,8 @@ fn notes(notification: &Notification) -> Vec<QuotedReply> {
     pairs.filter_map(|pair| finding(pair[1], pair[0], true)).collect()
 }
 
-/// `Recipient: address` or `Failed Recipient: [SMTP:address]`, and lines below with the reply
-/// (SmarterMail, MailEnable).
+/// Parses bounces with `Recipient: address` or `Failed Recipient: [SMTP:address]`, and the reply in
+/// the lines below (SmarterMail, MailEnable).
 fn named(notification: &Notification) -> Vec<QuotedReply> {
     let lines: Vec<&str> = notification.text.lines().map(str::trim).collect();
     let mut found = Vec::new();
@@ -238,7 +245,8 @@ fn named(notification: &Notification) -> Vec<QuotedReply> {
     found
 }
 
-/// One recipient, named in the header, in a quoted command or in the text, and one reply anywhere.
+/// Parses a bounce that names exactly one recipient (in its header, a quoted command or its text)
+/// and quotes a reply anywhere.
 fn lone(notification: &Notification) -> Vec<QuotedReply> {
     if is_alias(&notification.text) {
         return Vec::new();
@@ -259,12 +267,13 @@ fn lone(notification: &Notification) -> Vec<QuotedReply> {
     };
     let paragraph = reply.split("\n\n").next().unwrap_or(reply);
     let found = finding(recipient, paragraph, false);
-    // The command may be named in the words before the reply.
+    // The text before the reply may name the SMTP command that was rejected.
     let stage = reply::stage(&notification.text);
     found.map(|f| QuotedReply { stage: stage.unwrap_or(f.stage), ..f }).into_iter().collect()
 }
 
-/// Addresses in a text about a delivery, without those in From and To.
+/// Returns the addresses in the text, except those in From and To. Returns none if the text does
+/// not seem to be about a delivery.
 fn named_in_words(notification: &Notification) -> Vec<&str> {
     let text = notification.text.to_ascii_lowercase();
     if !["deliver", "reject", "fail", "return"].iter().any(|word| text.contains(word)) {
@@ -276,7 +285,8 @@ fn named_in_words(notification: &Notification) -> Vec<&str> {
     addresses.filter(|address| !known(address)).collect()
 }
 
-/// A paragraph with the reason, followed by one with the addresses (Netscape).
+/// Parses a Netscape bounce: a paragraph with the reason, followed by a paragraph with the
+/// addresses.
 fn announced(notification: &Notification) -> Vec<QuotedReply> {
     let paragraphs: Vec<&str> =
         notification.text.split("\n\n").filter(|p| !p.trim().is_empty()).collect();
@@ -291,7 +301,7 @@ fn announced(notification: &Notification) -> Vec<QuotedReply> {
         .collect()
 }
 
-/// `Unknown user: address` on a line of its own (IMail and others).
+/// Parses bounces with lines such as `Unknown user: address` (IMail and others).
 fn inline(notification: &Notification) -> Vec<QuotedReply> {
     notification
         .text

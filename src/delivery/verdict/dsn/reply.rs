@@ -2,8 +2,9 @@
 
 use mxfleet_base::smtp::{Enhanced, Stage};
 
-/// The reply in a text: from its code to the end. The code must be at the start of a line, or after
-/// a colon, a quote or the like. Some servers write only the enhanced code.
+/// Finds an SMTP reply in `prose`, and returns the text from its code to the end. The code must be
+/// at the start of a line, or after a colon, a quote or the like. Some servers write only the
+/// enhanced code.
 pub(super) fn find(prose: &str) -> Option<&str> {
     let starts = prose.char_indices().filter(|(_, c)| matches!(c, '4' | '5'));
     starts.map(|(at, _)| (&prose[..at], &prose[at..])).find_map(|(before, reply)| {
@@ -18,13 +19,14 @@ fn starts_with_code(reply: &str) -> bool {
     if let [_, b'0'..=b'9', b'0'..=b'9', after, ..] = reply.as_bytes() {
         return matches!(after, b' ' | b'-' | b':' | b'\n' | b'\t');
     }
-    // An enhanced code is at most 9 bytes long; this is asked at many places of a long text.
+    // An enhanced code has at most 9 bytes. Only a short prefix is copied, because this check runs
+    // at many positions of a long text.
     let end = reply.char_indices().nth(10).map_or(reply.len(), |(end, _)| end);
     Enhanced::parse_prefix(&reply[..end].replace('\n', " ")).is_some()
 }
 
-/// The text as a reply for the classifier: with one code at the start. A text without a code gets
-/// 550 and the status of the notification, because that reports a failure.
+/// Turns a text into a reply for the classifier, with exactly one reply code at the start. A text
+/// without a code gets 550 and the DSN's `status`, because the DSN reports a failure.
 pub(super) fn with_code(words: &str, status: Option<Enhanced>) -> String {
     let words = words.trim().trim_matches(['\'', '"', '#']).trim();
     if let Some(reply) = find(words)
@@ -38,7 +40,7 @@ pub(super) fn with_code(words: &str, status: Option<Enhanced>) -> String {
     }
 }
 
-/// The reply with the status of the notification, if it has no enhanced code.
+/// Inserts the DSN's `status` into a reply that has no enhanced code.
 pub(super) fn with_status(reply: &str, status: Option<Enhanced>) -> String {
     match (status, reply.split_at_checked(4)) {
         (Some(status), Some((code, text))) if Enhanced::parse_prefix(text).is_none() => {
@@ -48,7 +50,8 @@ pub(super) fn with_status(reply: &str, status: Option<Enhanced>) -> String {
     }
 }
 
-/// `host mx.example said: 550 ...` and the like.
+/// Returns whether `prefix` ends with a word that introduces a quoted reply, as in
+/// `host mx.example replied: 550 ...`.
 fn stands_in_front(prefix: &str) -> bool {
     let prefix = prefix.trim_end();
     ["said:", "was:", "replied:", "returned", "reason:", "response:"]
@@ -56,8 +59,9 @@ fn stands_in_front(prefix: &str) -> bool {
         .any(|end| prefix.trim_end_matches([':', '\'', '"']).ends_with(end.trim_end_matches(':')))
 }
 
-/// `550: x`, `550 - x`, `550 550 x` and `550 #5.1.1 x` are all `550 x`; a lone enhanced code gets
-/// the reply code of its class.
+/// Normalizes the start of a reply: removes punctuation and repetitions after the code, as in
+/// `550: x`, `550 - x`, `550 550 x` and `550 #5.1.1 x`. A lone enhanced code gets a reply code of
+/// its class.
 fn tidy(reply: &str) -> String {
     if let Some((Enhanced(class, ..), _)) = Enhanced::parse_prefix(reply) {
         return format!("{class}50 {reply}");
@@ -72,13 +76,13 @@ fn tidy(reply: &str) -> String {
     }
 }
 
-/// The enhanced code of a reply.
+/// Returns the enhanced status code of the reply that `words` contains.
 pub(super) fn status(words: &str) -> Option<Enhanced> {
     let tidied = tidy(find(words)?);
     Enhanced::parse_prefix(tidied.get(4..)?).map(|(status, _)| status)
 }
 
-/// Phrases that name the command that the reply answers, in lower case.
+/// The lowercase phrases with which bounces name the SMTP command that was rejected.
 const STAGES: [(&str, Stage); 44] = [
     ("in reply to helo", Stage::Helo),
     ("in reply to ehlo", Stage::Helo),
@@ -126,11 +130,12 @@ const STAGES: [(&str, Stage); 44] = [
     ("[final_data]", Stage::FinalDot),
 ];
 
-/// The command that was answered, where the prose names it.
+/// Returns the SMTP stage at which the delivery failed, if the text of the bounce names it.
 pub(super) fn stage(prose: &str) -> Option<Stage> {
     let prose: Vec<&str> = prose.split_whitespace().collect();
     let prose = prose.join(" ").to_ascii_lowercase();
-    // Gmail numbers its states; 17 and 18 are in the text of the message.
+    // Gmail numbers the states of its SMTP client; 17 and 18 belong to the transfer of the message
+    // text.
     if prose.contains("(state 17)") || prose.contains("(state 18)") {
         return Some(Stage::FinalDot);
     }

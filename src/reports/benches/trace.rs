@@ -1,4 +1,4 @@
-//! Cost of the trace: `cargo bench --bench trace [-- --messages N --days N --dir DIR]`.
+//! Measures the trace: `cargo bench --bench trace [-- --messages N --days N --dir DIR]`.
 //!
 //! Records one day of delivered messages and 95% junk, and copies that day. Prints the CPU time and
 //! the disk space per message with its junk, on this host and on the one that keeps its trace log,
@@ -22,15 +22,15 @@ use mxfleet_cluster::OwnerId;
 use mxfleet_reports::trace::{Filter, Outcome, Trace, TraceLimits};
 use mxfleet_spool::EntryId;
 
-/// The allocator of the product.
+/// The benchmark uses the same allocator as the `mxfleet` program.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// The default size, which limits the junk that is recorded.
+/// The limits of the trace, with the default size, which determines how much junk is recorded.
 const LIMITS: TraceLimits =
     TraceLimits { events_max: 50_000, bytes_max: 20 << 30, reserve_bytes: 0 };
-/// Rejected recipients for each message.
+/// The number of rejected recipients for each delivered message.
 const JUNK: u64 = 19;
 const SENDERS: u64 = 200_000;
 const RECIPIENTS: u64 = 50_000;
@@ -97,7 +97,8 @@ fn main() {
     }
 }
 
-/// Send the trace log to another host, and print what that costs there.
+/// Copies the trace log to a replica, and prints the CPU time and disk space that the replica
+/// needs.
 fn keep(origin: &Trace, messages: u64) {
     let dir = tempfile::tempdir().unwrap();
     let replica = Trace::start(dir.path(), &dir.path().join("trace-log"), LIMITS).unwrap();
@@ -179,7 +180,7 @@ fn reject(trace: &Trace, number: u64) {
     });
 }
 
-/// The CPU time of the thread that writes the trace.
+/// Returns the CPU time used by the thread that writes the trace.
 fn cpu_of_writer() -> Duration {
     let threads = std::fs::read_dir("/proc/self/task").unwrap();
     let mut ticks = 0;
@@ -193,7 +194,7 @@ fn cpu_of_writer() -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// The date some days ago, as in the names of the files.
+/// Returns the date `earlier` days ago, formatted as in the names of trace files.
 fn date(earlier: u64) -> String {
     let hours = jiff::SignedDuration::from_hours(24 * i64::try_from(earlier).unwrap());
     (jiff::Timestamp::now() - hours).strftime("%Y-%m-%d").to_string()

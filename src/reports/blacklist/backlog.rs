@@ -1,4 +1,4 @@
-//! Events that the fleet has not counted yet, in memory as they are on disk.
+//! The in-memory queue of blacklist events that are on disk but not yet counted by the fleet.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,11 +8,12 @@ use tokio::sync::Notify;
 
 use super::record::{Event, Record};
 
-/// Limits of a batch. With its frame it fits into a log entry of 64 KiB.
+/// The maximum number of events in a batch. Together with `BATCH_BYTES_MAX`, it keeps a batch
+/// within a Raft log entry of 64 KiB.
 const BATCH_EVENTS_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 44 << 10;
 
-/// The backlog, as the outbox fills it and the recorder empties it.
+/// The backlog of events, shared by the outbox, which fills it, and the recorder, which drains it.
 #[derive(Debug)]
 pub(super) struct SharedBacklog {
     pub(super) events: Mutex<Backlog>,
@@ -29,8 +30,8 @@ impl SharedBacklog {
         Self { events: Mutex::new(backlog), events_max, added: Notify::new() }
     }
 
-    /// Add the events among records that are on disk now. Returns the number of the newest event
-    /// that was dropped to make room.
+    /// Adds the events among `records`, which must already be on disk. Returns the number of the
+    /// newest event that was dropped to make room.
     pub(super) fn add(&self, records: Vec<Record>) -> Option<u64> {
         let mut dropped = None;
         let mut backlog = self.events.lock();
@@ -44,7 +45,7 @@ impl SharedBacklog {
         dropped
     }
 
-    /// Wait until there is an event.
+    /// Waits until the backlog contains an event.
     pub(super) async fn wait(&self) {
         while self.events.lock().len() == 0 {
             self.added.notified().await;
@@ -52,19 +53,19 @@ impl SharedBacklog {
     }
 }
 
-/// Events in the order of their numbers.
+/// The blacklist events that the fleet has not counted yet, ordered by event number.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pending: VecDeque<(u64, Event)>,
-    /// Pending rejections by address: an accepted message must clear them too.
+    /// The number of pending rejections for each address. Accepted mail must clear these too.
     rejections: HashMap<String, u32>,
-    /// Events at the front that belong to the current batch, which must not be dropped.
+    /// The number of events at the front that are in the current batch, and must not be dropped.
     in_flight: usize,
 }
 
 impl Backlog {
-    /// Add the newest event. If there are more than `events_max`, drop the oldest and return its
-    /// number.
+    /// Appends an event. Beyond `events_max`, drops the oldest event that is not in the current
+    /// batch, and returns its number.
     fn push(&mut self, number: u64, event: Event, events_max: usize) -> Option<u64> {
         if event.is_rejection() {
             *self.rejections.entry(event.address().to_owned()).or_default() += 1;
@@ -79,7 +80,7 @@ impl Backlog {
         Some(number)
     }
 
-    /// Whether a rejection of this address is pending.
+    /// Returns whether a rejection of `address` is pending.
     pub(super) fn has_rejection(&self, address: &str) -> bool {
         self.rejections.contains_key(address)
     }
@@ -88,8 +89,8 @@ impl Backlog {
         self.pending.len()
     }
 
-    /// The events of the next batch: up to `last` if given, else as many as fit. They stay until
-    /// [`Self::remove_through`].
+    /// Returns the events of the next batch: up to number `last` if given, or else as many as fit.
+    /// They stay in the backlog until [`Self::remove_through`].
     pub(super) fn batch(&mut self, last: Option<u64>) -> Vec<(u64, Event)> {
         let mut bytes = 0;
         let fits = |(number, event): &&(u64, Event)| match last {
@@ -106,7 +107,7 @@ impl Backlog {
         batch
     }
 
-    /// Remove all events up to `number`: the fleet has counted or refused them.
+    /// Removes all events up to `number`, once the fleet has counted or refused them.
     pub(super) fn remove_through(&mut self, number: u64) {
         while let Some((_, event)) = self.pending.pop_front_if(|(first, _)| *first <= number) {
             self.forget(&event);

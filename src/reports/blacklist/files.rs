@@ -1,4 +1,4 @@
-//! The files of the outbox, as they are found at startup.
+//! Reads the files of the blacklist's outbox at startup.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -12,7 +12,7 @@ use super::record::{Batch, Event, EventKey, Record};
 pub(super) const SUFFIX: &str = ".outbox";
 const INCARNATION_FILE: &str = "incarnation";
 
-/// Why the outbox cannot be opened.
+/// An I/O error that occurred while the outbox was being opened.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {path}: {source}")]
 pub struct OutboxError {
@@ -31,35 +31,35 @@ impl OutboxError {
     }
 }
 
-/// The content of all files.
+/// The state that is recovered from all outbox files at startup.
 #[derive(Debug, Default)]
 pub(super) struct OutboxContent {
     /// Events that the fleet has not counted yet, in the order of their numbers.
     pub(super) pending: Vec<(u64, Event)>,
-    /// The batch that was proposed when the process ended.
+    /// The batch that was still being proposed when the previous process ended.
     pub(super) batch: Option<Batch>,
     /// All events on disk, by message and recipient.
     pub(super) earlier: HashMap<EventKey, Event>,
-    /// All events up to this number are done.
+    /// The event number up to which all events were counted or dropped.
     pub(super) done: u64,
     /// The highest event number in use.
     pub(super) last: u64,
     pub(super) files: Vec<OldFile>,
 }
 
-/// A file that gets no more records.
+/// An outbox file to which no more records are appended.
 #[derive(Debug)]
 pub(super) struct OldFile {
     pub(super) path: PathBuf,
     pub(super) content: Content,
 }
 
-/// What must be done before a file can be deleted.
+/// A summary of the records in an outbox file, which determines when the file can be deleted.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Content {
-    /// The number of its first event; 0 if it has none.
+    /// The number of the file's first event, or 0 if the file has none.
     pub(super) first: u64,
-    /// The number of its last event.
+    /// The number of the file's last event, or 0 if the file has none.
     pub(super) last: u64,
     pub(super) has_batch: bool,
 }
@@ -77,7 +77,7 @@ impl Content {
     }
 }
 
-/// Read all files in `dir`.
+/// Reads all outbox files in `dir`. Unreadable files are logged and skipped.
 pub(super) fn find(dir: &Path) -> Result<OutboxContent, OutboxError> {
     std::fs::create_dir_all(dir).map_err(failed("create", dir))?;
     let mut paths = Vec::new();
@@ -109,7 +109,7 @@ pub(super) fn find(dir: &Path) -> Result<OutboxContent, OutboxError> {
 }
 
 impl OutboxContent {
-    /// Add the content of a file.
+    /// Adds the records of one file up to its first damaged line, and returns the file's summary.
     fn add(&mut self, bytes: &[u8]) -> Content {
         let mut content = Content::default();
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -138,9 +138,9 @@ impl OutboxContent {
     }
 }
 
-/// The number of this run of the process: synced, and higher than all before. `now` makes it
-/// increase even if the file is lost. The file is overwritten in place, because on a full disk
-/// there is no space for another.
+/// Stores and returns a number for this run of the process that is higher than all earlier ones.
+/// `now` makes the number increase even if its file is lost. The file is overwritten in place,
+/// which also works on a full disk.
 pub(super) fn next_incarnation(dir: &Path, now: UnixTime) -> Result<u64, OutboxError> {
     let path = dir.join(INCARNATION_FILE);
     let last = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());

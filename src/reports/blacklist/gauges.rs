@@ -8,7 +8,8 @@ use mxfleet_cluster::{BlacklistCounts, Cluster, Ticks};
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Update the metrics until dropped. Counters start at 0 with the process, like all others.
+/// Updates the blacklist metrics until the future is dropped. Like all counters, these start at 0
+/// with the process.
 pub(super) async fn run(cluster: &Cluster) {
     let mut ticks = Ticks::new(UPDATE_INTERVAL);
     let mut before = cluster.view().blacklist().counts();

@@ -1,4 +1,4 @@
-//! Replies about recipients, on their way to the fleet's blacklist.
+//! Reports the replies of customers' servers about recipients to the fleet's blacklist.
 //!
 //! When a customer's server rejects a recipient as unknown, that is an *event*. When it accepts
 //! mail for a recipient that has rejections, that is another one, which clears them.

@@ -1,4 +1,4 @@
-//! What this node observes about recipients, on its way to the fleet.
+//! Sends what this node observes about recipients, in deliveries and callouts, to the fleet.
 //!
 //! Observations are hints, so they are kept in memory only: after a crash the node observes the
 //! same again. They are sent together, and kept until the fleet has applied them.
@@ -16,17 +16,18 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// Limits of one command.
+/// The maximum number of observations in one Raft command.
 const BATCH_OBSERVATIONS_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 44 << 10;
-/// Maximum size of an observation without its address.
+/// The maximum encoded size of an observation, not counting its address.
 const FRAME_BYTES: usize = 16;
-/// Pause after a proposal failed.
+/// The delay before a failed proposal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The shortest time between two commands that only record deliveries. Most mail is the first of the
-/// day for its mailbox, and a command costs the fleet more than the copy of a message does.
+/// The minimum time between two Raft commands that only record deliveries. Most messages are the
+/// first of the day for their mailbox, and so cause an observation, and a command costs the fleet
+/// more than copying a message.
 const DELIVERIES_PAUSE: Duration = Duration::from_secs(2);
-/// The author of these changes in the audit log.
+/// The actor that the audit log shows for observations.
 const ACTOR: &str = "node";
 
 /// Sends observations to the fleet. Clones share their state.
@@ -35,16 +36,16 @@ pub struct Observations {
     shared: Arc<Shared>,
 }
 
-/// Why the server should be asked about a recipient.
+/// The reason for a background callout, which asks a server whether a recipient exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trigger {
-    /// It has rejected an extension of this mailbox.
+    /// The server has rejected the mailbox with an address extension, such as `jane+x`.
     Extension,
-    /// It has rejected the recipient, perhaps because its directory is broken.
+    /// The server has rejected the recipient, perhaps because its user directory is broken.
     Rejection,
 }
 
-/// Starts a callout in the background.
+/// A callback that starts a callout in the background.
 type Verify = Box<dyn Fn(&Recipient, Trigger) + Send + Sync>;
 
 struct Shared {
@@ -52,10 +53,11 @@ struct Shared {
     /// The newest observation of each address.
     pending: Mutex<HashMap<String, RecipientObservation>>,
     pending_max: usize,
-    /// Time to wait for more before a command is proposed.
+    /// How long to wait for more observations before a command is proposed.
     linger: Duration,
     added: Notify,
-    /// An answer to a callout is pending, which saves other hosts theirs, or a full batch is.
+    /// Ends the pause between commands when a batch is full, or when a callout result is pending,
+    /// which saves other hosts the same callout.
     urgent: Notify,
 }
 
@@ -72,17 +74,18 @@ impl Observations {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Set what starts a callout in the background. Only the first call counts.
+    /// Sets the callback that starts a callout in the background. Only the first call has an
+    /// effect.
     pub fn verify_with(&self, verify: impl Fn(&Recipient, Trigger) + Send + Sync + 'static) {
         self.shared.verify.get_or_init(|| Box::new(verify));
     }
 
-    /// Ask the server about a recipient soon. Its answer is an observation.
+    /// Starts a background callout for `recipient`, whose result is reported as an observation.
     pub fn verify(&self, recipient: &Recipient, trigger: Trigger) {
         self.shared.verify.get().into_iter().for_each(|verify| verify(recipient, trigger));
     }
 
-    /// Send an observation soon, or drop it if too many are pending.
+    /// Queues an observation for the fleet, or drops it if too many are pending.
     pub fn report(&self, observation: RecipientObservation) {
         let mut pending = self.shared.pending.lock();
         let key = observation.subject();
@@ -100,12 +103,12 @@ impl Observations {
         self.shared.added.notify_one();
     }
 
-    /// The pending observation of an address.
+    /// Returns the observation of `address` that the fleet has not applied yet, if any.
     pub fn get(&self, address: &str) -> Option<RecipientObservation> {
         self.shared.pending.lock().get(address).cloned()
     }
 
-    /// Send observations until dropped.
+    /// Proposes pending observations in batches until the future is dropped.
     pub(super) async fn run(&self, cluster: &Cluster) {
         loop {
             while self.shared.pending.lock().is_empty() {
@@ -133,7 +136,7 @@ impl Observations {
         }
     }
 
-    /// The next observations to send, and whether they are all.
+    /// Returns the next batch, and whether it contains all pending observations.
     fn next_batch(&self) -> (Vec<RecipientObservation>, bool) {
         let mut bytes = 0;
         let fits = |observation: &&RecipientObservation| {
@@ -147,7 +150,7 @@ impl Observations {
         (batch, is_all)
     }
 
-    /// Remove a batch, except for addresses with a newer observation.
+    /// Removes a sent batch from the pending observations, but keeps newer ones for its addresses.
     fn remove(&self, batch: &[RecipientObservation]) {
         let mut pending = self.shared.pending.lock();
         for observation in batch {

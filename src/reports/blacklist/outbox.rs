@@ -17,37 +17,38 @@ use super::backlog::SharedBacklog;
 use super::files::{Content, OldFile, OutboxContent, SUFFIX};
 use super::record::{Batch, Event, EventKey, Record};
 
-/// Size at which a new file is started.
+/// The size of an outbox file at which the next file is started.
 const FILE_BYTES: u64 = 1 << 20;
-/// The files name recipients, so only the node's user may read them.
+/// The permissions of outbox files. They name recipients, so only the node's user may read them.
 const MODE: u32 = 0o600;
 
 /// A request to the writing thread. The reply is whether the records are on stable storage.
 pub(super) enum Write {
-    /// New events, which enter the backlog once they are synced.
+    /// Appends new events, which enter the backlog once they are synced.
     Events(Vec<Event>, oneshot::Sender<bool>),
-    /// The next batch.
+    /// Records a batch before it is proposed.
     Batch(Batch, oneshot::Sender<bool>),
-    /// All events up to this number are done. Not synced: to propose them again does no harm.
+    /// Marks all events up to this number as done. The record is not synced, because proposing the
+    /// events again does no harm.
     Done(u64),
     /// The spool has synced all outcomes, so old files may be deleted.
     Trim,
 }
 
-/// The state of the writing thread.
+/// The state of the thread that writes the outbox.
 pub(super) struct Writer {
     dir: PathBuf,
     backlog: Arc<SharedBacklog>,
-    /// Events of earlier runs whose messages are still queued.
+    /// The events from earlier runs of the process whose messages are still queued.
     earlier: Arc<HashMap<EventKey, Event>>,
     active: Option<Active>,
     old: Vec<OldFile>,
     done: u64,
     /// The highest event number in use.
     last: u64,
-    /// The last event of the newest batch.
+    /// The number of the last event in the newest batch.
     batch_last: u64,
-    /// The newest event that was dropped because the backlog was full.
+    /// The number of the newest event that was dropped because the backlog was full.
     dropped: u64,
 }
 
@@ -72,7 +73,7 @@ impl Writer {
         Self { dir, backlog, earlier, active, old: files, done, last, batch_last, dropped }
     }
 
-    /// Write until all senders are dropped.
+    /// Handles write requests until all senders of the channel are dropped.
     pub(super) fn run(mut self, requests: &mpsc::Receiver<Write>) {
         while let Ok(first) = requests.recv() {
             let mut writes = vec![first];
@@ -81,7 +82,7 @@ impl Writer {
         }
     }
 
-    /// Write several requests with one sync, then reply.
+    /// Writes several requests with one sync, and then replies to each.
     fn write(&mut self, writes: Vec<Write>) {
         let mut records = Vec::new();
         let mut replies = Vec::new();
@@ -149,9 +150,10 @@ impl Writer {
         if must_sync { active.file.sync_data() } else { Ok(()) }
     }
 
-    /// Create a file that starts with what is still needed of the older ones.
+    /// Creates an outbox file that starts with the records still needed from the older files.
     fn create(&self) -> io::Result<Active> {
-        // Event numbers only increase. A file without events leaves its name to the next one.
+        // A file is named after the highest event number so far, or the next free number if a file
+        // without events already has that name.
         let mut name = self.last;
         let (file, path) = loop {
             let path = self.dir.join(format!("{name:016x}{SUFFIX}"));
@@ -176,13 +178,14 @@ impl Writer {
         if let Some(Active { path, content, .. }) = self.active.take() {
             self.old.push(OldFile { path, content });
         }
-        // Dropped events were never counted, so they may count if they come again after a crash.
+        // Files with only dropped events can go: such events were never counted, so they need not
+        // be recognized as duplicates after a crash.
         let (batch_last, dropped) = (self.batch_last, self.dropped);
         self.delete_old(|file| !file.has_batch && file.first > batch_last && file.last <= dropped);
     }
 
-    /// Delete old files up to the first with an event that is not done. The active file, which
-    /// records what is done, stays.
+    /// Deletes old files up to the first that has a pending event. The active file stays, because
+    /// it records which events are done.
     fn trim(&mut self) {
         if self.active.is_none() {
             return;

@@ -5,25 +5,26 @@ use mxfleet_cluster::{MessageKey, RecipientEvent, UnixTime};
 use mxfleet_spool::EntryId;
 use serde::{Deserialize, Serialize};
 
-/// Maximum length of a reply that is kept with a rejection.
+/// The length at which a server's reply is truncated when it is stored with a rejection.
 const REPLY_BYTES_MAX: usize = 120;
 
-/// An event with the message and recipient that it is about.
+/// A blacklist event, with the message and recipient that it is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The queue ID of the message.
     pub entry: EntryId,
-    /// The index of the recipient.
+    /// The index of the recipient in the envelope.
     pub recipient: u32,
     /// The event as the fleet counts it. Its address is canonical.
     pub event: RecipientEvent,
 }
 
-/// Identifies an event after a crash.
+/// The queue ID and recipient index, by which a repeated event is recognized after a crash.
 pub(super) type EventKey = (EntryId, u32);
 
 impl Event {
-    /// The recipient was rejected as unknown. Only the start of the reply is kept.
+    /// Creates the event for a recipient that was rejected as unknown. Only the start of `reply` is
+    /// kept.
     pub fn rejected(
         entry: EntryId,
         recipient: u32,
@@ -36,7 +37,7 @@ impl Event {
         Self { entry, recipient, event }
     }
 
-    /// The message was accepted for the recipient.
+    /// Creates the event for a recipient whose server accepted the message.
     pub fn accepted(entry: EntryId, recipient: u32, address: String) -> Self {
         Self { entry, recipient, event: RecipientEvent::Accepted { address } }
     }
@@ -57,7 +58,7 @@ impl Event {
         }
     }
 
-    /// Upper bound of its size in a command.
+    /// Returns an upper bound on the event's size in a Raft command.
     pub(super) fn bytes(&self) -> usize {
         let reply = match &self.event {
             RecipientEvent::Rejected { reply, .. } => reply.len(),
@@ -67,46 +68,46 @@ impl Event {
     }
 }
 
-/// The message, as the fleet identifies it.
+/// Converts a queue ID to the key by which the replicated state identifies the message.
 fn message_key(entry: EntryId) -> MessageKey {
     MessageKey { node: entry.node(), accepted_us: entry.micros() }
 }
 
-/// The start of a server's reply, without control characters.
+/// Returns the start of a server's reply, with control characters replaced by `?`.
 pub fn excerpt(reply: &str) -> String {
     let start = reply.get(..reply.floor_char_boundary(REPLY_BYTES_MAX)).unwrap_or_default();
     start.chars().map(|c| if is_unprintable(c) { '?' } else { c }).collect()
 }
 
-/// Events that are proposed together, with the same bytes until the outcome is known.
+/// A range of events that are proposed together, and retried unchanged until the outcome is known.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Batch {
     pub(super) incarnation: u64,
     pub(super) sequence: u64,
     /// The request ID in hexadecimal.
     pub(super) request: String,
-    /// Number of the first event.
+    /// The number of the first event in the batch.
     pub(super) first: u64,
-    /// Number of the last event.
+    /// The number of the last event in the batch.
     pub(super) last: u64,
 }
 
-/// One line.
+/// One line of an outbox file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Record {
-    /// An event with its number, which is never used again.
+    /// A new event was recorded under this number, which is never reused.
     Event(u64, Event),
-    /// The next batch.
+    /// This batch is about to be proposed to the fleet.
     Batch(Batch),
     /// All events up to this number were counted or dropped.
     Done(u64),
-    /// A copy of an event in an older file, for recognizing it after a crash.
+    /// This event was copied from an older file, so that a repetition is recognized after a crash.
     Seen(Event),
 }
 
 impl Record {
-    /// Append the record as a line.
+    /// Appends the record to `out` as a line with a checksum.
     pub(super) fn write_to(&self, out: &mut Vec<u8>) -> Result<(), serde_json::Error> {
         let json = serde_json::to_vec(self)?;
         out.extend_from_slice(format!("{:08x} ", crc32fast::hash(&json)).as_bytes());
@@ -115,7 +116,7 @@ impl Record {
         Ok(())
     }
 
-    /// Parse a line without its newline; `None` if it is damaged.
+    /// Parses a line without its newline. Returns `None` if the line is damaged.
     pub(super) fn read(line: &[u8]) -> Option<Self> {
         let (crc, json) = line.split_at_checked(9)?;
         let crc = std::str::from_utf8(crc).ok()?.strip_suffix(' ')?;

@@ -1,4 +1,4 @@
-//! Sends events to the fleet: one batch at a time, until its outcome is known.
+//! Sends blacklist events to the fleet in batches, and retries each until its outcome is known.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -27,18 +27,18 @@ use super::observations::Observations;
 use super::outbox::{Write, Writer};
 use super::record::{Batch, Event, EventKey};
 
-/// Pause after a batch failed or its outcome is unknown.
+/// The delay before retrying a batch that failed or whose outcome is unknown.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Number of batches after which old files are deleted.
+/// The number of batches between two deletions of old outbox files.
 const TRIM_BATCHES: u64 = 256;
-/// The author of these changes in the audit log.
+/// The actor that the audit log shows for blacklist events.
 const ACTOR: &str = "node";
 
-/// Records events and sends them to the fleet. Clones share their state.
+/// Stores blacklist events on disk and sends them to the fleet. Clones share their state.
 #[derive(Clone)]
 pub struct EventRecorder {
     shared: Arc<Shared>,
-    /// To the writing thread, which ends when the last clone is dropped.
+    /// The channel to the outbox's writer thread, which exits when the last recorder is dropped.
     writes: mpsc::Sender<Write>,
     observations: Observations,
 }
@@ -47,19 +47,23 @@ struct Shared {
     /// Events of earlier runs of the process whose messages are still queued.
     earlier: Arc<HashMap<EventKey, Event>>,
     backlog: Arc<SharedBacklog>,
-    /// Time to wait for more events before a batch is proposed.
+    /// How long to wait for more events before a batch is proposed.
     linger: Duration,
     node: HostId,
     incarnation: AtomicU64,
-    /// The newest batch of this incarnation.
+    /// The sequence number of the newest batch in this run of the process.
     sequence: AtomicU64,
-    /// The batch that was proposed when the process ended.
+    /// The batch that was still being proposed when the previous process ended.
     unfinished: Mutex<Option<Batch>>,
 }
 
 impl EventRecorder {
-    /// Open the outbox in `dir` of the node with this ID. `queued`: the messages in the spool.
-    /// Without it events may be lost, but mail is still relayed.
+    /// Opens the outbox of the host `node` in `dir`. `queued` lists the messages in the spool.
+    ///
+    /// # Errors
+    ///
+    /// Fails only if the writer thread cannot be spawned. Disk errors are just logged: events may
+    /// then be lost, but mail is still relayed.
     pub fn open(
         dir: &Path,
         node: HostId,
@@ -75,7 +79,7 @@ impl EventRecorder {
         let queued: HashSet<EntryId> = queued.iter().copied().collect();
         let mut earlier = std::mem::take(&mut found.earlier);
         earlier.retain(|(entry, _), _| queued.contains(entry));
-        // Make each series exist before the first event.
+        // Create each time series, so that it is exported as zero before the first event.
         for kind in ["rejected", "accepted"] {
             METRICS.blacklist_events_total.with_label_values(&[kind]);
         }
@@ -104,17 +108,18 @@ impl EventRecorder {
         let _ = self.writes.send(write);
     }
 
-    /// Whether the address has rejections, here or in the fleet, that accepted mail must clear.
+    /// Returns whether `address` has rejections, pending or replicated, that accepted mail must
+    /// clear.
     pub(crate) fn is_suspect(&self, state: &State, address: &str) -> bool {
         state.blacklist().has_rejections(address)
             || self.shared.backlog.events.lock().has_rejection(address)
     }
 
-    /// The key that a rejection of this recipient counts for.
+    /// Returns the blacklist key under which a rejection of `recipient` is counted.
     ///
-    /// A server may reject `jane+x` and accept `jane`, so that is the full address. But an attacker
-    /// would then get a new count with each extension. So the server is asked about the mailbox,
-    /// and while its answer is that there is none, rejections count for the mailbox.
+    /// A server may reject `jane+x` and accept `jane`, so the key is normally the full address.
+    /// That would give an attacker a new count with each extension, so a callout checks `jane`.
+    /// While the server answers that this mailbox does not exist, rejections count for the mailbox.
     pub(crate) fn rejected_key(
         &self,
         state: &State,
@@ -137,23 +142,25 @@ impl EventRecorder {
         recipient.key()
     }
 
-    /// Queued messages with events from before this process started.
+    /// Returns the queued messages that have events from before this process started.
     pub fn earlier(&self) -> impl Iterator<Item = EntryId> {
         self.shared.earlier.keys().map(|(entry, _)| *entry)
     }
 
-    /// The event of a recipient from before this process started, if its message is still queued.
+    /// Returns a recipient's event from before this process started, if the message was still
+    /// queued at startup.
     pub(crate) fn earlier_event(&self, entry: EntryId, recipient: u32) -> Option<&RecipientEvent> {
         self.shared.earlier.get(&(entry, recipient)).map(|event| &event.event)
     }
 
-    /// Reports what other parts of the node observe about recipients.
+    /// Returns the handle through which other parts of the node report observations about
+    /// recipients.
     pub fn observations(&self) -> Observations {
         self.observations.clone()
     }
 
-    /// Report that mail was accepted for an address without rejections, unless the fleet knows
-    /// that.
+    /// Reports that mail was accepted for an address without rejections, unless the fleet already
+    /// knows.
     pub(crate) fn observe_accepted(&self, state: &State, address: String, at: UnixTime) {
         if state.recipients().wants_accepted(&address, at)
             && self.observations.get(&address).is_none()
@@ -162,8 +169,8 @@ impl EventRecorder {
         }
     }
 
-    /// Record events. They are written at once. When the future completes they are on stable
-    /// storage or, if the disk failed, dropped.
+    /// Starts writing `events` to the outbox at once. When the returned future completes, they are
+    /// on stable storage, or dropped if the disk failed.
     pub fn record(&self, mut events: Vec<Event>) -> impl Future<Output = ()> + Send + use<> {
         let before = events.len();
         events.retain(|event| !self.shared.earlier.contains_key(&event.key()));
@@ -184,19 +191,20 @@ impl EventRecorder {
         }
     }
 
-    /// Wait until everything recorded so far is written.
+    /// Waits until all events recorded so far are written.
     pub async fn flush(&self) {
         let (reply, written) = oneshot::channel();
         self.write(Write::Events(Vec::new(), reply));
         let _ = written.await;
     }
 
-    /// Number of events that the fleet has not counted yet.
+    /// Returns the number of events that the fleet has not counted yet.
     pub fn pending(&self) -> usize {
         self.shared.backlog.events.lock().len()
     }
 
-    /// Send events and observations to the fleet until `stop`. The next run sends the rest.
+    /// Sends events and observations to the fleet until `stop` is canceled. Remaining events are
+    /// sent after the next start.
     pub fn run(
         self,
         cluster: Cluster,
@@ -231,14 +239,14 @@ impl EventRecorder {
         }
     }
 
-    /// Delete old files, once the spool has synced the outcomes that it recorded after the events.
+    /// Deletes old outbox files, once the spool has synced the outcomes that followed their events.
     pub(super) async fn trim(&self, spool: &Spool) {
         if spool.flush().await.is_ok() {
             self.write(Write::Trim);
         }
     }
 
-    /// Wait for events, and record a batch of them on disk.
+    /// Waits for events, and records a batch of them on disk.
     async fn next_batch(&self, cluster: &Cluster) -> Batch {
         self.shared.backlog.wait().await;
         tokio::time::sleep(self.shared.linger).await;
@@ -259,8 +267,9 @@ impl EventRecorder {
         }
     }
 
-    /// The incarnation for a new batch. The fleet may know a later one, if the disk has gone back
-    /// in time and the clock was ahead before.
+    /// Returns the incarnation (the number of this process run) for a new batch. The number is
+    /// raised if the fleet knows a later one, as after a disk rollback on a host whose clock was
+    /// ahead.
     fn incarnation(&self, cluster: &Cluster, sequence: u64) -> u64 {
         let own = self.shared.incarnation.load(Ordering::Relaxed);
         let last = cluster.view().blacklist().last_report(self.shared.node);
@@ -269,7 +278,7 @@ impl EventRecorder {
         later.unwrap_or(own)
     }
 
-    /// Propose a batch until its outcome is known.
+    /// Proposes a batch to the fleet, and retries until its outcome is known.
     async fn propose(&self, cluster: &Cluster, batch: &Batch, events: &[(u64, Event)]) {
         let command = Command::Blacklist(BlacklistCommand::Report {
             node: self.shared.node,

@@ -1,4 +1,4 @@
-//! Limits the bounces to one domain, so that nobody can use us to flood it. Pure.
+//! Limits the bounces to each domain, so that nobody can use the fleet to flood a domain.
 //!
 //! Each node counts separately and in memory, so a restart resets the counts.
 
@@ -7,16 +7,16 @@ use std::collections::HashMap;
 use mxfleet_cluster::UnixTime;
 use mxfleet_cluster::settings::Rate;
 
-/// Maximum number of domains. If there are more, the others receive no bounces.
+/// The maximum number of domains whose bounces are counted. Further domains receive no bounces.
 const DOMAINS_MAX: usize = 100_000;
 
-/// Bounces by domain.
+/// The rate limiter for bounces, with one counter for each domain that receives them.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     spent: HashMap<Box<str>, Spent>,
 }
 
-/// Bounces in a period that began with the first of them.
+/// The number of bounces to one domain in a period that began with the first of them.
 #[derive(Debug, Clone, Copy)]
 struct Spent {
     since: UnixTime,
@@ -24,7 +24,7 @@ struct Spent {
 }
 
 impl Budget {
-    /// Count one bounce to `domain`, if the rate allows it.
+    /// Returns whether `rate` allows another bounce to `domain`, and counts the bounce if so.
     pub(crate) fn spend(&mut self, domain: &str, rate: Rate, now: UnixTime) -> bool {
         let is_over = |spent: &Spent| now - spent.since >= rate.period;
         if self.spent.len() >= DOMAINS_MAX && !self.spent.contains_key(domain) {

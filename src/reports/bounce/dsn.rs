@@ -1,8 +1,8 @@
-//! Delivery status notifications: RFC 3464 in the multipart/report of RFC 6522, and RFC 6533
-//! where addresses are not ASCII. Pure.
+//! Composes delivery status notifications, without I/O: RFC 3464 in the multipart/report of
+//! RFC 6522, and RFC 6533 where addresses are not ASCII.
 //!
-//! Replies, addresses, envelope IDs and messages come from others, so they are cleaned and
-//! truncated here.
+//! Replies, addresses, envelope IDs and messages are untrusted, so they are sanitized and truncated
+//! here.
 
 use std::fmt::Write as _;
 
@@ -12,52 +12,52 @@ use mxfleet_base::smtp::{DsnKind, Enhanced, Envelope, Recipient, Ret, date, fiel
 
 use super::original;
 
-/// One recipient of a report.
+/// The delivery status of one recipient in a DSN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Reported {
-    /// Index into the envelope's recipients.
+    /// The index of the recipient in the envelope.
     pub recipient: u32,
-    /// The status code.
+    /// The enhanced status code (RFC 3463) for the `Status` field.
     pub status: Enhanced,
     /// The name of the remote server, if one was reached.
     pub remote: Option<String>,
-    /// Its reply, or a description of another error.
+    /// The reply of the remote server, or a description of another error.
     pub diagnostic: String,
     /// Whether `diagnostic` is a reply of the remote server.
     pub is_reply: bool,
-    /// The last attempt, if there was one: microseconds since 1970, UTC.
+    /// The time of the last attempt, if there was one, in microseconds since 1970, UTC.
     pub attempted_at_us: Option<u64>,
 }
 
 /// The content of a DSN. The caller sends it with the null return path.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Report<'a> {
-    /// Failed, delayed or relayed.
+    /// Whether the DSN reports a failure, a delay or a successful relay.
     pub kind: DsnKind,
-    /// Our host name.
+    /// The hostname of this host, which the DSN names as `Reporting-MTA`.
     pub host: &'a str,
     /// The queue ID of the DSN, from which its Message-ID is derived.
     pub id: &'a str,
     /// The queue ID of the original message.
     pub about: &'a str,
-    /// Now: microseconds since 1970, UTC.
+    /// The date of the DSN, in microseconds since 1970, UTC.
     pub now_us: u64,
-    /// For a delay: when the message expires.
+    /// The time at which the message expires, which a delay warning gives as `Will-Retry-Until`.
     pub retry_until_us: Option<u64>,
     /// The envelope of the original message, which has a sender.
     pub envelope: &'a Envelope,
-    /// At least one recipient.
+    /// The recipients that the DSN reports on; never empty.
     pub recipients: &'a [Reported],
-    /// Return only the header of the message, even if RET requests all of it.
+    /// Whether the DSN includes only the original header, even if RET requests the full message.
     pub headers_only: bool,
-    /// The text of the message as it is sent, or at least its beginning.
+    /// The dot-stuffed text of the original message, or at least its beginning.
     pub text: &'a [u8],
-    /// The size of the whole text.
+    /// The full size of the original message, which may exceed the length of `text`.
     pub bytes: u64,
 }
 
 impl Report<'_> {
-    /// Whether the report can only go to servers that offer SMTPUTF8 (RFC 6533).
+    /// Returns whether the DSN can only be sent to servers that offer SMTPUTF8 (RFC 6533).
     pub(crate) fn needs_smtputf8(&self) -> bool {
         let sender_is_ascii = self.envelope.mail_from.as_ref().is_none_or(|a| a.is_ascii());
         let recipients_are_ascii =
@@ -73,8 +73,8 @@ impl Report<'_> {
     }
 }
 
-/// The DSN as it is sent: dot-stuffed, with CRLF, without the final dot. If it is not ASCII, it
-/// requires 8BITMIME.
+/// Composes the DSN in wire format: dot-stuffed, with CRLF, without the final dot. A result that is
+/// not ASCII requires 8BITMIME.
 pub(crate) fn compose(report: &Report<'_>) -> Vec<u8> {
     let utf8 = report.needs_smtputf8();
     let wants_all = !report.headers_only && report.envelope.ret == Some(Ret::Full);
@@ -125,7 +125,7 @@ fn part<'a>(
     MimePart::new(content_type, body).transfer_encoding(if is_8bit { "8bit" } else { "7bit" })
 }
 
-/// A boundary that does not occur in the returned text.
+/// Returns a MIME boundary that does not occur in `returned`, the text quoted in the DSN.
 fn boundary(id: &str, returned: &[u8]) -> String {
     let id = id.chars().filter(char::is_ascii_alphanumeric).take(40).collect::<String>();
     let mut boundary = format!("=_report_{id}");
@@ -179,12 +179,12 @@ fn explanation(report: &Report<'_>, utf8: bool) -> String {
     }
     for (reported, recipient) in report.recipients() {
         out.push_str("\r\n");
-        // Folded like a field: the address is its name.
+        // Each recipient's line is folded like a header field, with the address as the field name.
         let mut name = format!("<{}>", field::clean(recipient.address.as_str(), utf8));
         if let Some(given) = &recipient.original {
             let _ = write!(name, " (expanded from <{}>)", field::clean(&given.mailbox(), utf8));
         }
-        // Like the bounces of other mail servers, which programs parse.
+        // The wording matches the bounces of other mail servers, because programs parse it.
         let diagnostic = match &reported.remote {
             Some(remote) if reported.is_reply => format!("{remote} said: {}", reported.diagnostic),
             _ => reported.diagnostic.clone(),
@@ -246,8 +246,8 @@ fn write_recipient(
     }
 }
 
-/// ORCPT for people: `type; address`, decoded where that gives printable text. `None` if it is no
-/// ORCPT.
+/// Formats an ORCPT parameter as `type; address`, decoded if that gives printable text. Returns
+/// `None` if the parameter is malformed.
 fn original_recipient(orcpt: &str) -> Option<String> {
     let (kind, address) = orcpt.split_once(';')?;
     let is_atom = |c: char| c.is_ascii_alphanumeric() || c == '-';

@@ -1,4 +1,4 @@
-//! Generated mail in the queue, by the message that it responds to, so that none is written twice.
+//! Tracks which mail this host has generated for each queued message, to avoid duplicates.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -6,7 +6,7 @@ use mxfleet_base::smtp::{Generated, GeneratedKind};
 use mxfleet_spool::{EntryId, RecoveredEntry};
 use parking_lot::Mutex;
 
-/// See the module.
+/// An index of DSNs and other generated mail, by the queued message that each responds to.
 #[derive(Debug, Default)]
 pub struct GeneratedMail(Mutex<State>);
 
@@ -15,12 +15,12 @@ struct State {
     by_original: HashMap<EntryId, Vec<Generated>>,
     /// DSNs that were queued at startup, by the message that they report.
     dsns: HashMap<EntryId, Vec<EntryId>>,
-    /// All messages that were queued at startup have been found.
+    /// Whether the scan of the queue at startup has finished.
     is_complete: bool,
 }
 
 impl GeneratedMail {
-    /// Mail was generated in response to `original`.
+    /// Records that mail was generated in response to the message `original`.
     pub fn add(&self, original: EntryId, generated: &Generated) {
         let mut state = self.0.lock();
         let known = state.by_original.entry(original).or_default();
@@ -29,7 +29,7 @@ impl GeneratedMail {
         }
     }
 
-    /// A message was found in the queue.
+    /// Indexes a message that was recovered from the spool, if it is generated mail.
     pub(super) fn found(&self, entry: &RecoveredEntry) {
         let Some(generated) = &entry.generated else { return };
         let Ok(original) = generated.id.parse() else { return };
@@ -40,41 +40,43 @@ impl GeneratedMail {
         }
     }
 
-    /// The messages with DSNs that were queued at startup. Call it once all messages are found.
+    /// Returns the messages for which DSNs were queued at startup. Call this after the whole queue
+    /// has been scanned.
     pub(super) fn originals_at_startup(&self) -> BTreeSet<EntryId> {
         let mut state = self.0.lock();
         state.is_complete = true;
         state.dsns.keys().copied().collect()
     }
 
-    /// The DSNs about a message that were queued at startup. They are returned once.
+    /// Removes and returns the IDs of the DSNs about `original` that were queued at startup.
     pub(super) fn take_dsns(&self, original: EntryId) -> Vec<EntryId> {
         self.0.lock().dsns.remove(&original).unwrap_or_default()
     }
 
-    /// Whether mail of this kind was generated for the recipient of a message.
+    /// Returns whether mail of `kind` was generated for this recipient of the message `original`.
     pub fn contains(&self, original: EntryId, kind: GeneratedKind, recipient: u32) -> bool {
         let state = self.0.lock();
         let mut known = state.by_original.get(&original).into_iter().flatten();
         known.any(|known| known.kind == kind && known.recipients.contains(&recipient))
     }
 
-    /// Whether any mail was generated in response to a message.
+    /// Returns whether any mail was generated in response to the message `original`.
     pub(super) fn has_any(&self, original: EntryId) -> bool {
         self.0.lock().by_original.contains_key(&original)
     }
 
-    /// The message has left the queue, so that nothing more will be generated for it.
+    /// Forgets the message `original`, which has left the queue and so causes no more mail.
     pub fn remove(&self, original: EntryId) {
         self.0.lock().by_original.remove(&original);
     }
 
-    /// The messages with generated mail.
+    /// Returns the IDs of all messages for which mail was generated.
     pub fn originals(&self) -> Vec<EntryId> {
         self.0.lock().by_original.keys().copied().collect()
     }
 
-    /// The message was passed on to the operators completely.
+    /// Forgets the role mail generated for `original`, once that is completely forwarded to the
+    /// operators.
     pub fn remove_operator_mail(&self, original: EntryId) {
         let mut state = self.0.lock();
         if let Some(known) = state.by_original.get_mut(&original) {

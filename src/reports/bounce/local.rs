@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mxfleet_base::smtp::Recipient;
 use mxfleet_cluster::Cluster;
 
-/// This host's names and the service's own domain. Clones share them.
+/// The domains whose mail is delivered locally: this host's names and the service's own domain.
 #[derive(Clone)]
 pub struct LocalDomains {
     cluster: Cluster,
@@ -13,22 +13,22 @@ pub struct LocalDomains {
 }
 
 impl LocalDomains {
-    /// `hostnames`: all names of this host, in lower case.
+    /// Creates the set of local domains. `hostnames` lists all names of this host, in lowercase.
     pub fn new(cluster: Cluster, hostnames: Vec<String>) -> Self {
         Self { cluster, hostnames: hostnames.into() }
     }
 
-    /// Whether this is a name of this host.
+    /// Returns whether `domain` is a name of this host.
     pub(crate) fn is_hostname(&self, domain: &str) -> bool {
         self.hostnames.iter().any(|name| name == domain)
     }
 
-    /// Whether mail to this recipient is delivered locally.
+    /// Returns whether mail to `recipient` is delivered locally.
     pub fn has(&self, recipient: &Recipient) -> bool {
         recipient.is_local || self.contains(recipient.address.domain())
     }
 
-    /// Whether mail to this domain is delivered locally.
+    /// Returns whether mail to `domain` is delivered locally.
     pub fn contains(&self, domain: &str) -> bool {
         if self.is_hostname(domain) {
             return true;

@@ -1,4 +1,4 @@
-//! Records what became of notifications about a migration, which have no sender to bounce to.
+//! Records the delivery results of migration notifications, which have no sender to bounce to.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use mxfleet_cluster::{Cluster, MigrationCommand, MigrationMail, NotificationResu
 use mxfleet_delivery::verdict::Verdict;
 use mxfleet_delivery::worker::excerpt;
 
-/// The pause while the fleet has no quorum.
+/// The delay between attempts to record a result while the fleet has no quorum.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Report a result in the background, so that deliveries never wait for a quorum. If this host
-/// stops first, the notification is still shown as queued, and so never as sent by mistake.
+/// Records a notification's result in the background, so that deliveries never wait for a quorum.
+/// If this host stops first, the notification is still shown as queued, and never wrongly as sent.
 pub(super) fn report(cluster: &Cluster, mail: &MigrationMail, verdict: &Verdict) {
     let result = match verdict {
         Verdict::Delivered { .. } => NotificationResult::Sent,
@@ -26,7 +26,8 @@ pub(super) fn report(cluster: &Cluster, mail: &MigrationMail, verdict: &Verdict)
         while cluster.view().is_new_result(&mail, &result) {
             let command =
                 MigrationCommand::Attempted { mail: mail.clone(), result: result.clone() };
-            // The next attempt reports a deferral again.
+            // Recording a deferral is not retried, because the next delivery attempt reports a new
+            // result.
             if cluster.change("migration", wall_time(), command).await.is_ok() || is_deferred {
                 return;
             }

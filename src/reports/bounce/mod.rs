@@ -1,4 +1,4 @@
-//! What follows a delivery: DSNs to senders, and bounces from customers' servers.
+//! Sends DSNs to senders, and processes bounces from customers' servers.
 //!
 //! [`ResultReporter`] receives the results from the queue manager. [`policy`] decides whether a
 //! sender is notified, [`dsn`] composes the message, and [`Notifier`] stores it. [`CrashRecovery`]

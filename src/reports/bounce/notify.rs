@@ -35,7 +35,7 @@ use super::original::FULL_BYTES_MAX;
 use super::policy::{self, BounceInput, Cause, NoBounce, Rule, Terms};
 use crate::trace::{Notification, Trace};
 
-/// Notifies senders. One serves the whole node.
+/// Decides which DSNs to send, and stores them in the spool. A node has one notifier.
 pub struct Notifier {
     pub spool: Spool,
     pub cluster: Cluster,
@@ -44,58 +44,59 @@ pub struct Notifier {
     pub hostname: String,
     pub domains: LocalDomains,
     pub generated: Arc<GeneratedMail>,
-    /// For bounces, and for warnings of a delay.
+    /// The rate limiters for bounces (index 0) and for delay warnings (index 1).
     budgets: [Mutex<Budget>; 2],
 }
 
-/// What [`Notifier`] works with.
+/// The dependencies from which a [`Notifier`] is built.
 pub struct NotifierParts {
-    /// Stores DSNs.
+    /// The spool in which DSNs are stored for delivery.
     pub spool: Spool,
-    /// Has the settings and customers' domains.
+    /// The replicated state, for the bounce settings and the customers' domains.
     pub cluster: Cluster,
-    /// Verifies senders.
+    /// The SPF and DKIM checker that verifies a sender before a DSN is sent.
     pub authenticator: Authenticator,
-    /// Records whether senders were notified.
+    /// The trace, which records whether each sender was notified.
     pub trace: Trace,
     /// The name of this host in DSNs.
     pub hostname: String,
-    /// The domains of this host.
+    /// The domains whose mail this host delivers to itself.
     pub domains: LocalDomains,
-    /// The generated mail in the queue.
+    /// The index of generated mail in the queue, which prevents duplicate DSNs.
     pub generated: Arc<GeneratedMail>,
 }
 
-/// A recipient to be reported. All in one call have the same kind of DSN.
+/// The result of one recipient, to be reported to the sender. All reports in one call of
+/// `Notifier::notify` must need the same kind of DSN.
 pub struct RecipientReport {
-    /// Its index in the envelope.
+    /// The index of the recipient in the envelope.
     pub recipient: u32,
-    /// What happened.
+    /// The event that the DSN reports, such as a rejection or a delay.
     pub cause: Cause,
-    /// The status code.
+    /// The enhanced status code (RFC 3463) of the result.
     pub dsn: Enhanced,
-    /// The reply of the server, or another reason.
+    /// The reply of the server, or a description of the failure.
     pub text: String,
-    /// `text` is a reply.
+    /// Whether `text` is a server's reply rather than this host's own description.
     pub is_reply: bool,
-    /// The server, as `name[ip]:port`.
+    /// The next hop as `name[ip]:port`, if known.
     pub relay: Option<String>,
-    /// The last attempt: microseconds since 1970, UTC.
+    /// The time of the last attempt, in microseconds since 1970, UTC.
     pub attempted_at_us: Option<u64>,
 }
 
-/// The message that is reported.
+/// The message that a DSN reports on.
 #[derive(Clone, Copy)]
 pub struct Original<'a> {
-    /// Its queue ID.
+    /// The queue ID of the original message.
     pub id: EntryId,
-    /// The queue ID under which notifications are remembered: its own, or that of a DSN that a
-    /// server returned for it.
+    /// The queue ID by which duplicate DSNs are detected: `id`, or the ID of the VERP bounce that a
+    /// server returned for the message.
     pub key: EntryId,
     pub message: &'a LoadedMessage,
 }
 
-/// Which recipients were reported.
+/// The result of `Notifier::notify`: the DSN, and whether each recipient was reported.
 #[derive(Default)]
 pub struct Notified {
     no_bounce: HashMap<u32, Option<NoBounce>>,
@@ -104,12 +105,12 @@ pub struct Notified {
 }
 
 impl Notified {
-    /// Whether the sender was notified of this recipient.
+    /// Returns whether the sender was notified about `recipient`.
     pub fn includes(&self, recipient: u32) -> bool {
         matches!(self.no_bounce.get(&recipient), Some(None))
     }
 
-    /// Why the sender was not notified of this recipient.
+    /// Returns why the DSN about `recipient` was suppressed, if it was.
     pub(crate) fn no_bounce(&self, recipient: u32) -> Option<NoBounce> {
         self.no_bounce.get(&recipient).copied().flatten()
     }
@@ -119,7 +120,7 @@ impl Notified {
 #[derive(Clone, Copy)]
 enum Decision {
     Notify(Terms),
-    /// A DSN about it is in the queue.
+    /// A DSN about the recipient is already in the queue.
     AlreadyNotified,
     Suppress(NoBounce),
 }
@@ -134,7 +135,7 @@ impl Decision {
 }
 
 impl Notifier {
-    /// A notifier without a history.
+    /// Creates a notifier whose bounce budgets are unused.
     pub fn new(parts: NotifierParts) -> Self {
         let NotifierParts { spool, cluster, authenticator, trace, hostname, domains, generated } =
             parts;
@@ -142,8 +143,12 @@ impl Notifier {
         Self { spool, cluster, authenticator, trace, hostname, domains, generated, budgets }
     }
 
-    /// Notify the sender of a message about these recipients, as far as the policy allows. An error
-    /// means that the DSN could not be stored and nothing was reported.
+    /// Stores one DSN about the recipients in `reports`, as far as the bounce policy and budget
+    /// allow, and records the decisions in the trace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spool is full or cannot write the DSN. No recipient has been reported then.
     pub async fn notify(
         &self,
         original: Original<'_>,
@@ -187,7 +192,8 @@ impl Notifier {
         Ok(Notified { no_bounce, dsn })
     }
 
-    /// A DSN about deliveries could not be stored. They cannot be undone, so nobody is notified.
+    /// Records that a success DSN could not be stored. The deliveries cannot be undone and retried,
+    /// so the sender is never notified.
     pub(super) fn record_lost(
         &self,
         original: Original<'_>,
@@ -232,7 +238,7 @@ impl Notifier {
         rules.iter().zip(reports).map(decide).collect()
     }
 
-    /// The policy for one recipient, before the sender is verified.
+    /// Applies the bounce policy to one recipient, without verifying the sender yet.
     pub(super) fn rule(&self, message: &LoadedMessage, recipient: u32, cause: Cause) -> Rule {
         let view = self.cluster.view();
         let sender = &message.envelope.mail_from;
@@ -256,8 +262,8 @@ impl Notifier {
         }
     }
 
-    /// Whether SPF and DKIM confirm the sender. They are checked now if they could not be checked
-    /// when the message arrived.
+    /// Returns the SPF and DKIM results for the sender. The checks run now if they could not be
+    /// completed when the message arrived.
     pub async fn authentication(&self, message: &LoadedMessage) -> Option<Authentication> {
         let envelope = &message.envelope;
         let sender = envelope.mail_from.as_ref()?;
@@ -269,7 +275,8 @@ impl Notifier {
         self.authenticate(message, sender).await
     }
 
-    /// Check whether a message is from `sender`; `None` if this is not possible.
+    /// Checks with SPF and DKIM whether `message` is from `sender`. Returns `None` if the check is
+    /// impossible, as for an unreadable message.
     pub(crate) async fn authenticate(
         &self,
         message: &LoadedMessage,
@@ -285,7 +292,8 @@ impl Notifier {
         Some(self.authenticator.check(evidence, client, Some(sender)).await)
     }
 
-    /// Warnings of a delay have a budget of their own, so that an outage leaves room for bounces.
+    /// Charges one DSN to the budget of the sender's domain, and returns whether the budget allows
+    /// it. Delay warnings have a separate budget, so that an outage leaves room for bounces.
     fn spend(&self, envelope: &Envelope, reports: &[RecipientReport]) -> bool {
         let rate = self.cluster.view().settings().get(settings::bounce::BUDGET);
         let domain = envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
@@ -301,7 +309,7 @@ impl Notifier {
     ) -> Result<Queued, SpoolError> {
         let Original { id, key, message } = original;
         let mut beginning = Vec::new();
-        // One byte more than is ever returned shows that the text is longer.
+        // Reading one byte more than a DSN can include reveals whether the message is too long.
         let read = message.read(FULL_BYTES_MAX + 1, |piece| beginning.extend_from_slice(piece));
         if let Err(error) = read.await {
             tracing::warn!(%id, %error, "a DSN does not include the headers of the message");
@@ -340,7 +348,8 @@ impl Notifier {
         draft.commit(Envelope { generated: Some(generated), ..envelope }).await
     }
 
-    /// Count a notification, and record it in the trace. Delays without a notification are normal.
+    /// Records a sent or suppressed DSN in the metrics and the trace. Suppressed delay warnings are
+    /// routine and are left out.
     fn record(
         &self,
         id: EntryId,
@@ -372,7 +381,7 @@ impl Notifier {
 }
 
 impl<'a> Original<'a> {
-    /// A message that is still queued.
+    /// Refers to a message that is still queued, so that its own ID detects duplicate DSNs.
     pub fn queued(id: EntryId, message: &'a LoadedMessage) -> Self {
         Self { id, key: id, message }
     }

@@ -2,14 +2,15 @@
 
 use memchr::memmem;
 
-/// Of larger messages only the header is returned.
+/// The size of the largest message that a bounce includes in full, rather than only its header.
 pub(super) const FULL_BYTES_MAX: usize = 64 * 1024;
-/// Maximum length of a returned header.
+/// The maximum size of the original header that a DSN includes.
 const HEADER_BYTES_MAX: usize = 32 * 1024;
-/// RFC 5322 section 2.1.1.
+/// The maximum length of a line without its CRLF (RFC 5322 section 2.1.1).
 const LINE_BYTES_MAX: usize = 998;
 
-/// The whole text, if it is small and all lines are valid.
+/// Returns the message for inclusion in a bounce, if `text` has all `bytes` bytes of it, is small
+/// enough, and has only valid lines.
 pub(crate) fn whole(text: &[u8], bytes: u64) -> Option<Vec<u8>> {
     let complete = usize::try_from(bytes).is_ok_and(|bytes| bytes <= text.len());
     let fits = text.len() <= FULL_BYTES_MAX && text.split(|b| *b == b'\n').all(is_clean_line);
@@ -22,13 +23,13 @@ pub(crate) fn whole(text: &[u8], bytes: u64) -> Option<Vec<u8>> {
     })
 }
 
-/// A line up to its line feed, or the text after the last one.
+/// Returns whether `line`, given without its LF, is short enough and free of NUL and bare CR.
 fn is_clean_line(line: &[u8]) -> bool {
     let content = line.strip_suffix(b"\r").unwrap_or(line);
     content.len() <= LINE_BYTES_MAX && !content.iter().any(|b| matches!(b, 0 | b'\r'))
 }
 
-/// The header, line by line, with control characters replaced and long lines cut.
+/// Returns the header of `text`, with control characters replaced and long lines truncated.
 pub(crate) fn header(text: &[u8]) -> Vec<u8> {
     let end = match memmem::find(text, b"\r\n\r\n") {
         Some(end) => end,

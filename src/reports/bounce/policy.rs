@@ -1,4 +1,4 @@
-//! Decides whether the sender of a message receives a DSN. Pure.
+//! Decides, without I/O, whether the sender of a message receives a DSN.
 //!
 //! Most mail that fails here has a forged sender, so that a bounce would be backscatter. Only
 //! senders confirmed by SPF or DKIM receive one, unless the setting `bounce.non_customer` allows
@@ -8,7 +8,7 @@
 use mxfleet_base::smtp::{DsnKind, Notify, Recipient, ReversePath};
 use mxfleet_cluster::settings::NonCustomers;
 
-/// What happened to a recipient.
+/// The event that a DSN would report about a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cause {
     /// The server rejected the message, or no server can accept it.
@@ -22,7 +22,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The kind of DSN that reports it.
+    /// Returns the kind of DSN that reports this cause.
     pub fn kind(self) -> DsnKind {
         match self {
             Self::Rejected | Self::Expired => DsnKind::Failed,
@@ -32,40 +32,40 @@ impl Cause {
     }
 }
 
-/// The input of the decision.
+/// The facts from which the bounce policy decides about one recipient.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BounceInput<'a> {
-    /// What happened.
+    /// The event that the DSN would report.
     pub cause: Cause,
-    /// MAIL FROM.
+    /// The envelope sender (MAIL FROM), who would receive the DSN.
     pub sender: &'a ReversePath,
     pub recipient: &'a Recipient,
-    /// The sender's domain is a name of this host.
+    /// Whether the sender's domain is a name of this host.
     pub is_own: bool,
-    /// The sender's domain is a customer's.
+    /// Whether the sender's domain belongs to a customer.
     pub is_customer: bool,
-    /// The setting `bounce.non_customer`.
+    /// The setting `bounce.non_customer`, which governs DSNs to senders outside customers' domains.
     pub non_customers: NonCustomers,
 }
 
-/// The decision.
+/// The decision of the bounce policy for one recipient, before the sender is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Rule {
-    /// Send a DSN.
+    /// The sender gets a DSN without being verified.
     Send(Terms),
-    /// Send a DSN if SPF or DKIM confirms the sender.
+    /// The sender gets a DSN if SPF or DKIM confirms the address.
     SendIfAuthentic(Terms),
-    /// Send none.
+    /// The sender gets no DSN, for the given reason.
     Suppress(NoBounce),
 }
 
-/// How a sender is notified.
+/// The restrictions under which a DSN is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Terms {
-    /// Return only the headers of the message, even if RET requests all of it.
+    /// Whether the DSN includes only the original header, even if RET requests the full message.
     pub headers_only: bool,
-    /// The DSN counts towards `bounce.budget`. One that is based on DKIM alone always does, because
-    /// anybody can resend a signed message.
+    /// Whether the DSN counts toward `bounce.budget`. A DSN to a sender that only DKIM confirms
+    /// always counts, because anybody can replay a signed message.
     pub budgeted: bool,
 }
 
@@ -76,7 +76,7 @@ pub enum NoBounce {
     NullSender,
     /// The sender is an address of this host, which would cause a loop.
     OwnAddress,
-    /// The sender did not request one (RFC 3461 section 4.1).
+    /// The sender's NOTIFY parameter does not request this kind of DSN (RFC 3461 section 4.1).
     NotRequested,
     /// The sender's domain is not a customer's.
     NotCustomer,
@@ -84,14 +84,14 @@ pub enum NoBounce {
     NotAuthentic,
     /// `bounce.budget` is exceeded for the sender's domain.
     BudgetExceeded,
-    /// It could not be stored, and the message was already delivered.
+    /// The success DSN could not be stored, and the message was already delivered.
     NotStored,
     /// The message has failed without a bounce before, and was queued again.
     Requeued,
 }
 
 impl NoBounce {
-    /// The name in metrics and the trace.
+    /// Returns the label of this reason in metrics and the trace.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NullSender => "null_sender",
@@ -105,12 +105,12 @@ impl NoBounce {
         }
     }
 
-    /// A reply with the explanation, as in the delivery log.
+    /// Returns `reply` followed by the reason why no bounce was sent, as in the delivery log.
     pub fn after(self, reply: &str) -> String {
         format!("{reply}, no bounce: {}", self.explain())
     }
 
-    /// The explanation in the delivery log.
+    /// Returns this reason in the words of the delivery log.
     pub fn explain(self) -> &'static str {
         match self {
             Self::NullSender => "the return path is empty",
@@ -125,7 +125,7 @@ impl NoBounce {
     }
 }
 
-/// Decide about one recipient.
+/// Decides whether the sender gets a DSN about one recipient.
 pub(crate) fn rule(input: BounceInput<'_>) -> Rule {
     use NoBounce::{NotCustomer, NotRequested, NullSender, OwnAddress};
     let external = Terms { headers_only: true, budgeted: true };
@@ -148,7 +148,8 @@ pub(crate) fn rule(input: BounceInput<'_>) -> Rule {
     }
 }
 
-/// Without NOTIFY failures are reported, and delays may be (RFC 3461 section 4.1).
+/// Returns whether the NOTIFY parameter requests a DSN for `cause`. Without NOTIFY, failures are
+/// reported, and delays may be (RFC 3461 section 4.1).
 fn wants(cause: Cause, notify: Option<Notify>) -> bool {
     match (cause, notify) {
         (Cause::Relayed, notify) => notify.is_some_and(|notify| notify.success),

@@ -1,12 +1,12 @@
-//! Completes the results that a crash kept from the spool.
+//! Recovers delivery results that were reported, but not recorded in the spool, before a crash.
 //!
 //! A DSN, and an event for the blacklist, are on disk before the spool records the result that they
 //! report. After a crash in between, only this host knows of them. So at startup, before anything
 //! is delivered or transferred, the results are recorded from these sources. Then there is no
 //! second attempt, and another crash can repeat neither the DSN nor the event.
 //!
-//! Mail to this host's own addresses is different: a part of the mail generated for it may be
-//! missing. This host completes it and does not transfer it before that.
+//! Mail to this host's own addresses is different, because some of the mail generated for such a
+//! message may be missing. The message is not transferred until this host has generated the rest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,30 +26,31 @@ use super::generated::GeneratedMail;
 use super::local::LocalDomains;
 use crate::blacklist::{Event, EventRecorder};
 
-/// Maximum size of the machine-readable part of our DSNs.
+/// How much of a queued DSN is read to find its machine-readable part.
 const DSN_BYTES_MAX: usize = 64 * 1024;
-/// The reply in the log if the server's reply is lost.
+/// The text recorded for a recovered failure whose server reply is lost.
 const REPORTED: &str = "reported to the sender before the service was interrupted";
 const DELIVERED: &str = "delivered before the service was interrupted";
 
-/// Implements [`Recovery`].
+/// The [`Recovery`] that rebuilds lost delivery results from queued DSNs and blacklist events.
 pub struct CrashRecovery {
-    /// Has the DSNs.
+    /// The spool from which queued DSNs are read.
     pub spool: Spool,
-    /// The replicated state.
+    /// The replicated state, for looking up recipients in the blacklist.
     pub cluster: Cluster,
-    /// Has the events.
+    /// The source of the blacklist events that were stored before the crash.
     pub blacklist: EventRecorder,
-    /// The domains of this host.
+    /// The domains whose mail this host delivers to itself.
     pub domains: LocalDomains,
-    /// The generated mail in the queue.
+    /// The index by which the queued DSNs about a message are found.
     pub generated: Arc<GeneratedMail>,
 }
 
-/// A DSN that was queued at startup: its subject, and its report about each recipient.
+/// A DSN that was queued at startup: the message that it is about, and its entry for each
+/// recipient.
 type Dsn = (Generated, Vec<DsnRecipient>);
 
-/// The result of a recipient that has none in the spool.
+/// The reconstructed result of a recipient that has no result in the spool.
 struct Missing {
     recipient: u32,
     outcome: Outcome,
@@ -63,7 +64,7 @@ impl CrashRecovery {
     async fn missing_results(&self, message: &Message) -> Vec<StatusUpdate> {
         let dsns = self.read_dsns(message.id).await;
         let (mut missing, mut updates) = (Vec::new(), Vec::new());
-        // Generated mail causes no reports.
+        // Generated mail causes no DSNs or blacklist events from which a result could be recovered.
         if message.envelope.is_generated() || !message.hold.is_ours() {
             return updates;
         }
@@ -155,7 +156,7 @@ impl Recovery for CrashRecovery {
     }
 }
 
-/// The result of a recipient according to the DSNs about its message and the blacklist's event.
+/// Reconstructs a recipient's result from the DSNs about its message and from its blacklist event.
 fn result(
     (id, recipient): (EntryId, u32),
     address: String,
@@ -164,7 +165,7 @@ fn result(
 ) -> Option<Missing> {
     let failed = report_of(recipient, DsnKind::Failed, dsns);
     let (outcome, dsn, reply, event) = match (event, failed) {
-        // The DSN, if any, was written before the event.
+        // A bounce is stored before the rejection event, so a missing bounce was suppressed.
         (Some(RecipientEvent::Rejected { reply, .. }), failed) => {
             let outcome = if failed.is_some() { Outcome::Failed } else { Outcome::Suppressed };
             let text = reply.split_once(' ').map_or("", |(_, text)| text);
@@ -192,7 +193,8 @@ fn result(
     Some(Missing { recipient, outcome, dsn, reply, event })
 }
 
-/// Whether there is a DSN of this kind about a recipient, and what it reports if it is readable.
+/// Finds the entry for `recipient` in a DSN of `kind`. Returns `None` if there is no such DSN, and
+/// `Some(None)` if the entry is unreadable.
 fn report_of(recipient: u32, kind: DsnKind, dsns: &[Dsn]) -> Option<Option<&DsnRecipient>> {
     dsns.iter().find_map(|(generated, reports)| {
         let place = generated.recipients.iter().position(|other| *other == recipient)?;
@@ -202,7 +204,8 @@ fn report_of(recipient: u32, kind: DsnKind, dsns: &[Dsn]) -> Option<Option<&DsnR
     })
 }
 
-/// The sender was notified of a delay, which the spool has not recorded.
+/// Returns the update that marks a recipient as warned, if a delay warning is queued that the spool
+/// has not recorded.
 fn warned(recipient: u32, state: &RecipientState, dsns: &[Dsn]) -> Option<StatusUpdate> {
     if state.warned {
         return None;

@@ -19,15 +19,15 @@ use super::notify::{Notifier, Original, RecipientReport};
 use super::policy::Cause;
 use crate::blacklist::{Event, EventRecorder, Trigger};
 
-/// Implements [`Reporter`].
+/// The [`Reporter`] that turns delivery results into DSNs and blacklist events.
 pub struct ResultReporter {
-    /// Notifies senders.
+    /// The notifier that creates DSNs for senders.
     pub notifier: Arc<Notifier>,
-    /// Records events for the blacklist.
+    /// The recorder that reports rejected and accepted recipients to the fleet.
     pub blacklist: EventRecorder,
-    /// Has the customers' domains.
+    /// The replicated state, for the customers' domains and the blacklist.
     pub cluster: Cluster,
-    /// Learns the networks whose mail is accepted.
+    /// The client networks whose reputable mail was delivered, which this reporter adds to.
     pub known: KnownNetworks,
 }
 
@@ -48,17 +48,17 @@ impl ResultReporter {
             Ok(notified) => generated.extend(notified.dsn),
             Err(error) => self.notifier.record_lost(original, &relayed, &error),
         }
-        // Without a stored bounce there is no failure yet.
+        // If the bounce could not be stored, delivery is retried, so no rejection is counted yet.
         if no_bounces.is_ok() {
-            // They are on stable storage before the spool records the failures.
+            // The rejections must be on stable storage before the spool records the failures.
             let rejections = results.iter().filter_map(|result| self.rejection(attempt, result));
             self.blacklist.record(rejections.collect()).await;
         }
         Reported { no_bounces: no_bounces.map_err(|error| error.to_string()), generated }
     }
 
-    /// The event for a recipient that does not exist. A message counts once for each mailbox, even
-    /// if it names the mailbox in several spellings, or is queued again.
+    /// Returns the blacklist event for a recipient that does not exist. A message counts once for
+    /// each mailbox, even if it names the mailbox in several spellings, or is requeued.
     fn rejection(&self, attempt: &Attempt, result: &RecipientResult) -> Option<Event> {
         let (recipient, envelope) = (result.recipient, &attempt.message.envelope);
         let Verdict::Fail { reason: Reason::UnknownUser, failure } = &result.verdict else {
@@ -71,7 +71,8 @@ impl ResultReporter {
             return None;
         }
         let to = envelope.recipients.get(recipient as usize)?;
-        // The fleet recognizes a repeated report by the order of the times.
+        // The time must be correct, because the fleet recognizes a repeated rejection by the order
+        // of timestamps.
         let now = self.cluster.corrected_time(wall_time());
         let key = self.blacklist.rejected_key(&self.cluster.view(), to, now);
         self.blacklist.observations().verify(to, Trigger::Rejection);
@@ -84,7 +85,7 @@ impl Reporter for ResultReporter {
         let sender = message.envelope.mail_from.as_ref().map_or("", |sender| sender.domain());
         Box::pin(async {
             let found = self.notifier.authentication(message).await;
-            // A message without a sender has only the results from its arrival.
+            // A message with a null sender has only the authentication results from its arrival.
             let found = found.as_ref().or(message.envelope.authentication.as_ref());
             found.is_some_and(|found| is_forged(found, sender))
         })
@@ -94,8 +95,8 @@ impl Reporter for ResultReporter {
         match &result.verdict {
             Verdict::Fail { .. } => true,
             Verdict::Retry { .. } => false,
-            // The sender requested a DSN of success, and the server will not send one (RFC 3461
-            // section 5.2.2).
+            // A delivery is reported if the sender requested a success DSN and the next hop will
+            // not send one (RFC 3461 section 5.2.2).
             Verdict::Delivered { .. } => {
                 let recipient = attempt.message.envelope.recipients.get(result.recipient as usize);
                 let notify = recipient.and_then(|recipient| recipient.notify);
@@ -136,7 +137,8 @@ impl Reporter for ResultReporter {
             self.known.add(client, self.cluster.corrected_time(wall_time()));
         }
         let view = self.cluster.view();
-        // A server that sends bounces later accepts everything, which shows nothing.
+        // The server of a VERP domain accepts every recipient and bounces later, so a delivery does
+        // not prove that the recipient exists.
         if view.domains().uses_verp(domain) {
             return;
         }
@@ -145,7 +147,8 @@ impl Reporter for ResultReporter {
             return;
         };
         if self.blacklist.is_suspect(&view, &address) {
-            // Written at once. Nothing waits for it, since the next delivery would repeat it.
+            // The event is written without waiting for the sync: if it is lost, the next delivery
+            // repeats it.
             drop(self.blacklist.record(vec![Event::accepted(
                 attempt.id,
                 result.recipient,
@@ -184,8 +187,8 @@ impl Reporter for ResultReporter {
     }
 }
 
-/// Whether a message from the sender's `domain` would have failed a server's check of SPF or DMARC
-/// without this relay, too. A missing result shows nothing.
+/// Returns whether a message from the sender's `domain` would have failed a server's SPF or DMARC
+/// check even without this relay. An incomplete result is no evidence of forgery.
 fn is_forged(found: &Authentication, domain: &str) -> bool {
     let dmarc = found.dmarc.as_ref();
     let has_passed = found.is_of(domain) || dmarc.is_some_and(|it| it.result == Finding::Pass);
@@ -213,7 +216,7 @@ fn report_of(attempt: &Attempt, result: &RecipientResult) -> Option<RecipientRep
     })
 }
 
-/// The report of a delay, unless the sender was already notified.
+/// Returns the delay report for a pending recipient, unless the sender was already warned.
 fn delay_of(
     message: &LoadedMessage,
     recipient: u32,
@@ -228,7 +231,7 @@ fn delay_of(
     Some(RecipientReport {
         recipient,
         cause: Cause::Delayed,
-        // RFC 3463 section 3.5: no answer from host.
+        // The default status 4.4.1 means "no answer from host" (RFC 3463 section 3.5).
         dsn: state.dsn.unwrap_or(Enhanced(4, 4, 1)),
         is_reply: state.failure.is_some_and(|failure| failure.cause == smtp::Cause::Reply),
         text,
@@ -237,7 +240,7 @@ fn delay_of(
     })
 }
 
-/// The recipient's state is unchanged, except that the sender was notified.
+/// Returns the spool update that keeps a recipient deferred and records that the sender was warned.
 fn warned(message: &LoadedMessage, report: &RecipientReport, due_us: u64) -> StatusUpdate {
     StatusUpdate::Deferred {
         recipient: report.recipient,

@@ -27,10 +27,12 @@ use self::store::Store;
 use self::tally::Tally;
 use super::trace;
 
-/// Rows that wait in memory while the disk is full, some 30 MiB. Beyond that, they are dropped.
+/// The maximum number of rows that wait in memory while the disk is full, about 30 MiB. Beyond
+/// that, all but the fleet's totals are dropped.
 const UNWRITTEN_MAX: usize = 200_000;
 
-/// The statistics on this host. Clones share them. Methods with an `io::Result` block.
+/// The mail statistics on this host. Clones share their state. Methods that return an `io::Result`
+/// block.
 #[derive(Clone)]
 pub struct Stats {
     inner: Arc<Inner>,
@@ -41,9 +43,9 @@ struct Inner {
     path: PathBuf,
     reserve_bytes: u64,
     tally: Arc<Tally>,
-    /// Locked before `store`.
+    /// The counts that are not in the database yet. Lock this before `store`.
     unwritten: Mutex<Unwritten>,
-    /// It is opened when it is needed, so that a node starts on a full disk.
+    /// The database, which is opened on first use so that a node can start on a full disk.
     store: Mutex<Option<Store>>,
     copies: Mutex<Copies>,
 }
@@ -51,14 +53,14 @@ struct Inner {
 #[derive(Default)]
 struct Unwritten(HashMap<Key, Values>);
 
-/// What other hosts have of the rows of this one.
+/// How far other hosts have copied this host's rows.
 #[derive(Default)]
 struct Copies {
-    /// The database has all counts until this time.
+    /// The start of the last flush. The database has all earlier counts, unless that flush failed.
     flushed: Option<Instant>,
-    /// The position that was the last one at some time, by the host that it was sent to.
+    /// For each host, the last position sent to it, and the flush time that this position covers.
     sent: HashMap<HostId, (u64, Instant)>,
-    /// A host has stored all that this one had at this time.
+    /// The latest flush time up to which some other host has stored all rows of this host.
     confirmed: Option<Instant>,
 }
 
@@ -72,7 +74,8 @@ impl Unwritten {
 }
 
 impl Stats {
-    /// With the database at `path`. It leaves `reserve_bytes` of the disk to mail.
+    /// Creates the statistics, with their database at `path`. The database leaves `reserve_bytes`
+    /// of the disk free for mail.
     pub fn new(cluster: Cluster, path: PathBuf, reserve_bytes: u64) -> Self {
         let tally = Arc::new(Tally::new(cluster.clone()));
         let (unwritten, store, copies) = Default::default();
@@ -80,17 +83,17 @@ impl Stats {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Counts the events of the delivery log.
+    /// Returns the observer that counts the events of the delivery log.
     pub fn observer(&self) -> Arc<dyn Observer> {
         self.inner.tally.clone()
     }
 
-    /// Record that earlier mail of this host is not in the statistics.
+    /// Records that this host's mail before now is missing from the statistics.
     pub fn begin(&self) {
         self.inner.tally.begin();
     }
 
-    /// Record the recipients that all hosts have queued now. Blocks while rows are written.
+    /// Records how many recipients are now queued in the whole fleet. Blocks during a flush.
     pub fn sample(&self, queued: impl IntoIterator<Item = (Scope, u64)>) {
         let (now, mut unwritten) = (wall_time(), self.inner.unwritten.lock());
         for (scope, recipients) in queued.into_iter().filter(|(_, recipients)| *recipients > 0) {
@@ -98,11 +101,16 @@ impl Stats {
         }
     }
 
-    /// Write all that was counted so far. After an error, the next call tries again.
+    /// Writes all counts so far to the database.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is down to its reserve or the database cannot be written. The counts stay
+    /// in memory for the next call, up to `UNWRITTEN_MAX` rows.
     pub fn flush(&self) -> io::Result<()> {
         let began = Instant::now();
         let written = self.write();
-        // A drain does not wait for what cannot be written.
+        // A failed flush counts too, so that a drain does not wait for rows that cannot be written.
         self.inner.copies.lock().flushed = Some(began);
         written
     }
@@ -118,20 +126,31 @@ impl Stats {
         if written.is_ok() {
             *unwritten = Unwritten::default();
         } else if unwritten.0.len() > UNWRITTEN_MAX {
-            // The totals of the fleet stay, and show in which intervals the others lack something.
+            // The fleet's totals are kept, and marked to show in which intervals other scopes lost
+            // counts.
             unwritten.0.retain(|Key(_, _, scope), _| *scope == Scope::FLEET);
             unwritten.0.values_mut().for_each(|sum| sum.add(&Values::of(Measure::Dropped, 1)));
         }
         written
     }
 
-    /// The rows of a scope that this host has, from all hosts. `now` is in the last interval.
+    /// Returns the rows of `scope` for the `period` that ends at `now`, including copies from other
+    /// hosts.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be opened or queried. A damaged database is deleted, and the
+    /// next call starts an empty one.
     pub fn read(&self, scope: Scope, period: Period, now: UnixTime) -> io::Result<Vec<Row>> {
         self.with(|store| store.read(scope, period, now))
     }
 
-    /// The next changes for the host `by`, which has stored those up to the position `after`.
-    /// `by` is `None` if that host is no place to keep them.
+    /// Returns the next changed rows for the host `by`, which has stored all changes up to the
+    /// position `after`. `by` is `None` if that host's copy must not count for `is_copied`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be opened or queried. The flushed rows then count as copied.
     pub fn changes(&self, after: u64, by: Option<HostId>) -> io::Result<Changes> {
         let Some(now) = self.inner.copies.lock().flushed else {
             return self.with(|store| store.changes(after));
@@ -146,29 +165,42 @@ impl Stats {
                 copies.confirmed = copies.confirmed.max(stored);
             }
             (Ok(_), _) => {}
-            // A drain does not wait for what cannot be read.
+            // Unreadable rows count as copied, so that a drain does not wait for them.
             (Err(_), _) => copies.confirmed = Some(now),
         }
         changes
     }
 
-    /// Whether another host has stored all rows that this one had at a time.
+    /// Returns whether another host has stored all rows that this host had at the time `at`.
     pub fn is_copied(&self, at: Instant) -> bool {
         self.inner.copies.lock().confirmed >= Some(at)
     }
 
-    /// The position up to which the changes of another host are stored here.
+    /// Returns the position up to which the changes of `host` are stored here, or 0 if none are.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be opened or queried.
     pub fn position_of(&self, host: HostId) -> io::Result<u64> {
         self.with(|store| store.position_of(host))
     }
 
-    /// Store the changes of another host.
+    /// Stores changed rows that were fetched from `host`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is down to its reserve or the database cannot be written. The position of
+    /// `host` does not advance, so the changes are fetched again.
     pub fn merge(&self, host: HostId, changes: &Changes) -> io::Result<()> {
         self.check_space()?;
         self.with(|store| store.merge(host, changes, self.passed()))
     }
 
-    /// Delete the rows that have expired, in steps between which others can read.
+    /// Deletes expired rows, in batches so that readers are not blocked for long.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be opened or written. The next call deletes the remaining rows.
     pub fn expire(&self) -> io::Result<()> {
         while self.with(|store| store.expire(self.passed()))? {}
         Ok(())
@@ -196,7 +228,8 @@ impl Stats {
             tracing::error!(%error, "the statistics are damaged; other hosts send their copies");
             *store = None;
             trace::remove(path)?;
-            // A fleet of one host has no copy.
+            // The loss is recorded, because a fleet of one host has no copy to restore the rows
+            // from.
             self.begin();
         }
         result.map_err(io::Error::other)

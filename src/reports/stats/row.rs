@@ -1,4 +1,4 @@
-//! What is counted, for whom, and in which intervals. Pure.
+//! The data types of the statistics: what is counted, for whom, and in which intervals.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -36,10 +36,10 @@ pub enum Period {
 }
 
 impl Period {
-    /// All of them, the shortest first. The database has their numbers.
+    /// All periods, shortest first. The database stores their discriminants.
     pub const ALL: [Self; 3] = [Self::Hour, Self::Day, Self::Month];
 
-    /// Its length for people.
+    /// Returns the length of the period as text, such as "24 hours".
     pub fn label(self) -> &'static str {
         match self {
             Self::Hour => "60 minutes",
@@ -48,7 +48,7 @@ impl Period {
         }
     }
 
-    /// The length of an interval.
+    /// Returns the length of one interval of the period, which is one data point in a graph.
     pub fn interval(self) -> Duration {
         match self {
             Self::Hour => MINUTE,
@@ -57,7 +57,7 @@ impl Period {
         }
     }
 
-    /// The numbers of its intervals, counted from 1970.
+    /// Returns the numbers, counted from 1970, of the intervals in the period that ends at `now`.
     pub fn intervals(self, now: UnixTime) -> RangeInclusive<u64> {
         let last = now.periods(self.interval());
         let earlier = match self {
@@ -75,22 +75,22 @@ impl Period {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// It is not on the recipient list, or the customer's server does not know it.
+    /// The recipient is not on the recipient list, or is unknown to the customer's server.
     UnknownRecipient,
-    /// It is on the blacklist.
+    /// The recipient is on the blacklist.
     Blacklisted,
-    /// A rule about senders, a DNS list, Rspamd or a milter.
+    /// A sender rule, a DNS list, Rspamd or a milter rejected the mail.
     Filter,
-    /// Its domain is not a customer's.
+    /// The recipient's domain does not belong to a customer.
     RelayDenied,
-    /// Any reply that asks the client to try again.
+    /// The rejection was temporary (4xx), whatever its cause.
     Temporary,
-    /// Any other reason.
+    /// The recipient was rejected permanently for any other reason.
     Other,
 }
 
 impl Reason {
-    /// All of them, in order.
+    /// All reasons for rejections, in the order of their declaration.
     pub const ALL: [Self; 6] = [
         Self::UnknownRecipient,
         Self::Blacklisted,
@@ -100,7 +100,7 @@ impl Reason {
         Self::Other,
     ];
 
-    /// The reason of a reply of the check with this name.
+    /// Classifies a rejection by the name of its check and by the SMTP reply.
     pub(super) fn of(check: &str, reply: &str) -> Self {
         match check {
             _ if reply.starts_with('4') => Self::Temporary,
@@ -112,7 +112,7 @@ impl Reason {
         }
     }
 
-    /// Its name for people.
+    /// Returns the name of the reason for display.
     pub fn label(self) -> &'static str {
         match self {
             Self::UnknownRecipient => "Unknown recipient",
@@ -125,20 +125,22 @@ impl Reason {
     }
 }
 
-/// Whose mail is counted. It is a hash, so a row has the same size for any name.
+/// Whose mail a row counts: the fleet, a host, a customer or a domain. The name is hashed, so that
+/// all rows have the same size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Scope(pub(super) i64);
 
 impl Scope {
-    /// All mail.
+    /// The scope that counts all mail of the fleet.
     pub const FLEET: Self = Self(0);
 
-    /// The mail of a customer, or that for a domain while it was this customer's.
+    /// Returns the scope of a customer's mail, or of the mail to `domain` while the customer owned
+    /// it.
     pub fn of(owner: OwnerId, domain: Option<&str>) -> Self {
         Self::named(&format!("{owner} {}", domain.unwrap_or("")))
     }
 
-    /// The mail that one host has handled.
+    /// Returns the scope of the mail that `host` has handled.
     pub fn of_host(host: HostId) -> Self {
         Self::named(&format!("host {host}"))
     }
@@ -149,24 +151,25 @@ impl Scope {
     }
 }
 
-/// One of the values of a row. All but the first two are sums.
+/// A quantity in a row of the statistics. `Queued` and `Began` are maximums; the others are sums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Measure {
-    /// The most recipients in the queues of all hosts at one time.
+    /// The peak number of recipients in the queues of all hosts.
     Queued,
-    /// A host had mail before it began to count at this time: milliseconds since 1970, UTC.
+    /// The time at which a host with earlier, uncounted mail began to count, in milliseconds since
+    /// 1970, UTC.
     Began,
-    /// Counts that were dropped because they could not be written.
+    /// How often counts were dropped because they could not be written.
     Dropped,
-    /// Recipients of messages from clients.
+    /// The number of recipients of messages accepted from SMTP clients.
     Accepted,
-    /// Those that the next server accepted.
+    /// The number of recipients that the next hop accepted.
     Delivered,
-    /// Those that failed, with or without a bounce.
+    /// The number of recipients that failed, with or without a bounce.
     Failed,
-    /// Those that an operator deleted.
+    /// The number of recipients that an operator deleted from the queue.
     Removed,
-    /// Recipients that were not accepted.
+    /// The number of recipients that the fleet rejected for the given reason.
     Rejected(Reason),
 }
 
@@ -185,41 +188,41 @@ impl Measure {
     }
 }
 
-/// A number for each [`Measure`]. Their order is stored and sent.
+/// One number for each [`Measure`]. The order is part of the disk and network formats.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Values(pub(super) [u64; Values::COUNT]);
 
 impl Values {
     pub(super) const COUNT: usize = 13;
-    /// The first values are maximums.
+    /// The number of leading values that are combined by maximum instead of by sum.
     pub(super) const MAXIMUMS: usize = 2;
 
-    /// All others are 0.
+    /// Creates values in which `measure` is `value` and all other measures are 0.
     pub fn of(measure: Measure, value: u64) -> Self {
         let mut values = Self::default();
         values.0[measure.index()] = value;
         values
     }
 
-    /// The value of a measure.
+    /// Returns the value of `measure`.
     pub fn get(&self, measure: Measure) -> u64 {
         self.0[measure.index()]
     }
 
-    /// Include other events.
+    /// Adds the counts of `other`, and keeps the larger value of each measure that is a maximum.
     pub fn add(&mut self, other: &Self) {
         for (index, (own, other)) in self.0.iter_mut().zip(other.0).enumerate() {
             *own = if index < Self::MAXIMUMS { other.max(*own) } else { own.saturating_add(other) };
         }
     }
 
-    /// Include an earlier or later copy of the same row. Values only grow.
+    /// Merges another copy of the same row. Values only grow, so the larger value wins.
     pub fn merge(&mut self, other: &Self) {
         self.0.iter_mut().zip(other.0).for_each(|(own, other)| *own = other.max(*own));
     }
 }
 
-/// An interval of a scope.
+/// The key of a row of the statistics: the period, the number of the interval, and the scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Key(pub Period, pub u64, pub Scope);
 

@@ -1,4 +1,4 @@
-//! The database with the rows of all hosts. All methods block.
+//! The SQLite database with the statistics of all hosts. All methods block.
 //!
 //! Each change gives its row a new position, so another host can ask for the changes after the
 //! last one that it has.
@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::row::{Key, Period, Row, Scope, Values};
 use crate::trace;
 
-/// Rows that are sent or deleted at once. An answer must not exceed 2 MiB.
+/// The maximum number of rows sent or deleted at once. A response must not exceed 2 MiB.
 const ROWS_MAX: usize = 4000;
-/// The columns of [`Values`].
+/// The names of the table's columns for [`Values`], in order.
 const COLUMNS: [&str; Values::COUNT] = [
     "queued",
     "began",
@@ -32,35 +32,38 @@ const COLUMNS: [&str; Values::COUNT] = [
     "temporary",
     "other",
 ];
-/// The first column of the values in a row of the table.
+/// The index of the first value column in the table `counts`, after the position and the key.
 const FIRST_VALUE: usize = 5;
 
-/// The rows that have changed after a position.
+/// A batch of rows that changed after a given position, which is a sequence number of changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
-    /// In order of their positions.
+    /// The changed rows, oldest change first.
     pub rows: Vec<Row>,
-    /// The position of the last one.
+    /// The position of the last row, after which the next request continues.
     pub position: u64,
-    /// Whether there were no others.
+    /// Whether this batch reaches the newest change.
     pub is_end: bool,
 }
 
-/// An open database.
+/// An open statistics database.
 pub(super) struct Store {
     db: Connection,
-    /// Stands for this process. With a new one, a disk that went back in time overwrites nothing.
+    /// A random ID for the rows that this process writes. Each start gets a new ID, so that no
+    /// counts are overwritten after a disk rollback.
     process: u32,
-    /// The last position. It begins with the time, so it grows even if the file is lost.
+    /// The sequence number of the last change. It starts at the current time, so it grows even if
+    /// the file is lost.
     position: u64,
 }
 
 impl Store {
-    /// Open the database in an existing file, which may be empty.
+    /// Opens the database in an existing file, which may be empty.
     pub(super) fn open(path: &Path) -> rusqlite::Result<Self> {
         let db = trace::connect(path, OpenFlags::default())?;
         db.pragma_update(None, "journal_mode", "wal")?;
-        // Commits do not compete with mail for the disk. After a power loss, others have the rows.
+        // Commits are not synced, so that they do not compete with mail for the disk. After a power
+        // loss, other hosts have the rows.
         db.pragma_update(None, "synchronous", "normal")?;
         db.pragma_update(None, "cache_size", -8_000)?;
         let columns = COLUMNS.map(|name| format!("\"{name}\" INTEGER")).join(", ");
@@ -76,13 +79,13 @@ impl Store {
         Ok(Self { db, process, position: last.max(wall_us()) })
     }
 
-    /// Add to the rows of this process.
+    /// Adds counts to the rows of this process.
     pub(super) fn add(&mut self, all: impl Iterator<Item = (Key, Values)>) -> rusqlite::Result<()> {
         let process = self.process;
         self.write(all.map(|(key, values)| Row(key, process, values)), Values::MAXIMUMS, None)
     }
 
-    /// Store the changes of another host, without those that have expired.
+    /// Stores the changed rows of another host, except for expired rows.
     pub(super) fn merge(
         &mut self,
         host: HostId,
@@ -94,8 +97,8 @@ impl Store {
         self.write(rows, Values::COUNT, Some((host, changes.position)))
     }
 
-    /// The first `maximums` values replace smaller ones, and the others are added. A row that does
-    /// not change keeps its position, so it does not travel between hosts forever.
+    /// Upserts `rows`: the first `maximums` values replace smaller ones, and the rest are added. An
+    /// unchanged row keeps its position, so that it does not travel between hosts forever.
     fn write(
         &mut self,
         rows: impl Iterator<Item = Row>,
@@ -129,7 +132,8 @@ impl Store {
         transaction.commit()
     }
 
-    /// The rows of a scope: a few for each interval.
+    /// Returns the rows of `scope` in `period`: one for each interval and process that counted
+    /// mail.
     pub(super) fn read(
         &self,
         scope: Scope,
@@ -146,9 +150,10 @@ impl Store {
         Ok(rows)
     }
 
-    /// The next changes after a position.
+    /// Returns up to `ROWS_MAX` rows that changed after the position `after`.
     pub(super) fn changes(&self, after: u64) -> rusqlite::Result<Changes> {
-        // That position is from a lost file, and the clock was ahead then.
+        // A position beyond the newest comes from a lost database whose clock was ahead, so all
+        // rows are sent again.
         let position = if after > self.position { 0 } else { after };
         let find = "SELECT * FROM counts WHERE position > ? ORDER BY position LIMIT ?";
         let mut find = self.db.prepare_cached(find)?;
@@ -161,13 +166,13 @@ impl Store {
         Ok(Changes { is_end: changes.rows.len() < ROWS_MAX, ..changes })
     }
 
-    /// The position up to which the changes of another host are stored here.
+    /// Returns the position up to which the changes of `host` are stored here, or 0 if none are.
     pub(super) fn position_of(&self, host: HostId) -> rusqlite::Result<u64> {
         let find = "SELECT ifnull(max(position), 0) FROM peer WHERE host = ?";
         self.db.query_row(find, [host], |row| row.get(0))
     }
 
-    /// Delete some of the rows that no graph shows any more. Returns whether more may be left.
+    /// Deletes a batch of rows that are too old for any graph. Returns whether more may be left.
     pub(super) fn expire(&self, now: UnixTime) -> rusqlite::Result<bool> {
         let delete = "DELETE FROM counts WHERE position IN \
                       (SELECT position FROM counts WHERE period = ? AND interval < ? LIMIT ?)";

@@ -15,20 +15,21 @@ use parking_lot::Mutex;
 
 use super::row::{Measure, Reason, Scope, Values};
 
-/// Each thread has a table of its own, unless there are more threads.
+/// The number of separately locked tables. Threads share a table only if they outnumber the tables.
 const TABLES: usize = 16;
 
-/// The counts for a domain in one minute, while it had one customer.
+/// The counts for one domain and owner in one minute.
 struct Entry {
     owner: OwnerId,
     minute: UnixTime,
     values: Values,
 }
 
-/// The counts that are not written yet.
+/// The in-memory counters of mail since the last flush of the statistics.
 pub(super) struct Tally {
     cluster: Cluster,
-    /// By the names of rows, so a client cannot add keys. All other mail has the empty name.
+    /// The counts by configured domain. All other mail shares the empty name, so a client cannot
+    /// make the maps grow.
     tables: [Mutex<HashMap<String, Vec<Entry>>>; TABLES],
 }
 
@@ -37,7 +38,7 @@ impl Tally {
         Self { cluster, tables: Default::default() }
     }
 
-    /// Record that earlier mail of this host is not in the statistics.
+    /// Records that this host's mail before now is missing from the statistics.
     pub(super) fn begin(&self) {
         self.add(None, Values::of(Measure::Began, wall_time().ms()));
     }
@@ -46,7 +47,8 @@ impl Tally {
         self.add(row, Values::of(measure, 1));
     }
 
-    /// Allocates only for a domain that has had no mail since the last but one `take`.
+    /// Adds `values` to the current minute of the domain and owner in `row`. Allocates only if this
+    /// thread's table has no such entry yet.
     fn add(&self, row: Option<(&str, OwnerId)>, values: Values) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TABLES);
@@ -63,7 +65,7 @@ impl Tally {
         }
     }
 
-    /// Pass all counts since the last call to `add`, with the start of their minute in milliseconds.
+    /// Resets all counts, and passes each to `add` with its scope and the start of its minute.
     pub(super) fn take(&self, mut add: impl FnMut(Scope, UnixTime, &Values)) {
         let mut taken = Vec::new();
         for table in &self.tables {
@@ -86,7 +88,8 @@ impl Tally {
     }
 }
 
-/// The row of the address that the client gave: an alias counts its own mail.
+/// Returns the configured domain and the owner that mail to `to` counts for. Mail to an alias
+/// domain counts for the alias, not its target.
 fn row_of<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, OwnerId)> {
     let alias = to.original.as_ref().and_then(|given| state.row_of(given.domain()));
     Some((alias.map_or(to.row(), |alias| &alias.name), to.owner?))
@@ -102,7 +105,7 @@ impl Observer for Tally {
         }
     }
 
-    /// The other host has counted the message and its results.
+    /// Ignores a transferred message, because the previous host has counted it and its results.
     fn transferred(&self, _: &Acceptance<'_>, _: &[EarlierResult<'_>]) {}
 
     fn attempted(&self, attempt: &Attempt<'_>) {

@@ -1,16 +1,16 @@
-//! The addresses of a day as text, so that parts of them are found fast: SQLite needs much longer
-//! to read a million rows than to read the same text in a few thousand. A transaction adds few new
-//! addresses, so it continues the last row until that is long enough.
+//! Stores the addresses of a day as blocks of text, for fast substring search. SQLite needs much
+//! longer to read a million rows than to read the same text in a few thousand. A transaction adds
+//! few new addresses, so it appends them to the last row until that row is long enough.
 
 use memchr::memmem::Finder;
 use memchr::{memchr, memchr_iter};
 use rusqlite::{Connection, OptionalExtension as _, params};
 
-/// Each row has addresses with consecutive IDs, one per line: from `first` until before `next`.
+/// The table of address lists. Each row has the addresses with the IDs `first..next`, one per line.
 pub(super) const SCHEMA: &str = "CREATE TABLE address_list \
     (first INTEGER PRIMARY KEY, next INTEGER NOT NULL, list TEXT NOT NULL);";
 
-/// Continue the last row, unless it fills most of a page.
+/// Appends addresses to the last row, unless that row already fills most of a database page.
 const CONTINUE: &str = "UPDATE address_list SET next = ?2, list = list || ?3 \
     WHERE first = (SELECT max(first) FROM address_list) AND next = ?1 AND length(list) < 3000";
 const ADD: &str = "INSERT INTO address_list VALUES (?, ?, ?)";
@@ -45,7 +45,7 @@ impl Added {
     }
 }
 
-/// Call `found` with the ID of each address that contains a text, until it returns `false`.
+/// Calls `found` with the ID of each address that contains `text`, until `found` returns `false`.
 pub(super) fn containing(
     db: &Connection,
     text: &str,
@@ -69,7 +69,7 @@ pub(super) fn containing(
     Ok(())
 }
 
-/// Call `see` with each address, until it returns `false`.
+/// Calls `see` with each address of the day, until `see` returns `false`.
 pub(super) fn each(db: &Connection, mut see: impl FnMut(&str) -> bool) -> rusqlite::Result<()> {
     let mut lists = db.prepare("SELECT list FROM address_list")?;
     let mut rows = lists.query([])?;
@@ -81,7 +81,7 @@ pub(super) fn each(db: &Connection, mut see: impl FnMut(&str) -> bool) -> rusqli
     Ok(())
 }
 
-/// Replace an address.
+/// Replaces the text of the address `id` by `with`.
 pub(super) fn replace(db: &Connection, id: i64, with: &str) -> rusqlite::Result<()> {
     let find = "SELECT first, list FROM address_list WHERE first <= ? ORDER BY first DESC LIMIT 1";
     let found = db.query_row(find, [id], |row| Ok((row.get(0)?, row.get(1)?))).optional()?;

@@ -1,5 +1,5 @@
-//! The events of less than a second, by message. Most messages are delivered in that time, so they
-//! are written only once.
+//! Groups the trace events of less than a second by message. Most messages are delivered within
+//! that time, so their rows are written only once.
 //!
 //! Trace logs store these types as JSON, and other hosts read them.
 
@@ -16,16 +16,16 @@ use super::record::{Notification, Outcome};
 use super::rejections::RejectionRow;
 use super::{days, value};
 
-/// A message was accepted, here or by another host.
+/// The trace event for a message that was accepted here or transferred from another host.
 pub(super) struct Accepted {
     pub(super) id: EntryId,
     pub(super) envelope: Arc<Envelope>,
     pub(super) bytes: u64,
-    /// The last results of the other host.
+    /// For a transferred message, the last result of each recipient on the previous host.
     pub(super) earlier: Vec<AttemptResult>,
 }
 
-/// An attempt has a result.
+/// The trace event for the result of a delivery attempt.
 pub(super) struct Attempted {
     pub(super) id: EntryId,
     pub(super) envelope: Arc<Envelope>,
@@ -39,27 +39,27 @@ pub(super) struct AttemptResult {
     pub(super) recipient: u32,
     pub(super) at_us: u64,
     pub(super) outcome: Outcome,
-    /// See [`value::result_code`].
+    /// The status code and the kind of failure, as packed by [`value::result_code`].
     pub(super) code: i64,
     pub(super) server: Option<String>,
     pub(super) reply: String,
-    /// If it stands for several attempts: the time of the first one, and their number.
+    /// If this result stands for several attempts, the time of the first attempt and their number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) repeated: Option<(u64, u64)>,
 }
 
-/// The sender of a message was notified about a recipient, or not.
+/// The trace event for a DSN about one recipient that was sent or suppressed.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Notified {
-    /// See [`days::key`].
+    /// The key of the message in the trace, usually its queue ID (see [`days::key`]).
     pub(super) id: EntryId,
-    /// The recipient's address, as it is stored.
+    /// The recipient's address, normalized by `stored_address`.
     pub(super) to: String,
     pub(super) dsn: Enhanced,
     pub(super) notification: Notification,
 }
 
-/// What the trace keeps of an envelope. Addresses are as they are stored.
+/// The parts of an envelope that the trace keeps. Addresses are normalized by `stored_address`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Head {
     pub(super) from: String,
@@ -70,22 +70,22 @@ pub(super) struct Head {
     pub(super) helo: Option<String>,
     pub(super) tls: Option<String>,
     pub(super) message_id: Option<String>,
-    /// The header fields that were added.
+    /// The header fields that the relay added to the message.
     pub(super) fields: Option<String>,
     pub(super) to: Vec<To>,
 }
 
-/// A recipient.
+/// A recipient of a message, as the trace stores it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct To {
     pub(super) address: String,
     /// The address that the client gave, if it is in an alias domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) original: Option<String>,
-    /// The wildcard that it was accepted for.
+    /// The wildcard domain under which the recipient was accepted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) wildcard: Option<String>,
-    /// The customer who may see it. Generated mail has none.
+    /// The customer who may see this recipient in the trace. Generated mail has none.
     pub(super) owner: Option<OwnerId>,
 }
 
@@ -115,18 +115,18 @@ impl Head {
     }
 }
 
-/// What is new about a message.
+/// The new trace events of one message: its acceptance, its delivery results, or both.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Change {
-    /// See [`days::key`].
+    /// The key of the message in the trace, usually its queue ID (see [`days::key`]).
     pub(super) id: EntryId,
-    /// The queue ID, unless it is `id`.
+    /// The queue ID, if it differs from the key in `id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) queue_id: Option<EntryId>,
     pub(super) head: Head,
-    /// The size, if it was accepted now.
+    /// The size of the message in bytes, if this change includes its acceptance.
     pub(super) accepted: Option<u64>,
-    /// The last results of the host that had it before.
+    /// The last results from the host that had the message before.
     pub(super) earlier: Vec<AttemptResult>,
     pub(super) results: Vec<AttemptResult>,
 }
@@ -139,7 +139,7 @@ impl Change {
     }
 }
 
-/// Changes that are written together.
+/// The trace events that are collected between two commits.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) changes: HashMap<EntryId, Change>,
@@ -159,13 +159,14 @@ impl Batch {
         self.change(id, &envelope).results.push(result);
     }
 
-    /// Add the results of another host.
+    /// Adds results that this host has kept as a witness for another host.
     pub(super) fn witnessed(&mut self, mut change: Change) {
         let results = std::mem::take(&mut change.results);
         self.changes.entry(change.id).or_insert(change).earlier.extend(results);
     }
 
-    /// The key of a message in this batch, unless that is its queue ID.
+    /// Returns the trace key of the message `id` in this batch, if the key differs from the queue
+    /// ID.
     pub(super) fn key_of(&self, id: EntryId) -> Option<EntryId> {
         self.changes.values().find(|change| change.queue_id == Some(id)).map(|change| change.id)
     }
@@ -175,10 +176,10 @@ impl Batch {
     }
 }
 
-/// What is new about one day.
+/// The records to be written to the database of one day.
 #[derive(Default)]
 pub(super) struct DayRecords {
-    /// In order of their IDs, so that neighbors are written together.
+    /// The changes of messages, sorted by ID so that neighboring rows are written together.
     pub(super) changes: Vec<Change>,
     pub(super) notified: Vec<Notified>,
     pub(super) rejections: Vec<RejectionRow>,

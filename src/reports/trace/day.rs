@@ -1,4 +1,4 @@
-//! The database of one day.
+//! The SQLite database with the trace of one day.
 //!
 //! Addresses and frequent texts are stored once, so a delivered message takes some 300 bytes with
 //! its indexes. Times are milliseconds since the start of the day. Addresses are in one form
@@ -14,15 +14,16 @@ use super::address_list;
 use super::batch::DayRecords;
 use super::writing::{Names, Writing};
 
-/// Databases of other versions count as damaged, so this and the tables below never change: new
-/// records get tables of their own.
+/// The schema version. A database of another version counts as damaged, so this number and the
+/// existing tables must never change; new kinds of records get new tables.
 const VERSION: i64 = 6;
 
-/// The columns `domain`, `helo`, `tls`, `server`, `wildcard`, `reason` and `rejection.sender` refer
-/// to `word`, and `original` to `address`. Only the customer in `owner` may see a recipient.
+/// The tables of a day. The columns `domain`, `helo`, `tls`, `server`, `wildcard`, `reason` and
+/// `rejection.sender` refer to the table `word`, and `original` refers to `address`. Only the
+/// customer in `owner` may see a recipient.
 ///
-/// `author` and `author_name` are from the From field. The address is missing if it is that of the
-/// sender. `queue_id` is missing if it follows from the row.
+/// `author` and `author_name` come from the From field. `author` is NULL if it equals the sender,
+/// and `queue_id` is NULL if it can be derived from the row ID.
 const SCHEMA: &str = "
 CREATE TABLE address (id INTEGER PRIMARY KEY, value TEXT NOT NULL UNIQUE, domain INTEGER);
 CREATE INDEX address_domain ON address (domain) WHERE domain IS NOT NULL;
@@ -112,35 +113,40 @@ CREATE INDEX rejection_client ON rejection (client, last);
 CREATE INDEX rejection_owner ON rejection (owner, last);
 ";
 
-/// Only in a database that is made of a trace log: the lines of each stream that it has.
+/// Creates the table in which a database built from a trace log records how many lines of each
+/// stream it contains.
 const REPLAYED: &str =
     "CREATE TABLE IF NOT EXISTS replayed (stream INTEGER PRIMARY KEY, lines INTEGER NOT NULL)";
 
-/// The addresses of a person, also those in alias domains that have been removed since.
+/// Selects the IDs of a person's addresses, including those in alias domains that have since been
+/// removed.
 const SPELLINGS: &str = "WITH own AS (SELECT id FROM address WHERE is_person(value)) \
     SELECT id FROM own UNION \
     SELECT original FROM recipient WHERE address IN own AND original IS NOT NULL";
 
-/// Keeps the index of the write-ahead log in memory. In a file, which SQLite maps into memory, a
-/// write without disk space can kill the process. Only one process can open such a database.
+/// The SQLite VFS that keeps the index of the write-ahead log in memory. By default the index is a
+/// memory-mapped file, where a write on a full disk can kill the process. With this VFS, only one
+/// process can open a database.
 const VFS: &str = "unix-excl";
 
-/// Memory for the caches of all open days: SQLite's pages, and the IDs of names.
+/// The memory for the caches of all open days: SQLite's pages, and the IDs of addresses and words.
 pub(super) const CACHE_BYTES: usize = 24 << 20;
 
-/// Under load most pages change again soon, so a long write-ahead log saves writes.
+/// The size at which the write-ahead log is checkpointed. Under load most pages change again soon,
+/// so a long log saves writes.
 const LOG_BYTES_MAX: u64 = 64 << 20;
-/// The log counts toward the size of the trace, so it gets at most this part of it.
+/// The write-ahead log counts toward the trace's size limit, so it gets at most that limit divided
+/// by this number.
 const LOG_PART: u64 = 16;
-/// SQLite's default.
+/// The size of a database page, which is SQLite's default.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
-/// Connect to the database at `path`. All connections must be made here.
+/// Opens the database at `path`. All connections must be made here, so that they use the same VFS.
 pub(crate) fn connect(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection> {
     Connection::open_with_flags_and_vfs(path, flags, VFS)
 }
 
-/// Whether the database itself is the reason.
+/// Returns whether `error` means that the database is corrupt or has another schema version.
 pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
     match error {
         rusqlite::Error::InvalidQuery => true,
@@ -151,7 +157,7 @@ pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
     }
 }
 
-/// An open database.
+/// The trace database of one day, open for writing.
 pub(super) struct Day {
     db: Connection,
     start_us: u64,
@@ -159,13 +165,14 @@ pub(super) struct Day {
 }
 
 impl Day {
-    /// Open the database at `path`, or create it. `bytes_max`: the limit for all days together.
+    /// Opens or creates the database at `path`. `bytes_max` is the size limit for all days
+    /// together.
     pub(super) fn open(path: &Path, start_us: u64, bytes_max: u64) -> rusqlite::Result<Self> {
         let db = connect(path, OpenFlags::default())?;
         db.pragma_update(None, "journal_mode", "wal")?;
         // Each commit is synced, and there is at most one in half a second.
         db.pragma_update(None, "synchronous", "full")?;
-        // Otherwise an erased address could remain in unused parts of the file.
+        // Without `secure_delete`, an erased address could remain in unused parts of the file.
         db.pragma_update(None, "secure_delete", true)?;
         let log_bytes = LOG_BYTES_MAX.min(bytes_max / LOG_PART);
         db.pragma_update(None, "wal_autocheckpoint", log_bytes.div_ceil(PAGE_BYTES))?;
@@ -181,28 +188,29 @@ impl Day {
         Self { db, start_us, names: Names::new(0) }.with_cache(CACHE_BYTES / 2)
     }
 
-    /// Use this much memory for caches: two thirds for pages, and the rest for names.
+    /// Sets the cache size: two thirds of `bytes` for pages, and the rest for address and word IDs.
     pub(super) fn with_cache(self, bytes: usize) -> rusqlite::Result<Self> {
         let kib = i64::try_from(bytes / 3 * 2 / 1024).unwrap_or(i64::MAX);
         self.db.pragma_update(None, "cache_size", -kib)?;
         Ok(Self { names: Names::new(bytes / 3), ..self })
     }
 
-    /// Write everything, or nothing.
+    /// Writes `records` in one transaction.
     pub(super) fn write(&mut self, records: &DayRecords) -> rusqlite::Result<()> {
         let transaction = self.db.transaction()?;
         Writing::new(&transaction, &mut self.names, self.start_us)?.all(records)?;
         transaction.commit()
     }
 
-    /// The number of lines of a trace log's stream that were written.
+    /// Returns how many lines of a trace log's stream have been replayed into this database.
     pub(super) fn replayed(&self, stream: u64) -> rusqlite::Result<u64> {
         self.db.execute_batch(REPLAYED)?;
         let find = "SELECT ifnull(max(lines), 0) FROM replayed WHERE stream = ?";
         self.db.query_row(find, [stream], |row| row.get(0))
     }
 
-    /// Write the next lines of a trace log's stream, up to the position `next`, or nothing.
+    /// Writes records from a trace log's stream, and advances its position to `next`, in one
+    /// transaction.
     pub(super) fn replay(
         &mut self,
         records: &DayRecords,
@@ -215,14 +223,14 @@ impl Day {
         transaction.commit()
     }
 
-    /// Add what the day lacks of these records, or nothing.
+    /// Adds those of `records` that the database lacks, in one transaction.
     pub(super) fn merge(&mut self, records: &DayRecords) -> rusqlite::Result<()> {
         let transaction = self.db.transaction()?;
         Writing::new(&transaction, &mut self.names, self.start_us)?.replay(records)?;
         transaction.commit()
     }
 
-    /// Erase an address from all records. Returns the number of records that named it.
+    /// Erases the address of `person` from all records, and returns how many named it.
     pub(super) fn erase(&mut self, person: &Person) -> rusqlite::Result<u64> {
         self.names.clear();
         let db = self.db.transaction()?;
@@ -268,7 +276,7 @@ impl Day {
     }
 }
 
-/// Make a test about a person available to SQL.
+/// Registers the SQL function `name`, which applies `test` to `person` and its text argument.
 fn define(
     db: &Connection,
     name: &str,

@@ -1,4 +1,4 @@
-//! The databases by day.
+//! Names and manages the trace's daily database files, and maps queue IDs to their rows.
 
 use std::fs::File;
 use std::io;
@@ -14,63 +14,66 @@ use mxfleet_spool::EntryId;
 
 pub(super) const DAY_US: u64 = 86_400 * 1_000_000;
 const SUFFIX: &str = ".sqlite";
-/// The name of a database that SQLite cannot read.
+/// The suffix that is added to the name of a database that SQLite cannot read.
 const DAMAGED: &str = ".damaged";
-/// The databases name senders and recipients, so only the node's user may read them.
+/// The permissions of databases. They name senders and recipients, so only the node's user may read
+/// them.
 const MODE: u32 = 0o600;
-/// Bits of the row that hold the number of the host.
+/// The number of low bits in a message's row ID that hold the host ID.
 const NODE_BITS: u32 = 16;
 
-/// The start of the day of a time, both in microseconds since 1970, UTC.
+/// Rounds a time in microseconds since 1970 down to the start of its day in UTC.
 pub(super) fn day_start(at_us: u64) -> u64 {
     at_us - at_us % DAY_US
 }
 
-/// The name of a day, such as `2010-05-31`.
+/// Formats the day that starts at `start_us` as a date, such as `2010-05-31`.
 pub(super) fn name(start_us: u64) -> String {
     let mut text = timestamp(UnixTime::from_us(start_us)).to_string();
     text.truncate("2010-05-31".len());
     text
 }
 
-/// The ID that names the day and the row of a message. That is its queue ID, unless the time in it
-/// is ahead of the date, as it stays after a clock was wrong.
+/// Returns the key that determines the day and the row of a message. The key is the queue ID,
+/// unless the ID's time is ahead of the real time of arrival, as it stays after a clock was wrong.
 pub(super) fn key(id: EntryId, envelope: &Envelope) -> EntryId {
     let at_us = envelope.origin.received_at_us;
     let is_ahead = id.micros() > at_us.saturating_add(micros(DIFFERENCE_MAX));
     EntryId::new(at_us, id.node()).filter(|_| is_ahead).unwrap_or(id)
 }
 
-/// The row of a message in the database of its day. Rows are in order of time.
+/// Returns the row ID of a message in the database of its day. Row IDs are ordered by time.
 pub(super) fn row(id: EntryId) -> i64 {
     let within_day = id.micros() % DAY_US;
     i64::try_from(within_day << NODE_BITS | u64::from(id.node())).unwrap_or(i64::MAX)
 }
 
-/// The [`key`] of a row.
+/// Converts a row ID of the day at `start_us` back to the message's [`key`].
 pub(super) fn id(start_us: u64, row: i64) -> Option<EntryId> {
     let row = u64::try_from(row).ok()?;
     let node = u16::try_from(row & u64::from(u16::MAX)).ok()?;
     EntryId::new(start_us + (row >> NODE_BITS), node)
 }
 
-/// The first row of messages that began at this time or later on a day.
+/// Returns the lowest row ID that a message from `at_us` or later can have in the day at
+/// `start_us`.
 pub(super) fn first_row(start_us: u64, at_us: u64) -> i64 {
     let within_day = at_us.saturating_sub(start_us).min(DAY_US);
     i64::try_from(within_day << NODE_BITS).unwrap_or(i64::MAX)
 }
 
-/// The database of a day.
+/// Returns the path of the database for the day at `start_us`.
 pub(super) fn path(dir: &Path, start_us: u64) -> PathBuf {
     dir.join(name(start_us) + SUFFIX)
 }
 
-/// All days with a database, oldest first, with their starts.
+/// Lists the databases in `dir`, oldest first, each with the start of its day.
 pub(super) fn all(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     with_suffix(dir, SUFFIX)
 }
 
-/// The same for another kind of file.
+/// Lists the files in `dir` whose name is a date plus `suffix`, oldest first, each with the start
+/// of its day.
 pub(super) fn with_suffix(dir: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut days = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -84,18 +87,18 @@ pub(super) fn with_suffix(dir: &Path, suffix: &str) -> io::Result<Vec<(u64, Path
     Ok(days)
 }
 
-/// The start of the day with this name.
+/// Parses a date such as `2010-05-31` into the start of that day, in microseconds since 1970.
 pub(super) fn start(name: &str) -> Option<u64> {
     let start = format!("{name}T00:00:00Z").parse::<jiff::Timestamp>().ok()?;
     u64::try_from(start.as_microsecond()).ok()
 }
 
-/// The start of the first day whose records are kept: microseconds since 1970, UTC.
+/// Returns the start of the first day within `retention`, in microseconds since 1970, UTC.
 pub fn first_kept_us(now: UnixTime, retention: Duration) -> u64 {
     day_start((now - retention).us())
 }
 
-/// Fail unless the disk has more free space than is reserved for mail.
+/// Fails unless the disk of `dir` has more free space than is reserved for mail.
 pub(crate) fn check_space(dir: &Path, reserve_bytes: u64) -> io::Result<()> {
     let stat = rustix::fs::statvfs(dir)?;
     match stat.f_bavail.saturating_mul(stat.f_frsize) > reserve_bytes {
@@ -104,22 +107,23 @@ pub(crate) fn check_space(dir: &Path, reserve_bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Create an empty file, if there is none, that only the node's user can read.
+/// Creates an empty file that only the node's user can read, unless the file exists.
 pub(crate) fn create(path: &Path) -> io::Result<()> {
     match File::options().create_new(true).append(true).mode(MODE).open(path) {
-        // To open and close it would end the lock that this process may have on it.
+        // An existing file is not opened, because closing it would release this process's lock on
+        // it.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         created => created.map(drop),
     }
 }
 
-/// The size of a database with its write-ahead log.
+/// Returns the size of a database, including its write-ahead log.
 pub(super) fn size(path: &Path) -> u64 {
     let size = |path: &Path| path.metadata().map_or(0, |found| found.len());
     size(path) + size(&beside(path, "-wal"))
 }
 
-/// Delete the databases that were set aside, of days before `first_day`. Returns their number.
+/// Deletes the damaged databases of days before `first_day`, and returns their number.
 pub(super) fn remove_damaged(dir: &Path, first_day: &str) -> io::Result<u64> {
     let mut removed = 0;
     for entry in std::fs::read_dir(dir)? {
@@ -133,24 +137,25 @@ pub(super) fn remove_damaged(dir: &Path, first_day: &str) -> io::Result<u64> {
     Ok(removed)
 }
 
-/// Delete a database.
+/// Deletes a database and its write-ahead log.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     remove_logs(path);
     std::fs::remove_file(path)
 }
 
-/// The name for a new database that will replace this one. There is one such name in a folder.
+/// Returns the temporary path for a database that will replace `path`. A folder has only one such
+/// path.
 pub(super) fn scratch(path: &Path) -> PathBuf {
     path.with_file_name("new.tmp")
 }
 
-/// Replace a database with another one, which is closed.
+/// Replaces the database at `path` with the closed database `new`.
 pub(super) fn replace(path: &Path, new: &Path) -> io::Result<()> {
     remove_logs(path);
     std::fs::rename(new, path)
 }
 
-/// Rename a database that cannot be read, so that a new one can begin.
+/// Renames a damaged database so that a fresh one can be created, and returns the new path.
 pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
     let aside = beside(path, DAMAGED);
     remove_logs(path);

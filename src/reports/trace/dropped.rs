@@ -1,4 +1,4 @@
-//! The periods in which records were dropped, so that a search can name them.
+//! Remembers when trace records were dropped, so that search results can warn of the gaps.
 
 use std::path::{Path, PathBuf};
 
@@ -9,14 +9,14 @@ use mxfleet_cluster::UnixTime;
 use parking_lot::Mutex;
 
 const FILE: &str = "dropped.json";
-/// Records that are dropped within this time belong to one period.
+/// Drops of records that are less than this time apart are merged into one period.
 const JOINED_US: u64 = 600_000_000;
-/// An event waits up to this long until it is written or dropped.
+/// The longest time that an event waits before it is written or dropped.
 const DELAY_US: u64 = 11_000_000;
-/// Periods that are kept apart. Beyond that, the oldest two become one.
+/// The maximum number of periods with dropped records. Beyond it, the oldest two are merged.
 const PERIODS_MAX: usize = 20;
 
-/// The periods, which a file keeps as far as the disk allows.
+/// The periods in which records were dropped. They are saved to a file when the disk allows.
 pub(super) struct Dropped {
     path: PathBuf,
     periods: Mutex<Periods>,
@@ -24,13 +24,13 @@ pub(super) struct Dropped {
 
 #[derive(Default)]
 struct Periods {
-    /// From and until, in microseconds since 1970, oldest first.
+    /// The start and end of each period, in microseconds since 1970, oldest first.
     all: Vec<(u64, u64)>,
     is_changed: bool,
 }
 
 impl Dropped {
-    /// The periods of the trace in this folder.
+    /// Loads the saved periods from the trace's folder `dir`, if there are any.
     pub(super) fn open(dir: &Path) -> Self {
         let path = dir.join(FILE);
         let saved = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
@@ -51,13 +51,13 @@ impl Dropped {
         *is_changed = true;
     }
 
-    /// Forget the periods that ended before this time.
+    /// Forgets the periods that ended before `first_us`.
     pub(super) fn expire(&self, first_us: u64) {
         let Periods { all, is_changed } = &mut *self.periods.lock();
         *is_changed |= all.extract_if(.., |period| period.1 < first_us).count() > 0;
     }
 
-    /// Write the file if it has changed. On a full disk, the next call tries again. Blocks.
+    /// Saves the periods if they have changed. On a full disk, the next call tries again. Blocks.
     pub(super) fn save(&self) {
         let mut periods = self.periods.lock();
         if std::mem::take(&mut periods.is_changed) {
@@ -69,7 +69,7 @@ impl Dropped {
         }
     }
 
-    /// A sentence for each period that overlaps this one.
+    /// Returns a warning for each period with dropped records that overlaps the given time range.
     pub(super) fn describe(&self, since_us: u64, until_us: Option<u64>) -> Vec<String> {
         let periods = self.periods.lock().all.clone();
         let overlaps =

@@ -1,4 +1,4 @@
-//! The last results of messages, for the seconds until another host has the trace log with them.
+//! Protects the final results of messages until they reach a replica of the trace log.
 //!
 //! A holder deletes its copy within milliseconds after the end of a message. So the call that
 //! releases the copy carries the results, and the holder keeps them in memory as a witness. It
@@ -20,24 +20,26 @@ use serde::{Deserialize, Serialize};
 use super::batch::{AttemptResult, Attempted, Change, DayRecords};
 use super::lines;
 
-/// The owner keeps results for at least this time. By then, the trace log has usually been sent.
+/// The minimum time for which a message's owner keeps its final results in memory. By then, the
+/// trace log has usually been sent.
 const KEPT_US: u64 = 3_000_000;
-/// Size of the results in one call, whose limit is 4 MiB.
+/// The maximum size of the results in one call to another host. The whole call may have 4 MiB.
 const CALL_BYTES_MAX: usize = 1 << 20;
-/// Results that a witness keeps in memory: those of 30 seconds at 3,000 messages per second.
+/// The size of the results that a witness keeps in memory: 30 seconds at 3,000 messages per second.
 const WITNESSED_BYTES_MAX: usize = 64 << 20;
 
-/// The last results of some messages, on their way to a witness.
+/// The final results of some messages, encoded for another host that keeps them as a witness.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FinalResults {
-    /// They were recorded before this time of the owner: microseconds since 1970, UTC.
+    /// A time on the owner's clock by which all these results were recorded, in microseconds since
+    /// 1970, UTC.
     at_us: u64,
     lines: String,
 }
 
 type Results = HashMap<EntryId, (Arc<Envelope>, Vec<AttemptResult>)>;
 
-/// This host's recent results, and those that it has witnessed.
+/// The recent final results of this host, and those that it keeps as a witness for other hosts.
 #[derive(Default)]
 pub(super) struct Ends {
     is_used: AtomicBool,
@@ -54,13 +56,14 @@ struct Own {
 
 #[derive(Default)]
 struct Witnessed {
-    /// The oldest first, with their owner and their arrival.
+    /// The witnessed results, oldest first, each with the host that sent them and the time of
+    /// arrival.
     all: VecDeque<(HostId, Instant, FinalResults)>,
     bytes: usize,
 }
 
 impl Ends {
-    /// Keep this host's results from now on.
+    /// Starts keeping this host's final results for witnesses.
     pub(super) fn begin(&self) {
         self.is_used.store(true, Ordering::Relaxed);
     }
@@ -81,7 +84,7 @@ impl Ends {
         drop(expired); // other deliveries do not wait for that
     }
 
-    /// The recent results of these messages, as many as fit into a call.
+    /// Returns the recent final results of the messages `ids`, as many as fit into one call.
     pub(super) fn results(&self, ids: &[EntryId]) -> Option<FinalResults> {
         let mut text = Vec::new();
         for id in ids {
@@ -101,7 +104,8 @@ impl Ends {
         Some(FinalResults { at_us: wall_us(), lines })
     }
 
-    /// Keep the results of `owner`. Returns them if there is no room.
+    /// Keeps the results of the host `owner` in memory, or returns them if the memory limit is
+    /// reached.
     pub(super) fn witness(&self, owner: HostId, results: FinalResults) -> Option<FinalResults> {
         let mut witnessed = self.witnessed.lock();
         if witnessed.bytes >= WITNESSED_BYTES_MAX {
@@ -112,13 +116,14 @@ impl Ends {
         None
     }
 
-    /// The owners of witnessed results, each with the age of its oldest ones.
+    /// Returns the hosts whose results this host witnesses, each with the age of its oldest
+    /// results.
     pub(super) fn owners(&self) -> HashMap<HostId, Duration> {
         let witnessed = self.witnessed.lock();
         witnessed.all.iter().rev().map(|(owner, at, _)| (*owner, at.elapsed())).collect()
     }
 
-    /// Remove the results of `owner` for whose time and age `goes` is true.
+    /// Removes and returns the results of `owner` for which `goes(recorded_at_us, age)` is true.
     pub(super) fn take(
         &self,
         owner: HostId,
@@ -133,7 +138,8 @@ impl Ends {
         taken.into_iter().map(|(_, _, results)| results).collect()
     }
 
-    /// Erase an address. This host's own results are only a precaution, so all of them go.
+    /// Erases an address from the witnessed results. This host's own results are only a precaution,
+    /// so they are all discarded.
     pub(super) fn erase(&self, person: &Person) -> io::Result<()> {
         *self.own.lock() = Own::default();
         for (_, _, results) in &mut self.witnessed.lock().all {

@@ -1,4 +1,4 @@
-//! Failed mail by the domain of the recipient, for customers and operators.
+//! Finds failed mail by the domain of the recipient, for customers and operators.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{days, search, value};
 
-/// The notifications of one kind about the recipients of a domain and its owner.
+/// The SQL condition that selects the DSNs of one kind about the recipients of a domain and owner.
 const SELECTED: &str = "n.domain = ?1 AND n.kind = ?2 AND EXISTS (SELECT 1 FROM recipient r \
     WHERE r.message = n.message AND r.address = n.address AND r.owner = ?3)";
 const COUNT: &str = "SELECT count(*) FROM notification n WHERE n.suppressed IS NOT NULL";
@@ -20,18 +20,18 @@ const NEWEST: &str = "SELECT n.at, n.message, s.value, a.value, n.reply, m.queue
     FROM notification n JOIN address a ON a.id = n.address JOIN message m ON m.id = n.message \
     JOIN address s ON s.id = m.sender WHERE (?4 OR n.suppressed IS NOT NULL)";
 
-/// Which failures are read.
+/// A query for the failed mail to some domains.
 #[derive(Debug, Clone, Copy)]
 pub struct FailureQuery<'a> {
     /// The domains of the recipients, each with its owner.
     pub domains: &'a [(&'a str, OwnerId)],
-    /// Hosts that have left, and whose records on this one are read as well.
+    /// The hosts that have left the fleet, whose trace logs on this host are searched too.
     pub inherited: &'a [HostId],
-    /// Whether the newest failures include those that the sender was notified of.
+    /// Whether the list of newest failures includes those for which a bounce was sent.
     pub with_bounces: bool,
-    /// Maximum number of newest failures.
+    /// The maximum length of the list of newest failures.
     pub newest_max: usize,
-    /// Maximum number of days.
+    /// The maximum number of daily databases to read, newest first.
     pub days_max: usize,
     /// Days that cannot be read within this time are left out.
     pub timeout: Duration,
@@ -40,30 +40,30 @@ pub struct FailureQuery<'a> {
 /// The result of a [`FailureQuery`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Failures {
-    /// Failures without a bounce, by domain.
+    /// The number of failures without a bounce, by domain.
     pub counts: BTreeMap<String, u64>,
     /// The newest failures, oldest first.
     pub newest: Vec<Failure>,
-    /// The first day that was read completely, such as `2010-05-31`, unless all were.
+    /// The earliest day that was read completely, such as `2010-05-31`, or `None` if all days were.
     pub since: Option<String>,
 }
 
 /// A message that could not be delivered to a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// When it failed: microseconds since 1970, UTC.
+    /// The time of the failure, in microseconds since 1970, UTC.
     pub at_us: u64,
-    /// The queue ID.
+    /// The queue ID of the message.
     pub id: String,
-    /// The sender; empty for the null reverse-path.
+    /// The envelope sender; empty for the null reverse-path.
     pub from: String,
-    /// The recipient.
+    /// The address of the recipient that failed.
     pub to: String,
     /// The last reply, and why the sender received no bounce.
     pub reply: String,
 }
 
-/// Read the failures from the newest day to the oldest.
+/// Runs `query` on the databases in `dirs`, from the newest day to the oldest.
 pub(super) fn failures(
     dirs: impl Iterator<Item = PathBuf>,
     query: &FailureQuery<'_>,
@@ -82,7 +82,8 @@ pub(super) fn failures(
         if let Err(error) =
             search::open(&path).and_then(|db| read(&db, start_us, query, &mut failures))
         {
-            // The other days are still useful, and the writer reports a damaged one.
+            // An unreadable day is skipped: the other days are still useful, and the writer thread
+            // reports damage.
             tracing::warn!(%error, "cannot read {}", path.display());
         }
     }

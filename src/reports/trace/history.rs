@@ -1,4 +1,4 @@
-//! All records of one message.
+//! Reads the full history of one message from the trace.
 
 use std::io;
 use std::path::Path;
@@ -30,7 +30,7 @@ pub(super) fn history(dir: &Path, id: EntryId) -> io::Result<Option<MessageHisto
     db.and_then(|db| read(&db, key, id)).map_err(io::Error::other)
 }
 
-/// The [`days::key`] of a message, if it has a record.
+/// Returns the [`days::key`] under which the trace has the message `id`, if it has a record of it.
 pub(super) fn locate(dir: &Path, id: EntryId) -> io::Result<Option<EntryId>> {
     let named_us = days::day_start(id.micros());
     let all = if dir.exists() { days::all(dir)? } else { Vec::new() };
@@ -40,14 +40,16 @@ pub(super) fn locate(dir: &Path, id: EntryId) -> io::Result<Option<EntryId>> {
         match search::open(&path).and_then(find) {
             Ok(Some(row)) => return Ok(days::id(start_us, row)),
             Err(error) if start_us == named_us => return Err(io::Error::other(error)),
-            // The writer reports a damaged day, and the message is hardly in this one.
+            // Errors of other days are ignored: the message is unlikely to be there, and the writer
+            // thread reports damage.
             Ok(None) | Err(_) => {}
         }
     }
     Ok(None)
 }
 
-/// The Authentication-Results field, and the reports of filters, in the fields that were added.
+/// Extracts `Authentication-Results` and the filters' `X-Spam-Status` values from the added header
+/// fields.
 fn results(added: &str) -> (Option<String>, Vec<String>) {
     let unfolded = added.replace("\r\n\t", " ").replace("\r\n ", " ");
     let with = |name: &str| -> Vec<String> {
@@ -101,13 +103,13 @@ fn read(db: &Connection, key: EntryId, id: EntryId) -> rusqlite::Result<Option<M
     Ok(Some(history))
 }
 
-/// The From field, unless it has nothing but the sender's address.
+/// Rebuilds the From field. Returns `None` if the field had only the envelope sender's address.
 fn author(sender: String, address: Option<String>, name: Option<String>) -> Option<String> {
     let Some(name) = name else { return address };
     Some(format!("{} <{}>", decoded(&name), address.unwrap_or(sender)))
 }
 
-/// A name without its encoding (RFC 2047). It is parsed as plain text, because a forged name may
+/// Decodes a display name (RFC 2047). The name is parsed as plain text, because a forged name may
 /// contain another address.
 fn decoded(name: &str) -> String {
     let text = format!("Subject: {}\r\n\r\n", name.replace(['\r', '\n'], " "));

@@ -1,8 +1,9 @@
-//! The share of the trace that junk may take in a day, so that it never displaces mail. Pure.
+//! Limits the share of the trace that junk may take in a day, so that junk never displaces mail.
 //!
-//! Junk is a rejection, or an unknown recipient that its server has rejected. A customer may have
-//! as much of it as all leave free of the share. So one customer gets at most half of it, and there
-//! is room for the next one (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
+//! Junk is a rejection, or an unknown recipient that its server has rejected. Each customer may
+//! have as many junk records as are still unused in the daily share. One customer therefore gets at
+//! most half of the share, and there is room for the next (Choudhury and Hahne, "Dynamic queue
+//! length thresholds", 1998).
 
 use std::collections::HashMap;
 
@@ -10,25 +11,26 @@ use mxfleet_cluster::OwnerId;
 
 use super::days;
 
-/// Junk may take half of the trace in the 30 days that it is kept by default.
+/// Each day, junk may take the trace's size divided by this number, which adds up to half of the
+/// trace over the default retention of 30 days.
 const DAILY_PART: u64 = 60;
-/// The size of a rejection with its indexes.
+/// The estimated disk space of one recorded rejection, including its indexes.
 const RECORD_BYTES: u64 = 300;
-/// Records that each customer may have in a day, however many others have.
+/// The number of junk records that each customer may have in a day, however many others have.
 const RECORDS_MIN: u64 = 200;
 
-/// The records of junk of the current day. A restart begins with none.
+/// The number of junk records of each customer on the current day. A restart resets the counts.
 #[derive(Debug)]
 pub(super) struct JunkShares {
     records_max: u64,
     day_us: u64,
     total: u64,
-    /// `None` has the junk that concerns no customer.
+    /// The number of junk records by customer; `None` counts the junk that concerns no customer.
     owners: HashMap<Option<OwnerId>, u64>,
 }
 
 impl JunkShares {
-    /// For a trace of this size.
+    /// Creates the shares for a trace whose size limit is `bytes_max`.
     pub(super) fn new(bytes_max: u64) -> Self {
         let records_max = bytes_max / DAILY_PART / RECORD_BYTES;
         Self { records_max, day_us: 0, total: 0, owners: HashMap::new() }
@@ -42,7 +44,7 @@ impl JunkShares {
         own < RECORDS_MIN.max(self.records_max.saturating_sub(self.total))
     }
 
-    /// Count junk that has the size of this many rejections, unless there is no room.
+    /// Charges `records` junk records to `owner`. Returns `false` instead if its share is used up.
     pub(super) fn take(&mut self, owner: Option<OwnerId>, records: u64, at_us: u64) -> bool {
         let has_room = self.has_room(owner, at_us);
         if has_room {

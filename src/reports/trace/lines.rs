@@ -1,4 +1,4 @@
-//! Records as lines of JSON, in which trace logs store them and hosts exchange them.
+//! Encodes trace records as lines of JSON, which trace logs store and hosts exchange.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use super::batch::{Change, DayRecords, Notified};
 use super::rejections::RejectionRow;
 use super::value::{self, ERASED};
 
-/// One line. It is written with references, and read with values.
+/// One line of a trace log. The type parameters allow writing from references and reading into
+/// owned values.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line<C = Change, N = Notified, R = RejectionRow> {
@@ -19,7 +20,7 @@ enum Line<C = Change, N = Notified, R = RejectionRow> {
     Rejection(R),
 }
 
-/// The hash by which the replicated state names an erased address.
+/// Returns the hash by which the replicated state identifies an erased address.
 pub fn address_hash(address: &str) -> [u8; 32] {
     let hash = digest(&SHA256, value::stored_address(address).as_bytes());
     hash.as_ref().try_into().unwrap_or_default() // it has this length
@@ -39,7 +40,7 @@ fn write(text: &mut Vec<u8>, line: &impl Serialize) {
     text.push(b'\n');
 }
 
-/// The lines of a text, each with its end.
+/// Returns the complete lines of `text`, each with its newline.
 pub(super) fn split(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut start = 0;
     memchr::memchr_iter(b'\n', text)
@@ -58,9 +59,10 @@ pub(super) fn decode(text: &[u8]) -> serde_json::Result<DayRecords> {
     Ok(records)
 }
 
-/// The same lines without an address, and the number of those that named it; `None` if none did.
+/// Erases the address of `person` from the lines in `text`. Returns the new text and the number of
+/// lines that named the person, or `None` if none did.
 pub(super) fn erase(text: &[u8], person: &Person) -> serde_json::Result<Option<(Vec<u8>, u64)>> {
-    // Few lines have the address, and a search takes much less time than parsing.
+    // Few lines contain the address, and a substring search is much faster than parsing JSON.
     let may_name = |text: &[u8]| person.may_be_in(&String::from_utf8_lossy(text));
     if !may_name(text) {
         return Ok(None);
@@ -76,7 +78,8 @@ pub(super) fn erase(text: &[u8], person: &Person) -> serde_json::Result<Option<(
             if head.author.iter().chain([&head.from]).any(|address| person.has(address)) {
                 (head.author_name, head.fields) = (None, None);
             }
-            // The alias domain may have been removed since.
+            // The alias address is erased with its target, because the alias domain may since have
+            // been removed.
             for to in head.to.iter_mut().filter(|to| person.has(&to.address)) {
                 to.original.iter_mut().for_each(|given| ERASED.clone_into(given));
             }
@@ -98,7 +101,7 @@ pub(super) fn erase(text: &[u8], person: &Person) -> serde_json::Result<Option<(
     Ok((count > 0).then_some((kept, count)))
 }
 
-/// Add the wanted addresses in lines.
+/// Adds to `found` each address in the lines of `text` for which `is_wanted` is true.
 pub(super) fn find(
     text: &[u8],
     is_wanted: impl Fn(&str) -> bool,
@@ -115,7 +118,7 @@ pub(super) fn find(
 }
 
 impl Line {
-    /// Its addresses, and its texts that may contain one.
+    /// Returns the line's address fields, and its free-text fields that may contain an address.
     fn personal(&mut self) -> (Vec<&mut String>, Vec<&mut String>) {
         match self {
             Self::Message(Change { head, earlier, results, .. }) => {

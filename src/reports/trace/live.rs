@@ -1,4 +1,4 @@
-//! Recent events for operators who follow the trace. They are kept only while somebody does.
+//! Buffers recent events for following the trace live, but only while somebody is following.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -16,25 +16,27 @@ use serde::{Deserialize, Serialize};
 use super::record::{Filter, Outcome, TraceRow, cut};
 use super::value;
 
-/// Events that are kept. If there are more, the answer shows that some are missing.
+/// The maximum number of buffered events. If older events are dropped, `Events::missed` shows it.
 const EVENTS_MAX: usize = 5000;
-/// Size of an answer. Other hosts refuse more than 2 MiB.
+/// The approximate size limit of one response. Other hosts refuse more than 2 MiB.
 const BYTES_MAX: usize = 1 << 20;
-/// Events are kept until nobody has asked for this time.
+/// How long events are still buffered after the last poll.
 const FOLLOWED_FOR: Duration = Duration::from_secs(15);
 
-/// Events since the last time.
+/// The live events since the previous poll.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Events {
-    /// The events, oldest first. Their time is that of the event.
+    /// The events, oldest first. Each row has the time of its event, not of the message's
+    /// acceptance.
     pub rows: Vec<TraceRow>,
-    /// Where to continue: a time, because a count would show customers the mail of others.
+    /// The cursor for the next poll. It is a time, because a counter would reveal how much mail
+    /// other customers get.
     pub next: u64,
-    /// Not 0 if events were not kept long enough.
+    /// Nonzero if events were dropped from the buffer before this poll.
     pub missed: u64,
 }
 
-/// The recent events of this host.
+/// The buffer of this host's recent events, for following the trace live.
 #[derive(Default)]
 pub(super) struct Live {
     is_followed: AtomicBool,
@@ -43,20 +45,21 @@ pub(super) struct Live {
 
 #[derive(Default)]
 struct Kept {
-    /// With their stamps: microseconds since 1970, but each later than the one before.
+    /// The events with their timestamps, which are microseconds since 1970, made strictly
+    /// increasing.
     events: VecDeque<(u64, Event)>,
-    /// The last stamp that an event or an answer had.
+    /// The latest timestamp that was given to an event or returned as a cursor.
     stamp: u64,
-    /// The stamp of the last event that was dropped.
+    /// The timestamp of the last event that was dropped from the full buffer.
     dropped: u64,
     asked: Option<Instant>,
 }
 
 struct Event {
     row: TraceRow,
-    /// The customer who may see it.
+    /// The customer who may see the event.
     owner: Option<OwnerId>,
-    /// As it would be stored.
+    /// The address in the From field, normalized by `stored_address`.
     author: Option<String>,
     message_id: Option<String>,
 }
@@ -116,8 +119,8 @@ impl Live {
         }
     }
 
-    /// The events that match since `next` of the last answer; `None` begins now. Mail waits
-    /// meanwhile, so the texts of the filter must be short.
+    /// Returns the matching events after the cursor `after`; `None` starts now. Mail waits for the
+    /// lock meanwhile, so the texts of the filter must be short.
     pub(super) fn since(&self, filter: &Filter, after: Option<u64>) -> Events {
         let wanted = Wanted::new(filter);
         let mut kept = self.kept.lock();
@@ -127,7 +130,8 @@ impl Live {
         let mut events = Events { next: kept.stamp, ..Events::default() };
         let Some(after) = after else {
             if filter.owner.is_some() {
-                // A customer begins after its own last event, so the answer is the same each time.
+                // A customer's cursor starts at its own last event, so that repeated calls return
+                // the same value.
                 let last = kept.events.iter().rev().find(|(_, event)| wanted.matches(event));
                 events.next = last.map_or(0, |(stamp, _)| *stamp);
             }
@@ -185,7 +189,7 @@ fn row(from: &str, to: &str, status: Outcome, client: Option<IpAddr>) -> TraceRo
     }
 }
 
-/// A filter, prepared for many comparisons.
+/// A filter whose texts are normalized once, to be compared with many events.
 struct Wanted<'a> {
     filter: &'a Filter,
     from: Option<[String; 2]>,
@@ -195,7 +199,8 @@ struct Wanted<'a> {
 
 impl<'a> Wanted<'a> {
     fn new(filter: &'a Filter) -> Self {
-        // The text may be a part of a local part or of a domain.
+        // A search text may be part of a local part or of a domain, which are normalized
+        // differently.
         let forms = |text: &String| {
             [value::stored_address(text), value::stored_domain(text)].map(Cow::into_owned)
         };
@@ -229,7 +234,8 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Whether a text is an address, its domain or a part of it.
+/// Returns whether `address` contains either form of a search text. An empty text matches only the
+/// null sender.
 fn is_match(forms: &[String; 2], address: &str) -> bool {
     forms.iter().any(|text| match text.as_str() {
         "" => address.is_empty(),

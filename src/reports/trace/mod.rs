@@ -74,11 +74,11 @@ use writer::Writer;
 /// How long a search waits until earlier events are written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Records and finds events. Clones share their state.
+/// A handle for recording and searching the trace of this host. Clones share their state.
 #[derive(Clone)]
 pub struct Trace {
     requests: mpsc::SyncSender<Request>,
-    /// It reads no requests while it collects a batch, unless it is unparked.
+    /// The writer thread, which reads no requests while it collects a batch unless it is unparked.
     writer: std::thread::Thread,
     rejections: Arc<Rejections>,
     dropped: Arc<Dropped>,
@@ -88,23 +88,25 @@ pub struct Trace {
     dir: PathBuf,
 }
 
+/// The memory and disk space that the trace may use.
 #[derive(Debug, Clone, Copy)]
 pub struct TraceLimits {
-    /// Events that wait to be written; more are dropped and counted.
+    /// The maximum number of events that wait to be written. Further events are dropped and
+    /// counted.
     pub events_max: usize,
-    /// Size of all databases, and that of all trace logs. The oldest day is deleted if they are
-    /// larger.
+    /// The size limit for all databases together, and separately for all trace logs. Beyond it, the
+    /// oldest day is deleted.
     pub bytes_max: u64,
-    /// Free disk space that is left to mail.
+    /// The disk space that the trace leaves free for mail.
     pub reserve_bytes: u64,
 }
 
-/// What was erased.
+/// The result of erasing an address from the trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErasedRecords {
-    /// Records that named the address.
+    /// The number of records that named the address.
     pub records: u64,
-    /// Damaged days that were deleted with all their records.
+    /// The number of damaged daily databases that were deleted with all their records.
     pub damaged_days: u64,
 }
 
@@ -113,12 +115,13 @@ enum Request {
     Accepted(Box<Accepted>),
     Attempted(Box<Attempted>),
     Notified(Box<Notified>),
-    /// The same with the queue ID, whose key has to be found.
+    /// Like `Notified`, but the message has left the queue, so its key in the trace must be looked
+    /// up from its queue ID.
     Returned(Box<Notified>),
     Witnessed(Vec<Change>),
-    /// Write the events about messages.
+    /// Writes the pending events about messages, and then replies.
     Sync(mpsc::Sender<u64>),
-    /// Write rejections as well.
+    /// Writes the pending events about messages and the pending rejections, and then replies.
     Flush(mpsc::Sender<u64>),
     Erase(Box<Person>, Option<u64>, mpsc::Sender<io::Result<ErasedRecords>>),
     Recover(Piece, Vec<u8>, mpsc::Sender<io::Result<u64>>),
@@ -126,7 +129,12 @@ enum Request {
 }
 
 impl Trace {
-    /// Open the trace in `dir`, with the trace logs of this host and others in `trace_logs`.
+    /// Opens the trace in `dir`, and starts its writer thread. `trace_logs` is the folder for the
+    /// trace logs of this host and others.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` cannot be created or the writer thread cannot be spawned.
     pub fn start(dir: &Path, trace_logs: &Path, limits: TraceLimits) -> io::Result<Self> {
         std::fs::create_dir_all(dir)?;
         let (requests, received) = mpsc::sync_channel(limits.events_max.max(1));
@@ -156,28 +164,40 @@ impl Trace {
         })
     }
 
-    /// Find messages and rejected recipients, newest first. Blocks.
+    /// Returns the messages and rejected recipients that match `filter`, newest first. Blocks.
     pub fn search(&self, filter: &Filter) -> SearchResult {
         self.flush(FLUSH_TIMEOUT);
         let mut found = search::search(&self.dir, filter);
         found.problems.extend(self.dropped.describe(filter.since_us, filter.until_us));
-        // Earlier days have only the messages that were queued for long.
+        // Expired days do not count as covered, because they keep only messages that were queued
+        // for long.
         found.first_day = found.first_day.map(|day| day.max(days::name(self.logs.expired_us())));
         found
     }
 
-    /// Events since `next` of the last answer, as they happen; `None` begins now.
+    /// Returns the live events that match `filter`. `after` is the `next` of the previous result,
+    /// or `None` to start now.
     pub fn follow(&self, filter: &Filter, after: Option<u64>) -> Events {
         self.live.since(filter, after)
     }
 
-    /// All that is known about a message; `None` if this host has no record of it. Blocks.
+    /// Returns the history of a message, or `None` if this host has no record of it. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the trace's folder cannot be listed, or the database of the message's day cannot be
+    /// read.
     pub fn history(&self, id: EntryId) -> io::Result<Option<MessageHistory>> {
         self.flush(FLUSH_TIMEOUT);
         history::history(&self.dir, id)
     }
 
-    /// Failed mail to some domains. Blocks.
+    /// Returns the failed mail to the domains in `query`. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a folder of the trace cannot be listed. An unreadable database is logged and
+    /// skipped.
     pub fn failures(&self, query: &FailureQuery<'_>) -> io::Result<Failures> {
         self.flush(FLUSH_TIMEOUT);
         let inherited = query.inherited.iter().map(|origin| self.logs.folder(*origin));
@@ -188,8 +208,8 @@ impl Trace {
         Ok(failures)
     }
 
-    /// The sender of a message was notified about a recipient, or not. `envelope` is missing if the
-    /// message has left the queue. `dsn`: the status code.
+    /// Records that a DSN about the recipient `to` was sent or suppressed. `envelope` is `None` if
+    /// the message has left the queue, and `dsn` is the status code.
     pub fn notified(
         &self,
         id: EntryId,
@@ -213,8 +233,13 @@ impl Trace {
         });
     }
 
-    /// Erase an address from all records, also those of other hosts. `number`: that of this
-    /// erasure in the replicated state. Blocks.
+    /// Erases an address from all records, including those kept for other hosts. `number`
+    /// identifies the erasure in the replicated state. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file or database cannot be rewritten, or the writer thread has stopped. The
+    /// erasure is then incomplete and can be repeated.
     pub fn erase(&self, person: &Person, number: Option<u64>) -> io::Result<ErasedRecords> {
         self.ends.erase(person)?;
         let (done, erased) = mpsc::channel();
@@ -226,14 +251,15 @@ impl Trace {
         erased.recv().map_err(|_| stopped())?
     }
 
-    /// Delete the records of days before `first_day`, such as `2010-05-31`, and close past days.
-    /// A message stays if it has had a result since.
+    /// Asks the writer thread to delete the records before `first_day`, such as `2010-05-31`, and
+    /// to close past days. A message stays if it has had a result since.
     pub fn expire(&self, first_day: &str) {
-        // If the thread is too busy, the next hour does it.
+        // If the writer's channel is full, the records expire at the next hourly call.
         let _ = self.requests.try_send(Request::Expire(first_day.to_owned()));
     }
 
-    /// Wait until all earlier events are written; `false` after `timeout`. Blocks.
+    /// Blocks until all earlier events are written. Returns `false` after `timeout`, or if the
+    /// writer's channel is full.
     pub fn flush(&self, timeout: Duration) -> bool {
         let (done, flushed) = mpsc::channel();
         let is_sent = self.requests.try_send(Request::Flush(done)).is_ok();

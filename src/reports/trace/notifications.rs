@@ -1,4 +1,4 @@
-//! Reads whether senders were notified.
+//! Reads the trace's records of sent and suppressed DSNs.
 
 use rusqlite::{Connection, params};
 
@@ -8,7 +8,7 @@ use super::value;
 const FIND: &str = "SELECT n.at, n.kind, w.value, n.dsn, n.reply FROM notification n \
     LEFT JOIN word w ON w.id = n.suppressed WHERE n.message = ? AND n.address = ? ORDER BY n.id";
 
-/// The notifications about a recipient, oldest first. `message` and `address` are rows.
+/// Returns the DSN records about a recipient, oldest first. `message` and `address` are row IDs.
 pub(super) fn find(
     db: &Connection,
     start_us: u64,

@@ -1,4 +1,4 @@
-//! Reduces an expired day to the messages that were queued for long.
+//! Reduces an expired day of the trace to the messages whose last result has not expired.
 //!
 //! Retention counts from the last result, so that the trace still shows what became of a message
 //! that has waited for as long as records are kept.
@@ -10,9 +10,9 @@ use super::day::Day;
 use super::logs::export::{self, Cursor};
 use super::{days, search};
 
-/// Keep only the messages of a closed day that have had a result since `since_us`. Returns whether
-/// there are any; otherwise the database is unchanged. They are few, so they are copied to a new
-/// database, which has no trace of the other addresses.
+/// Keeps only the messages of a closed day that have had a result since `since_us`. Returns
+/// `false`, and changes nothing, if there are none. The few messages are copied to a new database,
+/// so that no remnants of other addresses stay on disk.
 pub(super) fn prune(path: &Path, start_us: u64, since_us: u64, bytes_max: u64) -> io::Result<bool> {
     let new = days::scratch(path);
     if new.exists() {

@@ -1,4 +1,4 @@
-//! What a search returns.
+//! The filter and the result types of trace searches.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::value;
 
-/// Maximum length of a stored reply.
+/// The length at which the trace truncates SMTP replies.
 const REPLY_BYTES_MAX: usize = 300;
 
 /// What became of a message for one recipient.
@@ -43,7 +43,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// All outcomes that are stored, by their positions.
+    /// The outcomes that can be stored, indexed by their code in the database.
     const ALL: [Self; 8] = [
         Self::Queued,
         Self::Deferred,
@@ -63,7 +63,7 @@ impl Outcome {
         Self::ALL.get(usize::try_from(code).ok()?).copied()
     }
 
-    /// The name in tables and JSON.
+    /// Returns the name of the outcome in tables and JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Queued => "queued",
@@ -78,7 +78,7 @@ impl Outcome {
         }
     }
 
-    /// Whether there will be no other attempt.
+    /// Returns whether no further delivery attempt follows this outcome.
     pub fn is_final(self) -> bool {
         !matches!(self, Self::Queued | Self::Deferred)
     }
@@ -97,46 +97,48 @@ impl From<Status> for Outcome {
     }
 }
 
-/// What to search for. All conditions must hold.
+/// The conditions of a trace search, all of which must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
-    /// The address of the sender or author (From field), its domain, or a part of it; empty is the
-    /// null reverse-path.
+    /// The envelope sender or From address to match, its domain, or a substring. An empty text
+    /// matches the null reverse-path.
     pub from: Option<String>,
-    /// The recipient's address, its domain, or a part of it; also the one in an alias domain.
+    /// The recipient's address to match, its domain, or a substring. The address given in an alias
+    /// domain matches too.
     pub to: Option<String>,
-    /// Only the mail of this customer; `None` stands for all.
+    /// The customer whose mail is searched, or `None` for all mail.
     pub owner: Option<OwnerId>,
     /// The Message-ID field, with or without angle brackets.
     pub message_id: Option<String>,
-    /// The client's address.
+    /// The IP address of the SMTP client to match.
     pub client: Option<IpAddr>,
-    /// The outcomes; empty stands for all.
+    /// The outcomes to match. An empty list matches all.
     pub status: Vec<Outcome>,
     /// The earliest time of acceptance: microseconds since 1970, UTC.
     pub since_us: u64,
     /// The latest time of acceptance; `None` is now.
     pub until_us: Option<u64>,
-    /// Maximum number of results.
+    /// The maximum number of results.
     pub limit: usize,
 }
 
 /// The result of a search on one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchResult {
-    /// Newest first, but rejections that may be about other senders are the last.
+    /// The matches, newest first. Rejections that match only the sender's domain come last.
     pub rows: Vec<TraceRow>,
     /// Known addresses that are similar to the ones searched for, if nothing was found.
     pub similar: Vec<String>,
     /// The first day with records, such as `2010-05-31`.
     pub first_day: Option<String>,
-    /// Junk that was only counted, and may include what was searched for.
+    /// The period in which rejections were counted without details, if they may include matches.
     pub counted_only: Option<CountedOnly>,
     /// Days that could not be searched, with the reason.
     pub problems: Vec<String>,
 }
 
-/// Junk that was counted without its senders and recipients.
+/// A period in which rejections were counted without their senders and recipients, because of a
+/// flood.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CountedOnly {
     /// The time of the first rejection.
@@ -150,7 +152,7 @@ pub struct CountedOnly {
 }
 
 impl CountedOnly {
-    /// The period that includes both.
+    /// Returns the shortest period that includes both `one` and `other`.
     pub fn join(one: Option<Self>, other: Option<Self>) -> Option<Self> {
         one.into_iter().chain(other).reduce(|one, other| Self {
             since_us: one.since_us.min(other.since_us),
@@ -168,7 +170,8 @@ impl std::fmt::Display for CountedOnly {
 }
 
 impl SearchResult {
-    /// Keep the newest rows that take about this many bytes together.
+    /// Keeps the newest rows that fit into about `bytes_max` bytes, and notes any truncation in
+    /// `problems`.
     pub fn fit(&mut self, bytes_max: usize) {
         let mut bytes = 0;
         let fits = |row: &TraceRow| {
@@ -182,14 +185,14 @@ impl SearchResult {
     }
 }
 
-/// A message for one recipient, or rejections of a recipient.
+/// One result of a trace search: a message to one recipient, or the rejections of a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceRow {
     /// When the message was accepted, or the recipient last rejected.
     #[serde(rename = "at", with = "json_time::us")]
     #[schemars(with = "Rfc3339")]
     pub at_us: u64,
-    /// The queue ID; `None` if it was rejected.
+    /// The queue ID of the message; `None` if the recipient was rejected.
     pub id: Option<String>,
     /// The sender's address; empty is the null reverse-path. In rejections, `*@partner.test`
     /// stands for several senders in this domain, and `*` for several in any.
@@ -199,7 +202,7 @@ pub struct TraceRow {
     pub to: Option<String>,
     /// The address that the client gave, if it is in an alias domain.
     pub orig_to: Option<String>,
-    /// The outcome.
+    /// What became of the message for this recipient.
     pub status: Outcome,
     /// When this host recorded the status.
     #[serde(rename = "updated", with = "json_time::optional_us")]
@@ -207,87 +210,87 @@ pub struct TraceRow {
     pub updated_us: Option<u64>,
     /// The server that received the message.
     pub server: Option<String>,
-    /// The last reply, or the reason.
+    /// The last SMTP reply, or a description of the failure or rejection.
     pub reply: Option<String>,
-    /// The client.
+    /// The IP address of the SMTP client, if known.
     pub client: Option<IpAddr>,
     /// The size of the message in bytes, if it is recorded.
     pub size: Option<u64>,
     /// The number of rejections; 1 for a message.
     pub count: u64,
-    /// Whether the sender was notified about the recipient.
+    /// The delivery status notifications about this recipient that were sent or suppressed.
     pub notifications: Vec<Notification>,
     /// Whether the message is still in a queue.
     pub is_queued: bool,
-    /// Whether an operator has stopped its delivery.
+    /// Whether the message is held until an operator releases it.
     pub is_held: bool,
     /// Why the recipient may receive the message twice.
     pub possible_duplicate: Option<DuplicateCause>,
 }
 
 impl TraceRow {
-    /// Whether it may be about another sender than `from`, the one that was searched for: of
-    /// several rejected senders, only the domain is recorded.
+    /// Returns whether this row may concern a sender other than the searched address `from`. For
+    /// several rejected senders, only their domain is recorded.
     pub fn is_vague(&self, from: Option<&str>) -> bool {
         self.id.is_none()
             && self.from.starts_with("*@")
             && from.is_some_and(|from| !from.is_empty() && value::is_whole(from))
     }
 
-    /// Its size in an answer, at most.
+    /// Returns an upper bound on the size of this row in a response.
     pub fn bytes(&self) -> usize {
         let texts = [&self.to, &self.orig_to, &self.server, &self.reply].into_iter().flatten();
         let replies = self.notifications.iter().map(|notification| &notification.reply);
-        // Names and numbers take the rest, and some characters are escaped.
+        // The constant covers field names and numbers, and the factor covers escaped characters.
         460 + 2 * (self.from.len() + texts.chain(replies).map(String::len).sum::<usize>())
     }
 }
 
-/// The sender was notified about a recipient, or not.
+/// A delivery status notification (DSN) about one recipient, which was sent or suppressed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Notification {
     /// When the notification was created or withheld.
     #[serde(rename = "at", with = "json_time::us")]
     #[schemars(with = "Rfc3339")]
     pub at_us: u64,
-    /// The subject.
+    /// Whether the DSN reports a failure, a delay or a successful relay.
     pub kind: DsnKind,
-    /// Why the sender was not notified.
+    /// Why the DSN was suppressed; `None` if it was sent.
     pub suppressed: Option<String>,
     /// The queue ID of the DSN.
     pub dsn: Option<String>,
-    /// The reply or error that it reports.
+    /// The server's reply or the error that the DSN reports.
     pub reply: String,
 }
 
 /// All that a host knows about a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageHistory {
-    /// The queue ID.
+    /// The queue ID of the message.
     pub id: String,
     /// When the message was accepted.
     #[serde(rename = "at", with = "json_time::us")]
     #[schemars(with = "Rfc3339")]
     pub at_us: u64,
-    /// MAIL FROM; empty for the null reverse-path.
+    /// The envelope sender (MAIL FROM); empty for the null reverse-path.
     pub from: String,
     /// The author according to the From field, if it differs from `from` or has a name.
     pub author: Option<String>,
-    /// The client's address; `None` for generated mail.
+    /// The IP address of the SMTP client; `None` for generated mail.
     pub client: Option<IpAddr>,
     /// The client's name in EHLO or HELO.
     pub helo: Option<String>,
-    /// The version of TLS.
+    /// The TLS version with which the message was received, if any.
     pub tls: Option<String>,
-    /// Size of the text.
+    /// The size of the message in bytes, if it is recorded.
     pub bytes: Option<u64>,
-    /// The Message-ID field.
+    /// The value of the Message-ID header field, if any.
     pub message_id: Option<String>,
     /// The Authentication-Results field, if SPF and DKIM were verified.
     pub authentication: Option<String>,
     /// What filters reported, if the message was marked or not checked.
     pub filters: Vec<String>,
-    /// Each recipient.
+    /// The delivery history of each recipient, in the order of the envelope.
     pub recipients: Vec<RecipientHistory>,
 }
 
@@ -302,23 +305,23 @@ impl MessageHistory {
 /// All that a host knows about a message for one recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecipientHistory {
-    /// The address.
+    /// The recipient's email address.
     pub address: String,
     /// The address that the client gave, if it is in an alias domain.
     pub orig_to: Option<String>,
-    /// The wildcard that it was accepted for.
+    /// The wildcard domain under which the recipient was accepted, if any.
     pub wildcard: Option<String>,
-    /// The customer that it was accepted for.
+    /// The customer who owned the recipient's domain when the message was accepted.
     pub owner: Option<OwnerId>,
-    /// The current outcome.
+    /// What has become of the message for this recipient so far.
     pub status: Outcome,
-    /// All attempts, oldest first.
+    /// The delivery attempts for this recipient, oldest first.
     pub attempts: Vec<PastAttempt>,
-    /// Whether the sender was notified, oldest first.
+    /// The delivery status notifications that were sent or suppressed, oldest first.
     pub notifications: Vec<Notification>,
 }
 
-/// An attempt, or several in a row with the same result.
+/// A delivery attempt, or several consecutive attempts with the same result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PastAttempt {
     /// The time of the first of these attempts.
@@ -329,21 +332,21 @@ pub struct PastAttempt {
     #[serde(rename = "last", with = "json_time::us")]
     #[schemars(with = "Rfc3339")]
     pub last_us: u64,
-    /// Their number; 0 if another host had this result before it transferred the message.
+    /// The number of attempts; 0 if another host had this result before it transferred the message.
     pub count: u64,
-    /// The result.
+    /// The outcome of the attempts.
     pub status: Outcome,
-    /// The server; `None` if none was reached.
+    /// The server that was tried, as `name[ip]:port`; `None` if none was reached.
     pub server: Option<String>,
-    /// Its reply, or a description of the failure.
+    /// The server's reply, or a description of the failure.
     pub reply: String,
-    /// Where and why it failed; `None` if it succeeded, or if that is not known.
+    /// The stage and cause of the failure; `None` if the attempt succeeded or they are unknown.
     pub failure: Option<FailureKind>,
     /// Why the recipient may receive the message twice.
     pub possible_duplicate: Option<DuplicateCause>,
 }
 
-/// The part of a reply that is stored.
+/// Truncates `reply` to the length that the trace stores, at a character boundary.
 pub(super) fn cut(reply: &str) -> &str {
     &reply[..reply.floor_char_boundary(REPLY_BYTES_MAX)]
 }

@@ -15,40 +15,44 @@ use super::junk::JunkShares;
 use super::record::cut;
 use super::value;
 
-/// Rejections of a client for one customer that are recorded with their recipients, in one interval.
+/// The maximum number of detailed rejection rows for one client and customer between two writes.
 const PER_CLIENT_MAX: usize = 8;
-/// Pairs of client and customer whose rejections are recorded, in one interval: some 30 MiB.
+/// The maximum number of client and customer pairs with detailed rejections between two writes,
+/// which need about 30 MiB.
 const CLIENTS_MAX: usize = 50_000;
-/// The sender of rejections that were only counted, and the local part of their recipient.
+/// The placeholder for the sender and the recipient's local part in rejections that were only
+/// counted.
 pub(super) const ANY: &str = "*";
-/// An accepted recipient with its result has the size of this many rejections.
+/// The space that an accepted recipient and its result take in the trace, measured in rejections.
 const GUESS_RECORDS: u64 = 3;
-/// The reason of accepted recipients that were only counted.
+/// The reason shown for guessed recipients that were accepted, failed later, and were only counted.
 const GUESSED: &str = "unknown recipients that were accepted, and that their server has rejected";
-/// Takes the place of the addresses of a session that has ended before the client sent any.
+/// The placeholder for the sender and recipient of a session that ended before the client sent any.
 const NOT_SENT: &str = "(unknown)";
 
 /// Rejections with the same client, sender domain, recipient and reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RejectionRow {
-    /// `None` stands for many clients.
+    /// The client's IP address, or `None` if the row sums up many clients.
     pub(super) client: Option<IpAddr>,
-    /// The sender; only its domain if there were several, and [`ANY`] if they were only counted.
+    /// The sender's address, or only the domain if there were several senders, or [`ANY`] if the
+    /// rejections were only counted.
     pub(super) sender: String,
-    /// Of rejections that were only counted: [`ANY`] at their row, or `None` if they have none.
+    /// The recipient's address. Rejections that were only counted have [`ANY`] at the configured
+    /// domain, or `None` if they concern no such domain.
     pub(super) recipient: Option<String>,
-    /// The customer who may see it.
+    /// The customer who may see these rejections.
     pub(super) owner: Option<OwnerId>,
-    /// The name of the check.
+    /// The name of the check that caused the rejections.
     pub(super) reason: Cow<'static, str>,
-    /// The last reply.
+    /// The SMTP reply of the first rejection; empty if the rejections were only counted.
     pub(super) reply: String,
     pub(super) count: u64,
     pub(super) first_us: u64,
     pub(super) last_us: u64,
 }
 
-/// Rejections that are not written yet.
+/// The rejections that have not been written to the trace yet.
 pub(super) struct Rejections(Mutex<Pending>);
 
 struct Pending {
@@ -57,7 +61,7 @@ struct Pending {
 }
 
 impl Pending {
-    /// Count a rejection without sender and recipient.
+    /// Counts a rejection without its sender and recipient.
     fn count(
         &mut self,
         client: Option<IpAddr>,
@@ -89,20 +93,20 @@ impl Pending {
     }
 }
 
-/// The sender and recipient of a rejected recipient or a failed handshake. Other rejections are in
-/// the delivery log only.
+/// Returns the sender and recipient to record for a rejected recipient or a failed TLS handshake.
+/// Other rejections give `None`, and appear only in the delivery log.
 fn addresses<'a>(rejection: &Rejection<'a>) -> Option<(&'a str, &'a str)> {
     let is_handshake = rejection.kind == RejectionKind::TLS_HANDSHAKE;
     rejection.addresses.or(is_handshake.then_some((NOT_SENT, NOT_SENT)))
 }
 
 impl Rejections {
-    /// For a trace of this size.
+    /// Creates the buffer of rejections for a trace whose size limit is `bytes_max`.
     pub(super) fn new(bytes_max: u64) -> Self {
         Self(Mutex::new(Pending { shares: JunkShares::new(bytes_max), rows: HashMap::new() }))
     }
 
-    /// Record a rejection, or count it if there are too many.
+    /// Records a rejection with its details, or only counts it if there are too many.
     pub(super) fn record(&self, rejection: &Rejection<'_>, at_us: u64) {
         let Some((from, to)) = addresses(rejection) else { return };
         let (reason, pending) = (rejection.kind.name, &mut *self.0.lock());
@@ -140,20 +144,22 @@ impl Rejections {
         });
     }
 
-    /// Count a rejection without its details.
+    /// Counts a rejection without its details.
     pub(super) fn count(&self, rejection: &Rejection<'_>, at_us: u64) {
         if addresses(rejection).is_some() {
             self.0.lock().count(None, rejection.domain, rejection.kind.name, at_us);
         }
     }
 
-    /// Whether a recipient may be a guess for which there is no room. It is recorded with its first
-    /// result, unless its mailbox does not exist.
+    /// Returns whether `to` is an unknown recipient whose customer has used up its share of junk.
+    /// Such a recipient is recorded only with its first result, and not at all if its mailbox does
+    /// not exist.
     pub(super) fn is_beyond_share(&self, to: &Recipient, at_us: u64) -> bool {
         to.is_unknown && !self.0.lock().shares.has_room(to.owner, at_us)
     }
 
-    /// Whether it is recorded that a mailbox does not exist. Otherwise it has been counted.
+    /// Returns whether the "no such user" failure of `to` should be recorded in full. If the share
+    /// of junk is used up, the failure is counted here instead.
     pub(super) fn keeps_failure(&self, to: &Recipient, at_us: u64) -> bool {
         let mut pending = self.0.lock();
         let is_kept = !to.is_unknown || pending.shares.take(to.owner, GUESS_RECORDS, at_us);
@@ -163,12 +169,12 @@ impl Rejections {
         is_kept
     }
 
-    /// Whether there is nothing to write.
+    /// Returns whether no rejections are waiting to be written.
     pub(super) fn is_empty(&self) -> bool {
         self.0.lock().rows.is_empty()
     }
 
-    /// Take all rejections since the last call.
+    /// Removes and returns all pending rejections, with their addresses normalized for storage.
     pub(super) fn take(&self) -> Vec<RejectionRow> {
         let rows = std::mem::take(&mut self.0.lock().rows);
         let stored = |row: RejectionRow| RejectionRow {
@@ -183,7 +189,7 @@ impl Rejections {
     }
 }
 
-/// The domain of a sender, which may be a domain already.
+/// Returns the domain of `sender`, which is an address or already a domain.
 fn domain(sender: &str) -> &str {
     sender.rsplit_once('@').map_or(sender, |(_, domain)| domain)
 }

@@ -1,4 +1,4 @@
-//! What the trace does for other hosts: trace logs, and the results of messages that end.
+//! The methods of `Trace` that involve other hosts: trace logs, and witnessed final results.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,23 +14,34 @@ use super::logs::{Piece, TraceLogs};
 use super::record::{Filter, MessageHistory, SearchResult};
 use super::{FLUSH_TIMEOUT, Request, Trace, days, history, search};
 
-/// How long a search waits until a trace log is unpacked. That continues afterwards.
+/// How long a search waits for a trace log to be unpacked. Unpacking then continues in the
+/// background.
 const UNPACK_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Trace {
-    /// The trace logs of this host and of others.
+    /// Returns the trace logs on this host: its own, and those that it keeps for other hosts.
     pub fn logs(&self) -> &TraceLogs {
         &self.logs
     }
 
-    /// Write a trace log for other hosts, as the host with this ID. Blocks.
+    /// Starts writing a trace log for other hosts, under the host ID `own`. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the trace's folder cannot be listed, or the manifest of the trace logs cannot be
+    /// written.
     pub fn share(&self, own: HostId) -> io::Result<()> {
         self.ends.begin();
         self.logs.begin(own)
     }
 
-    /// Wait until earlier events about messages are written. Returns the time until which
-    /// rejections are, too: microseconds since 1970, UTC. Blocks.
+    /// Blocks until earlier events about messages are written. Returns the time up to which
+    /// rejections are written too, in microseconds since 1970, UTC.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the writer thread has stopped, has a full channel, or does not reply within
+    /// `FLUSH_TIMEOUT`.
     pub fn sync(&self) -> io::Result<u64> {
         let (now_us, (done, written)) = (wall_us(), mpsc::channel());
         let busy = || io::Error::other("the trace is written too slowly");
@@ -38,7 +49,13 @@ impl Trace {
         Ok(written.recv_timeout(FLUSH_TIMEOUT).map_err(|_| busy())?.min(now_us))
     }
 
-    /// Add lines of this host's own trace log that it has lost, and their records. Blocks.
+    /// Restores lost lines of this host's own trace log, and adds their records to the databases.
+    /// Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as `TraceLogs::append`, if the day's database cannot be written,
+    /// or if the writer thread has stopped.
     pub fn recover(&self, piece: Piece, packed: Vec<u8>) -> io::Result<()> {
         let (done, added) = mpsc::channel();
         let stopped = || io::Error::other("the trace has stopped");
@@ -47,7 +64,7 @@ impl Trace {
         added.recv().map_err(|_| stopped())?.map(drop)
     }
 
-    /// Like [`Trace::search`], in the records of another host.
+    /// Searches like [`Trace::search`], but in the trace log that this host keeps for `origin`.
     pub fn search_of(&self, origin: HostId, filter: &Filter) -> SearchResult {
         let period_us = filter.since_us..=filter.until_us.unwrap_or(u64::MAX);
         let unpacked = self.logs.unpack(origin, &period_us, Instant::now() + UNPACK_TIMEOUT);
@@ -64,8 +81,13 @@ impl Trace {
         found
     }
 
-    /// Like [`Trace::history`], in the records of another host. `date_us`: the date of the time in
-    /// the ID, which differs after a clock was wrong.
+    /// Looks up a message like [`Trace::history`], but in the trace log of `origin`. `date_us` is
+    /// the time in `id` converted to wall-clock time; the two differ after a clock was wrong.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the message's day cannot be unpacked or read. If unpacking only takes longer than
+    /// `UNPACK_TIMEOUT`, a later call can succeed.
     pub fn history_of(
         &self,
         origin: HostId,
@@ -81,25 +103,28 @@ impl Trace {
         history::history(&self.logs.folder(origin), id)
     }
 
-    /// The results of messages that have just ended, for the host that deletes their copies.
+    /// Returns the results of messages that have just ended, for the host that deletes their
+    /// copies.
     pub fn final_results(&self, ids: &[EntryId]) -> Option<FinalResults> {
         self.ends.results(ids)
     }
 
-    /// Keep another host's results until [`Trace::settle`].
+    /// Keeps another host's results in memory until [`Trace::settle`]. If there is no room, they go
+    /// into this host's trace at once.
     pub fn witness(&self, owner: HostId, results: FinalResults) {
         if let Some(results) = self.ends.witness(owner, results) {
             self.adopt(&results);
         }
     }
 
-    /// The owners of witnessed results, each with the age of its oldest ones.
+    /// Returns the hosts whose results this host witnesses, each with the age of its oldest
+    /// results.
     pub fn witnessed(&self) -> HashMap<HostId, Duration> {
         self.ends.owners()
     }
 
-    /// Forget the witnessed results of `owner` at whose time it `is_safe`, and write those into
-    /// this host's trace that are at least as old as `wait_max`.
+    /// Drops the witnessed results of `owner` whose timestamp passes `is_safe`. Remaining results
+    /// that have waited for `wait_max` are written into this host's trace.
     pub fn settle(&self, owner: HostId, is_safe: impl Fn(u64) -> bool, wait_max: Duration) {
         self.ends.take(owner, |at_us, _| is_safe(at_us));
         self.ends.take(owner, |_, age| age >= wait_max).iter().for_each(|one| self.adopt(one));

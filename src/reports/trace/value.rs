@@ -1,4 +1,4 @@
-//! Values as they are stored and compared.
+//! Converts addresses and status codes to and from the forms that trace databases store.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -8,20 +8,20 @@ use mxfleet_base::smtp::{Cause, DsnKind, Enhanced, FailureKind, Stage};
 use mxfleet_base::telemetry::delivery_log::DuplicateCause;
 use mxfleet_cluster::OwnerId;
 
-/// Stands for an address that was erased. In a database, each has a number as well.
+/// The placeholder for an erased address. Databases add the row ID, as in `(erased 42)`.
 pub(super) const ERASED: &str = "(erased)";
 
-/// An address without what distinguishes erased ones in a database.
+/// Returns `stored`, but with a database-specific `(erased 42)` replaced by `(erased)`.
 pub fn portable_address(stored: &str) -> &str {
     if stored.starts_with("(erased ") { ERASED } else { stored }
 }
 
-/// The owner in a column.
+/// Decodes an `owner` column, in which NULL and 0 mean that there is no owner.
 pub(super) fn owner(number: Option<u64>) -> Option<OwnerId> {
     OwnerId::new(number?)
 }
 
-/// An address as its 4 or 16 bytes.
+/// Encodes an IP address as 4 or 16 bytes.
 pub(super) fn client_bytes(ip: IpAddr) -> Vec<u8> {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
@@ -29,28 +29,28 @@ pub(super) fn client_bytes(ip: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The text of a Message-ID field without angle brackets. [`MESSAGE_ID_SQL`] is the same.
+/// Strips the angle brackets and whitespace around a Message-ID, as [`MESSAGE_ID_SQL`] does in SQL.
 pub(super) fn message_id(field: &str) -> &str {
     field.trim_matches([' ', '<', '>', '\t', '\n', '\r'])
 }
 
-/// The text of the Message-ID field that is stored with a message.
+/// The SQL expression for a stored Message-ID without surrounding angle brackets and whitespace.
 pub(super) const MESSAGE_ID_SQL: &str = "trim(m.message_id, ' <>' || char(9, 10, 13))";
 
-/// Identifies a Message-ID in an index that is shorter than the text. Others may have the same.
+/// Returns the hash by which a Message-ID is indexed, to keep the index small. Hashes can collide.
 pub(super) fn message_id_hash(field: &str) -> i64 {
     i64::from(crc32fast::hash(message_id(field).as_bytes()))
 }
 
-/// Parse the 4 or 16 bytes of an address.
+/// Decodes an IP address from 4 or 16 bytes.
 pub(super) fn client(bytes: Option<Vec<u8>>) -> Option<IpAddr> {
     let bytes = bytes?;
     let v4 = <[u8; 4]>::try_from(bytes.as_slice()).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from)).ok()
 }
 
-/// An address, or a part of one, as it is stored: in lower case, with the domain as A-label like in
-/// the table of domains.
+/// Normalizes an address, or a part of one, for the trace: lowercase, with the domain in A-labels
+/// as in the table of domains.
 pub fn stored_address(text: &str) -> Cow<'_, str> {
     match text.rsplit_once('@') {
         Some((local, domain)) if !text.is_ascii() => {
@@ -60,7 +60,7 @@ pub fn stored_address(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// A domain, or a part of one, as it is stored.
+/// Normalizes a domain, or a part of one, for the trace: lowercase, and in A-labels if possible.
 pub(super) fn stored_domain(text: &str) -> Cow<'_, str> {
     match domain_to_ascii(text) {
         Ok(domain) if !text.is_ascii() => Cow::Owned(domain.into()),
@@ -70,21 +70,22 @@ pub(super) fn stored_domain(text: &str) -> Cow<'_, str> {
 
 fn lower_case(text: &str) -> Cow<'_, str> {
     match text.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
-        // Not `str::to_lowercase`: in a part of a word, the last letter may have another form.
+        // `str::to_lowercase` gives a final Greek sigma another form, which would break substring
+        // search.
         true => Cow::Owned(text.chars().flat_map(char::to_lowercase).collect()),
         false => Cow::Borrowed(text),
     }
 }
 
-/// Whether a text is a whole address, not a part of one such as `jane@acm`. The empty text is the
-/// null reverse-path.
+/// Returns whether `text` is a complete address, not a part such as `jane@acm`. The empty text
+/// counts, as the null reverse-path.
 pub(super) fn is_whole(text: &str) -> bool {
     let parts = text.rsplit_once('@');
     text.is_empty()
         || parts.is_some_and(|(local, domain)| !local.is_empty() && domain.contains('.'))
 }
 
-/// Split a From field into the name, if there is one, and the address.
+/// Splits a From field into its display name and its address, either of which may be missing.
 pub(super) fn author(field: &str) -> (Option<&str>, Option<&str>) {
     let (name, address) = match field.rsplit_once('<') {
         Some((name, rest)) => (name, rest.split_once('>').map_or(rest, |(address, _)| address)),
@@ -97,39 +98,40 @@ pub(super) fn author(field: &str) -> (Option<&str>, Option<&str>) {
 
 const DSN_KINDS: [DsnKind; 3] = [DsnKind::Failed, DsnKind::Delayed, DsnKind::Relayed];
 
-/// The number of a kind of DSN.
+/// Encodes a kind of DSN for the column `notification.kind`.
 pub(super) fn dsn_code(kind: DsnKind) -> i64 {
     kind as i64
 }
 
-/// The kind of DSN with this number.
+/// Decodes the column `notification.kind`. An unknown code counts as a failure.
 pub(super) fn dsn_kind(code: i64) -> DsnKind {
     let index = usize::try_from(code).ok();
     index.and_then(|index| DSN_KINDS.get(index)).copied().unwrap_or(DsnKind::Failed)
 }
 
-/// The column `dsn` of a result. Its last seven digits are the status code: 5.1.1 is 5001001. The
-/// four before them are stage and cause of a failure, with the first stage as 1.
+/// Packs a result for the column `dsn`. The last seven digits are the status code: 5.1.1
+/// is 5001001. The four digits before them are the stage (from 1) and the cause of a failure.
 pub(super) fn result_code(status: Enhanced, failure: Option<FailureKind>) -> i64 {
     let Enhanced(class, subject, detail) = status;
     let kind = failure.map_or(0, |kind| (kind.stage as i64 + 1) * 100 + kind.cause as i64);
     kind * 10_000_000 + i64::from(class) * 1_000_000 + i64::from(subject) * 1000 + i64::from(detail)
 }
 
-/// The digit before all others in the column `dsn`, so that `max` finds a possible duplicate.
+/// The place value of the duplicate cause in the column `dsn`. It is the highest digit, so that
+/// SQL's `max` finds a possible duplicate.
 const DUPLICATE: i64 = 100_000_000_000;
 
-/// What a possible duplicate adds to a [`result_code`].
+/// Returns the value to add to a [`result_code`] to mark a possible duplicate.
 pub(super) fn duplicate_code(cause: Option<DuplicateCause>) -> i64 {
     cause.map_or(0, |cause| cause as i64 * DUPLICATE)
 }
 
-/// The reverse.
+/// Extracts the cause of a possible duplicate from the column `dsn`.
 pub(super) fn duplicate_of(code: Option<i64>) -> Option<DuplicateCause> {
     DuplicateCause::from_repr(usize::try_from(code? / DUPLICATE).ok()?)
 }
 
-/// The failure in a [`result_code`].
+/// Extracts the stage and cause of a failure from a [`result_code`].
 pub(super) fn failure_of(code: i64) -> Option<FailureKind> {
     let kind = code % DUPLICATE / 10_000_000;
     let stage = Stage::from_number(u8::try_from(kind / 100 - 1).ok()?)?;

@@ -19,34 +19,34 @@ use super::prune::prune;
 use super::rejections::Rejections;
 use super::{ErasedRecords, Request, TraceLimits, days, history, lines};
 
-/// Events are collected for this time and then written together. To wake this thread for each
-/// would cost more time than to write it.
+/// How long events are collected before they are written together. Waking the thread for each event
+/// would cost more than writing the event.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
-/// Rejections are counted for this time.
+/// How long rejections are aggregated in memory before they are written.
 const REJECTIONS_EVERY: Duration = Duration::from_secs(10);
-/// Open databases: that of today, and those of messages that are retried.
+/// The maximum number of open databases: today's, and those of older messages that are retried.
 const OPEN_MAX: usize = 6;
 
-/// Later than every day.
+/// A string that sorts after every date, and so selects all days as an upper bound.
 const END_OF_DAYS: &str = "~";
 
-/// Those who wait until a batch is written.
+/// The callers that wait until the current batch is written.
 #[derive(Default)]
 struct Waiting {
-    /// Each gets the time until which rejections are written.
+    /// The reply channels, which receive the time up to which rejections are written.
     answers: Vec<mpsc::Sender<u64>>,
-    /// One of them needs all rejections.
+    /// Whether a caller needs all pending rejections to be written too.
     with_rejections: bool,
 }
 
-/// The state of the thread.
+/// The state of the thread that writes the trace.
 pub(super) struct Writer {
     dir: PathBuf,
     limits: TraceLimits,
     rejections: Arc<Rejections>,
     dropped: Arc<Dropped>,
     rejections_written: Instant,
-    /// Earlier rejections are written: microseconds since 1970, UTC.
+    /// The time up to which all rejections are written, in microseconds since 1970, UTC.
     rejections_us: u64,
     logs: Arc<TraceLogs>,
     open: BTreeMap<u64, Day>,
@@ -75,7 +75,7 @@ impl Writer {
         }
     }
 
-    /// Write until all senders are dropped.
+    /// Writes events in batches until all senders of the channel are dropped.
     pub(super) fn run(&mut self, requests: &Receiver<Request>) {
         loop {
             let (mut batch, mut waiting) = (Batch::default(), Waiting::default());
@@ -85,7 +85,8 @@ impl Writer {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            // A host that asks only for the progress does not shorten a batch, and begins none.
+            // A `Sync` request to an idle writer is answered at once, but does not cut a running
+            // batch short.
             let is_idle = !waiting.answers.is_empty();
             let deadline = Instant::now() + if is_idle { Duration::ZERO } else { COMMIT_EVERY };
             loop {
@@ -189,11 +190,12 @@ impl Writer {
             self.make_room()?;
         }
         days::check_space(&self.dir, self.limits.reserve_bytes)?;
-        // Earlier days were deleted when this one began.
+        // Only this day's size is checked, because older days were evicted when its database was
+        // opened.
         if days::size(&days::path(&self.dir, start_us)) >= self.limits.bytes_max {
             return Err(io::Error::other("this day has reached limits.trace_bytes_max"));
         }
-        // First, so that after a crash the trace log lacks nothing.
+        // The trace log is written before the database, so that it lacks nothing after a crash.
         self.logs.record(start_us, records);
         let written = self.day(start_us).and_then(|day| day.write(records));
         let Err(error) = written else { return Ok(()) };
@@ -209,7 +211,8 @@ impl Writer {
     }
 
     fn day(&mut self, start_us: u64) -> rusqlite::Result<&mut Day> {
-        // The newest day has most of the cache, so one that was the newest is closed.
+        // The newest day gets most of the cache, so the previously newest day is closed to free its
+        // share.
         let is_newest = self.open.last_key_value().is_none_or(|(last, _)| *last < start_us);
         let others = CACHE_BYTES / 4;
         let cache_bytes = if is_newest { CACHE_BYTES - others } else { others / (OPEN_MAX - 1) };
@@ -231,7 +234,7 @@ impl Writer {
         }
     }
 
-    /// Delete the oldest days until there is room, but never today's.
+    /// Deletes the oldest days until the trace is within its size limit, but never today.
     fn make_room(&mut self) -> io::Result<()> {
         let found = days::all(&self.dir)?;
         let mut total: u64 = found.iter().map(|(_, path)| days::size(path)).sum();
@@ -251,12 +254,13 @@ impl Writer {
     }
 
     fn expire(&mut self, first_day: &str) -> io::Result<()> {
-        // An open day keeps its cache and its log. A retried message opens it again.
+        // Past days are closed to free their caches and write-ahead logs. A retried message reopens
+        // its day.
         self.open.retain(|start_us, _| *start_us == days::day_start(wall_us()));
         days::remove_damaged(&self.dir, first_day)?;
         let Some(first_us) = days::start(first_day) else { return Ok(()) };
         self.dropped.expire(first_us);
-        // Once a day is enough: what stays, stays until the next one.
+        // Pruning runs once a day, because its result changes only when `first_day` does.
         if first_us != self.logs.expired_us() {
             for (start_us, path) in days::all(&self.dir)?.iter().filter(|day| day.0 < first_us) {
                 self.open.remove(start_us);
@@ -277,7 +281,7 @@ impl Writer {
     }
 
     fn erase(&mut self, person: &Person) -> io::Result<ErasedRecords> {
-        // Nothing can be erased from a damaged database but the whole.
+        // An address can be erased from a damaged database only by deleting the whole file.
         let damaged_days = days::remove_damaged(&self.dir, END_OF_DAYS)?;
         let mut erased = ErasedRecords { records: 0, damaged_days };
         for (start_us, path) in days::all(&self.dir)? {

@@ -14,19 +14,20 @@ use super::record::Outcome;
 use super::rejections::RejectionRow;
 use super::{days, value};
 
-/// Results that did not change are counted, so that days of retries take little space.
+/// Counts a result that equals the recipient's last one, so that days of retries take little space.
 const REPEAT: &str = "UPDATE recipient \
     SET first = iif(count = 0, ?3, first), last = ?3, count = count + 1 \
     WHERE message = ?1 AND number = ?2 AND status = ?4 AND server IS ?5 AND reply = ?6";
-/// Earlier results move to another table.
+/// Copies a recipient's last result to the table `attempt` before it is replaced.
 const KEEP_EARLIER: &str = "INSERT OR IGNORE INTO attempt \
     SELECT message, number, first, last, count, status, dsn, server, reply FROM recipient \
     WHERE message = ?1 AND number = ?2 AND count > 0";
 const RECORD: &str = "UPDATE recipient \
     SET status = ?3, first = ?4, last = ?4, count = ?8, dsn = ?5, server = ?6, reply = ?7 \
     WHERE message = ?1 AND number = ?2";
-/// Queued (0) may become deferred (1), and both may become final. A host also gets back messages
-/// that it could not transfer, and knows more about its own attempts.
+/// Tests whether another host's result advances a recipient: from queued (0) to deferred (1), or
+/// from either to final. Other results are ignored, because a host gets back messages that it could
+/// not transfer, and knows more about its own attempts.
 const IS_LATER: &str = "SELECT 1 FROM recipient \
     WHERE message = ?1 AND number = ?2 AND status < 2 AND status < ?3";
 const ADD_MESSAGE: &str =
@@ -41,16 +42,16 @@ const ADD_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?
 const FIND_WILDCARD: &str =
     "SELECT wildcard FROM recipient WHERE message = ? AND address = ? AND wildcard IS NOT NULL";
 
-/// The IDs of recently used addresses and words.
+/// A cache of the row IDs of recently used entries in the tables `address` and `word`.
 pub(super) struct Names {
     addresses: HashMap<String, i64>,
     words: HashMap<String, i64>,
     bytes: usize,
-    /// Beyond this size they are forgotten, and looked up again.
+    /// The size at which the cache is cleared.
     bytes_max: usize,
 }
 
-/// The memory of a name besides its text, in a table that has just grown.
+/// The memory that a cache entry needs besides its text, in a hash table that has just grown.
 const NAME_BYTES: usize = 96;
 
 impl Names {
@@ -62,7 +63,7 @@ impl Names {
         *self = Self::new(self.bytes_max);
     }
 
-    /// Make room for another name.
+    /// Accounts for a new entry `name`, and first clears the cache if it is full.
     fn grow(&mut self, name: &str) -> &mut Self {
         if self.bytes >= self.bytes_max {
             self.clear();
@@ -72,14 +73,14 @@ impl Names {
     }
 }
 
-/// A transaction.
+/// Writes records to a day's database within one transaction.
 pub(super) struct Writing<'a> {
     db: &'a Transaction<'a>,
     add_message: CachedStatement<'a>,
     add_recipient: CachedStatement<'a>,
     names: &'a mut Names,
     added: Added,
-    /// The start of the day.
+    /// The start of the database's day, in microseconds since 1970, UTC.
     start_us: u64,
 }
 
@@ -160,7 +161,8 @@ impl<'a> Writing<'a> {
         }
         self.earlier(row, &change.earlier)?;
         for result in results {
-            // The record of the acceptance may be lost, or on the host that accepted the message.
+            // A missing message is added here: the record of its acceptance may be lost, or on
+            // another host.
             if !self.result(row, result)? {
                 self.message(row, change, &[])?;
                 self.result(row, result)?;
@@ -169,7 +171,7 @@ impl<'a> Writing<'a> {
         Ok(())
     }
 
-    /// Add the results of other hosts.
+    /// Records the results from other hosts that advance the status of a recipient.
     fn earlier(&mut self, row: i64, results: &[AttemptResult]) -> rusqlite::Result<()> {
         for earlier in results {
             let recipient = params![row, earlier.recipient, earlier.outcome.code()];
@@ -180,8 +182,8 @@ impl<'a> Writing<'a> {
         Ok(())
     }
 
-    /// Add a message with its recipients. A single recipient is added with the result of its first
-    /// attempt. Returns the other results.
+    /// Inserts a message and its recipients. A sole recipient is inserted with its first result.
+    /// Returns the results that remain to be written.
     fn message<'r>(
         &mut self,
         row: i64,
@@ -189,7 +191,8 @@ impl<'a> Writing<'a> {
         results: &'r [AttemptResult],
     ) -> rusqlite::Result<&'r [AttemptResult]> {
         let (head, recipients) = (&change.head, &change.head.to);
-        // In a trace log, a text is empty if it had an address that was erased.
+        // An empty text is stored as NULL: trace logs blank the texts that contained an erased
+        // address.
         let [name, message_id, fields] = [&head.author_name, &head.message_id, &head.fields]
             .map(|text| text.as_deref().filter(|text| !text.is_empty()));
         let sender = self.address(&head.from)?;
@@ -241,7 +244,7 @@ impl<'a> Writing<'a> {
         Ok(rest)
     }
 
-    /// Returns `false` if the message is missing.
+    /// Records the result of an attempt. Returns `false` if the database lacks the message.
     fn result(&mut self, row: i64, result: &AttemptResult) -> rusqlite::Result<bool> {
         let AttemptResult { recipient, at_us, outcome, reply, .. } = result;
         let (at, server) = (self.ms(*at_us), self.word(result.server.as_deref())?);
@@ -249,8 +252,8 @@ impl<'a> Writing<'a> {
         Ok(self.db.prepare_cached(REPEAT)?.execute(repeated)? > 0 || self.record(row, result, 1)?)
     }
 
-    /// Replace the last result. `count`: the attempts of this host. Returns `false` if the message
-    /// is missing.
+    /// Replaces a recipient's last result, with `count` as the number of attempts on this host.
+    /// Returns `false` if the database lacks the message.
     fn record(&mut self, row: i64, result: &AttemptResult, count: i64) -> rusqlite::Result<bool> {
         let AttemptResult { recipient, at_us, outcome, reply, .. } = result;
         let (at, server) = (self.ms(*at_us), self.word(result.server.as_deref())?);
@@ -279,7 +282,7 @@ impl<'a> Writing<'a> {
         if notification.kind != DsnKind::Failed {
             return Ok(());
         }
-        // A server may accept a message and return it later.
+        // A server may accept a message and bounce it later, which turns a delivery into a failure.
         let delivered = params![row, address, Outcome::Delivered.code()];
         let mut find = self.db.prepare_cached(FIND_DELIVERED)?;
         if let Some(recipient) = find.query_row(delivered, |row| row.get(0)).optional()? {

@@ -1,7 +1,8 @@
-//! Deliveries to servers that send bounces later. Without a bounce for some time, the recipient
-//! counts as accepted.
+//! Tracks VERP deliveries that may still bounce. If no bounce arrives in time, the recipient counts
+//! as accepted.
 //!
-//! They are kept in memory only, because the next message replaces what a restart loses.
+//! The deliveries are kept in memory only, because the next message to a recipient replaces what a
+//! restart loses.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,17 +10,17 @@ use std::sync::Arc;
 use mxfleet_cluster::UnixTime;
 use mxfleet_spool::EntryId;
 
-/// Maximum number of recipients, about 20 MiB; others are ignored.
+/// The maximum number of tracked recipients, which need about 20 MiB. Further ones are ignored.
 const RECIPIENTS_MAX: usize = 100_000;
 
 /// A delivery that may still cause a bounce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Awaited {
-    /// The message.
+    /// The queue ID of the delivered message.
     pub id: EntryId,
-    /// The index of the recipient.
+    /// The index of the recipient in the envelope.
     pub recipient: u32,
-    /// When it was delivered.
+    /// The time of the delivery.
     pub at: UnixTime,
 }
 
@@ -40,14 +41,15 @@ impl Deliveries {
         self.by_time.insert((delivery.at, address), delivery);
     }
 
-    /// A bounce has arrived for the recipient.
+    /// Stops tracking the delivery to `address`, for which a bounce has arrived.
     pub(super) fn remove(&mut self, address: &str) {
         if let Some((address, at)) = self.by_address.remove_entry(address) {
             self.by_time.remove(&(at, address));
         }
     }
 
-    /// Remove and return deliveries not later than `before`.
+    /// Removes and returns the deliveries up to the time `before`, each with its recipient's
+    /// address.
     pub(super) fn take_until(&mut self, before: UnixTime) -> Vec<(String, Awaited)> {
         let mut found = Vec::new();
         while let Some(first) = self.by_time.first_entry()

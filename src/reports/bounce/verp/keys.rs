@@ -12,9 +12,9 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a key is used for new signatures.
 const KEY_LIFE: Duration = days(30);
-/// How often a node checks whether a new key is due. The first one proposes it.
+/// How often a node checks whether a new key is due. The first node to notice proposes the key.
 const EVERY: Duration = Duration::from_hours(1);
-/// For the audit log.
+/// The actor that the audit log shows for key changes.
 const ACTOR: &str = "node";
 
 /// A key that is ready to sign and verify return paths.
@@ -24,28 +24,32 @@ pub struct SigningKey {
     pub(super) hmac: hmac::Key,
 }
 
-/// Why there is no new key.
+/// The reason why a new signing key could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// The fleet did not accept it.
+    /// Proposing the key to the fleet failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// It cannot be encrypted.
+    /// The key could not be encrypted for the replicated state.
     #[error(transparent)]
     Vault(#[from] VaultError),
-    /// The system has no random bytes.
+    /// The operating system provides no random bytes.
     #[error("the system provides no random bytes for a key")]
     Entropy,
 }
 
 impl SigningKey {
-    /// The key with this number, from its bytes.
+    /// Creates an HMAC-SHA256 key from `secret`. `number` identifies the key in return paths.
     pub fn new(number: u32, secret: &[u8]) -> Self {
         Self { number, hmac: hmac::Key::new(hmac::HMAC_SHA256, secret) }
     }
 }
 
-/// The keys that sign return paths, the newest first.
+/// Decrypts and returns the keys that sign return paths, newest first.
+///
+/// # Errors
+///
+/// Fails if this host cannot decrypt one of the keys.
 pub fn signing_keys(cluster: &Cluster) -> Result<Vec<SigningKey>, VaultError> {
     let open = |key: &ReturnKey| {
         let secret = cluster.open_sealed(&ReturnKey::about(key.number), &key.sealed)?;
@@ -54,7 +58,12 @@ pub fn signing_keys(cluster: &Cluster) -> Result<Vec<SigningKey>, VaultError> {
     cluster.view().return_paths().keys().iter().map(open).collect()
 }
 
-/// Create the first key, if there is none.
+/// Creates the first signing key, if the fleet has none.
+///
+/// # Errors
+///
+/// Fails if a key is needed and cannot be generated, encrypted or proposed, as without a quorum.
+/// The call can be retried.
 pub async fn ensure(cluster: &Cluster) -> Result<(), KeyError> {
     match cluster.view().return_paths().keys() {
         [] => next(cluster).await,
@@ -62,7 +71,12 @@ pub async fn ensure(cluster: &Cluster) -> Result<(), KeyError> {
     }
 }
 
-/// Sign with a new key from now on, if there is any. Mail that was sent can still be returned.
+/// Switches to a new signing key, unless the fleet has no key yet. Return paths signed with the
+/// previous key remain valid.
+///
+/// # Errors
+///
+/// Fails if the new key cannot be generated, encrypted or proposed, as without a quorum.
 pub async fn replace(cluster: &Cluster) -> Result<(), KeyError> {
     match cluster.view().return_paths().keys() {
         [] => Ok(()),
@@ -70,7 +84,7 @@ pub async fn replace(cluster: &Cluster) -> Result<(), KeyError> {
     }
 }
 
-/// Replace the key when it is old, until `stop`.
+/// Replaces the signing key whenever it is older than `KEY_LIFE`, until `stop` is canceled.
 pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
     let mut every = tokio::time::interval(EVERY);
     while stop.run_until_cancelled(every.tick()).await.is_some() {
@@ -87,7 +101,8 @@ pub async fn rotate(cluster: Cluster, stop: CancellationToken) {
     }
 }
 
-/// Propose the key after the newest. If another node was faster, its key is as good.
+/// Generates and proposes the next signing key. If another node was faster, that node's key is
+/// used.
 async fn next(cluster: &Cluster) -> Result<(), KeyError> {
     let newest = cluster.view().return_paths().keys().first().map_or(0, |key| key.number);
     let number = newest.saturating_add(1);

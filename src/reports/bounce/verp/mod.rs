@@ -1,4 +1,4 @@
-//! Return paths of our own, for domains that want them (`domain set NAME --return-path verp`).
+//! VERP return paths, for domains that enable them (`domain set NAME --return-path verp`).
 //!
 //! Some servers accept every recipient and send a bounce later if it does not exist. These bounces
 //! go to MAIL FROM, which is usually forged, and never to us. For such a domain, each recipient has
@@ -13,9 +13,10 @@
 //! 4. forwarded to the original sender, if the bounce policy allows it. A record from before the
 //!    delivery has the sender; otherwise the token has the reason why there is none.
 //!
-//! Everybody who receives a message can read its return path and write to it. So a bounce counts
-//! only if it comes from one of the domain's servers, or from a client that SPF or DKIM confirms.
-//! Others are only forwarded. A message without a bounce that counts for a day was accepted.
+//! Everybody who receives a message can read its return path and write to it. A bounce therefore
+//! counts only if it comes from one of the domain's servers, or from a client that SPF or DKIM
+//! confirms. Other bounces are only forwarded. If no bounce that counts arrives within a day, the
+//! message is considered accepted.
 
 mod awaited;
 mod keys;

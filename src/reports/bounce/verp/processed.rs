@@ -1,4 +1,4 @@
-//! Lets only the first bounce for a recipient be processed.
+//! Ensures that only the first bounce to each VERP return path is processed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use super::VerpToken;
 /// How long a bounce is remembered after its token has expired, since a repetition may be queued.
 const GRACE: Duration = Duration::from_hours(24);
 
-/// The bounces that were processed, or are right now.
+/// The set of VERP bounces that have been processed or are being processed.
 #[derive(Debug)]
 pub struct ProcessedBounces {
     store: Store,
-    /// Only in memory, so that a bounce is processed again after a crash.
+    /// The bounces in progress. They are kept only in memory, so that they are retried after a
+    /// crash.
     claimed: Mutex<HashSet<String>>,
 }
 
-/// The right to process a bounce. Unless it is completed, a later bounce gets it again.
+/// The exclusive right to process a bounce. If dropped before completion, it can be claimed again.
 pub(super) struct Claim<'a> {
     bounces: &'a ProcessedBounces,
     key: String,
@@ -31,7 +32,7 @@ pub(super) struct Claim<'a> {
 #[derive(Debug)]
 pub(super) enum Denied {
     Seen,
-    /// `verp_reports_max` is reached.
+    /// The table of processed bounces has reached the limit `verp_reports_max`.
     Full,
     Unknown(StoreError),
 }

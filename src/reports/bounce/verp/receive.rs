@@ -27,31 +27,31 @@ use crate::bounce::notify::{Notifier, Original, RecipientReport};
 use crate::bounce::policy::{Cause, NoBounce};
 use crate::trace::Notification;
 
-/// Maximum number of bytes of a bounce that are parsed.
+/// The maximum number of bytes of a bounce that are parsed.
 const BOUNCE_BYTES_MAX: usize = 512 * 1024;
-/// How often deliveries without a bounce are searched.
+/// How often the receiver looks for deliveries whose wait for a bounce has timed out.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Receives bounces.
+/// Processes bounces to VERP return paths: counts them for the blacklist, and notifies the sender.
 pub struct VerpReceiver {
-    /// Notifies the sender of the bounced message.
+    /// The notifier that sends a DSN to the sender of the bounced message.
     pub notifier: Arc<Notifier>,
     /// The messages that bounces may refer to.
     pub records: VerpRecords,
     pub bounces: ProcessedBounces,
-    /// Records rejections.
+    /// The recorder that reports rejected and accepted recipients to the fleet.
     pub blacklist: EventRecorder,
-    /// Finds the servers of a customer.
+    /// The router that determines whether a bounce comes from one of the customer's servers.
     pub router: Router,
-    /// Limits of the configuration.
+    /// The configured limits, of which the receiver uses `verp_report_timeout`.
     pub limits: Arc<Limits>,
 }
 
 /// The result of processing a bounce.
 enum Processed {
-    /// It is complete: the result for the metric and the text for the log.
+    /// The bounce is finished. The fields are the label for the metric and the text for the log.
     Done(&'static str, String),
-    /// It must be processed again; why.
+    /// The bounce must be processed again later, for the given reason.
     Later(String),
 }
 
@@ -66,8 +66,8 @@ struct Bounce {
 }
 
 impl VerpReceiver {
-    /// Process a bounce that was sent to a return path. A message for the original sender is added
-    /// to `generated`.
+    /// Processes a bounce that was sent to a VERP return path. Any DSN for the original sender is
+    /// added to `generated`.
     pub async fn receive(
         &self,
         id: EntryId,
@@ -103,7 +103,7 @@ impl VerpReceiver {
         let path = &to.address;
         let keys = signing_keys(&self.notifier.cluster)
             .map_err(|error| Processed::Later(format!("cannot verify the return path: {error}")))?;
-        // Its expiry was checked at RCPT.
+        // The token's expiry was already checked at RCPT.
         let token =
             VerpToken::open(&keys, path.local_part()).map_err(|forged| ignored(forged.as_str()))?;
         let text = text_of(message)
@@ -157,7 +157,8 @@ impl VerpReceiver {
             self.records.reported(&key);
             let is_customer = row.is_some();
             if report.class == Class::UnknownUser && is_customer {
-                // Under the ID of the bounce, because the original message has left the queue.
+                // The event uses the queue ID of the bounce, because the original message has left
+                // the queue.
                 let event = Event::rejected(*id, recipient, key, wall_time(), &reply_of(report));
                 self.blacklist.record(vec![event]).await;
             }
@@ -173,8 +174,8 @@ impl VerpReceiver {
         Processed::Done(result, format!("{address} of {}: {}{note}", token.id, report.why))
     }
 
-    /// Whether a bounce comes from a server that we deliver to, or from a client that may send for
-    /// the customer's domain.
+    /// Returns whether a bounce comes from one of the servers of `domain`, or from a client that
+    /// SPF or DKIM authorizes for that domain.
     async fn is_from_customer(&self, bounce: &LoadedMessage, domain: &str) -> bool {
         let Some(client) = bounce.envelope.origin.ip else { return false };
         if self.router.is_server_of(domain, client).await {
@@ -188,8 +189,8 @@ impl VerpReceiver {
         found.is_some_and(|found| found.is_of(domain))
     }
 
-    /// Notify the sender of the original message, if the policy allowed it at delivery and still
-    /// does.
+    /// Notifies the sender of the original message, if the bounce policy allowed that at delivery
+    /// and still does.
     async fn notify_sender(&self, bounce: &Bounce) -> Result<Option<Queued>, Processed> {
         let Bounce { id, token, report, .. } = bounce;
         if let Some(why) = token.no_bounce {
@@ -224,7 +225,7 @@ impl VerpReceiver {
         }
     }
 
-    /// Record a failure whose bounce was suppressed when the message was delivered.
+    /// Records a late failure in the metrics and the trace, when its DSN was ruled out at delivery.
     fn record_suppressed(&self, bounce: &Bounce, why: NoBounce) {
         METRICS.dsns_total.with_label_values(&["failed", "suppressed", why.as_str()]).inc();
         let notification = Notification {
@@ -238,7 +239,8 @@ impl VerpReceiver {
         self.notifier.trace.notified(bounce.token.id, None, &bounce.address, status, notification);
     }
 
-    /// Count mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`.
+    /// Counts mail as accepted if no bounce arrived within `verp_report_timeout`. Runs until `stop`
+    /// is canceled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut ticks = Ticks::new(INTERVAL);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
@@ -265,12 +267,12 @@ impl VerpReceiver {
     }
 }
 
-/// A bounce is forged, repeated or unrelated.
+/// Returns the outcome for a bounce that is ignored because it is forged, repeated or unrelated.
 fn ignored(why: &'static str) -> Processed {
     Processed::Done(why, format!("ignored: {why}"))
 }
 
-/// The beginning of a bounce, without the dots that SMTP adds.
+/// Reads the beginning of a bounce, and removes its dot-stuffing.
 async fn text_of(bounce: &LoadedMessage) -> Result<Vec<u8>, ReadError> {
     let (mut text, mut dots) = (Vec::new(), Unstuffer::default());
     let read = bounce.read(BOUNCE_BYTES_MAX, |mut piece| {
@@ -281,12 +283,12 @@ async fn text_of(bounce: &LoadedMessage) -> Result<Vec<u8>, ReadError> {
     read.await.map(|()| text)
 }
 
-/// The reply that the bounce quotes, or else the rule that classified it.
+/// Returns the reply that a bounce quotes, or else the rule that classified the bounce.
 fn reply_of(report: &DsnRecipient) -> String {
     report.reply.clone().unwrap_or_else(|| report.why.clone())
 }
 
-/// The recorded part of the original message.
+/// Rebuilds the original message, without its body, from the record of its VERP delivery.
 fn remembered(sent: Sent) -> LoadedMessage {
     let header = format!("{}\r\n", sent.header);
     let bytes = header.len() as u64;

@@ -1,4 +1,4 @@
-//! Records of VERP deliveries: the original sender, if it may receive a bounce.
+//! Stores the original sender of each VERP delivery, if that sender may receive a bounce.
 //!
 //! Each record is a line of JSON in the file of the day on which the token expires. The file is
 //! deleted after that day.
@@ -22,16 +22,16 @@ use super::awaited::{Awaited, Deliveries};
 const DAY_S: u64 = 86_400;
 const SUFFIX: &str = ".returns";
 
-/// A delivery whose sender receives a bounce if it fails later.
+/// The record of a VERP delivery, from which a DSN is composed if the message bounces later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sent {
-    /// The message.
+    /// The queue ID of the delivered message.
     pub id: EntryId,
-    /// The index of the recipient.
+    /// The index of the recipient in the original envelope.
     pub recipient: u16,
-    /// Its envelope, for that recipient only.
+    /// The original envelope, reduced to this one recipient.
     pub envelope: Envelope,
-    /// The beginning of its header, which is included in the bounce.
+    /// The beginning of the message's header, which is included in the bounce.
     pub header: String,
 }
 
@@ -50,7 +50,7 @@ enum Record {
     Sent(Box<Sent>),
 }
 
-/// The records of a node. Clones are handles to the same ones.
+/// A node's records of VERP deliveries. Clones share their state.
 #[derive(Clone)]
 pub struct VerpRecords {
     shared: Arc<Shared>,
@@ -65,13 +65,13 @@ struct Shared {
 #[derive(Debug)]
 struct Files {
     dir: PathBuf,
-    /// The day and its file, the last one that was written to.
+    /// The file that was last written, with its day number.
     open: Option<(u64, File)>,
 }
 
 impl VerpRecords {
-    /// The records in `dir`, which is created if it is missing. `clock` decides which day it is:
-    /// one that is ahead would lose records that are still needed.
+    /// Opens the records in `dir`, which is created if it is missing. `clock` determines when
+    /// records expire, so it must not run ahead.
     ///
     /// Nothing is lost if a file cannot be used: bounces that need it are deferred, and mail whose
     /// delivery cannot be recorded keeps the return path of its sender.
@@ -83,12 +83,21 @@ impl VerpRecords {
         Self { shared: Arc::new(Shared { files, awaited: Mutex::default(), clock }) }
     }
 
-    /// Store the delivery of this token. Blocks for a sync.
+    /// Stores the record of the delivery with the token `tag`. Blocks until it is synced.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the day's file cannot be opened, written or synced. The caller must then keep the
+    /// sender's own return path.
     pub fn keep(&self, tag: &VerpToken, sent: Sent) -> io::Result<()> {
         self.shared.files.lock().write(day(tag), &Record::Sent(Box::new(sent)))
     }
 
-    /// The delivery of this token, if this node has a record of it. Blocks.
+    /// Returns this node's record of the delivery with the token `tag`, if any. Blocks on file I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file of the token's expiry day exists but cannot be read.
     pub fn sent(&self, tag: &VerpToken) -> io::Result<Option<Sent>> {
         let path = self.shared.files.lock().path(day(tag));
         let file = match File::open(path) {
@@ -97,7 +106,7 @@ impl VerpRecords {
         };
         let mut found = None;
         for line in BufReader::new(file).split(b'\n') {
-            // A crash may have cut a line.
+            // Invalid lines are skipped, because a crash may have truncated a line.
             if let Ok(Record::Sent(sent)) = serde_json::from_slice(&line?)
                 && (sent.id, sent.recipient) == (tag.id, tag.recipient)
             {
@@ -107,22 +116,29 @@ impl VerpRecords {
         Ok(found)
     }
 
-    /// A message was delivered to the recipient with this canonical address.
+    /// Starts waiting for a bounce after a delivery to the canonical `address`.
     pub fn delivered(&self, address: &str, delivery: Awaited) {
         self.shared.awaited.lock().add(address, delivery);
     }
 
-    /// A bounce that counts has arrived for this recipient.
+    /// Records that a genuine bounce has arrived for `address`, so its delivery does not count as
+    /// accepted.
     pub fn reported(&self, address: &str) {
         self.shared.awaited.lock().remove(address);
     }
 
-    /// Deliveries until `before` without such a bounce. Each is returned once.
+    /// Removes and returns the deliveries up to the time `before` for which no genuine bounce
+    /// arrived.
     pub fn unreported(&self, before: UnixTime) -> Vec<(String, Awaited)> {
         self.shared.awaited.lock().take_until(before)
     }
 
-    /// Delete the records of expired tokens. Blocks.
+    /// Deletes the records of expired tokens. Blocks on file I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the folder cannot be listed or a file cannot be deleted. The next call retries the
+    /// remaining files.
     pub fn expire(&self) -> io::Result<()> {
         let today = (self.shared.clock)().secs() / DAY_S;
         let files = self.shared.files.lock();
@@ -130,11 +146,16 @@ impl VerpRecords {
         old.map(|(_, path)| path).try_for_each(std::fs::remove_file)
     }
 
-    /// Remove every delivery whose envelope or header names this address; how many there were. Its
-    /// sender will not be notified of a late failure. Blocks.
+    /// Deletes every record whose envelope or header names `person`, and returns their number. The
+    /// senders will not be notified of late failures. Blocks on file I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the folder cannot be listed, or a file cannot be read or rewritten. The erasure is
+    /// then incomplete and can be repeated.
     pub fn erase(&self, person: &Person) -> io::Result<u64> {
         let mut files = self.shared.files.lock();
-        // The next record opens its file again.
+        // Erasing rewrites the files, so the next record must reopen its file.
         files.open = None;
         let names = |line: &[u8]| match serde_json::from_slice(line) {
             Ok(Record::Sent(sent)) => sent.names(person),
@@ -153,7 +174,7 @@ impl Files {
         self.dir.join(format!("{day:06}{SUFFIX}"))
     }
 
-    /// Files by day.
+    /// Lists the record files, each with its day number.
     fn days(&self) -> io::Result<Vec<(u64, PathBuf)>> {
         let mut days = Vec::new();
         for entry in std::fs::read_dir(&self.dir)? {
@@ -165,14 +186,14 @@ impl Files {
         Ok(days)
     }
 
-    /// Append and sync.
+    /// Appends `record` to the file of `day`, and syncs the file.
     fn write(&mut self, day: u64, record: &Record) -> io::Result<()> {
         if self.open.as_ref().is_none_or(|(open, _)| *open != day) {
             let path = self.path(day);
             let is_new = !path.exists();
             let mut file =
                 File::options().create(true).append(true).mode(private::MODE).open(&path)?;
-            // After a crash the last line may have no end.
+            // After a crash, the file's last line may lack its newline.
             file.write_all(b"\n")?;
             if is_new {
                 File::open(&self.dir)?.sync_all()?;

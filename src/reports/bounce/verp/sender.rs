@@ -14,22 +14,24 @@ use crate::blacklist::EventRecorder;
 use crate::bounce::notify::Notifier;
 use crate::bounce::policy::{Cause, NoBounce, Rule};
 
-/// Bytes of the headers that are kept for a possible bounce.
+/// How much of a message's header is stored for a possible bounce.
 const HEADER_BYTES_MAX: usize = 1024;
 
-/// Implements [`ReturnPaths`].
+/// The [`ReturnPaths`] implementation that gives outgoing mail signed VERP return paths.
 pub struct VerpSender {
-    /// Decides whether a sender would be notified.
+    /// The notifier whose policy decides whether a sender would get a bounce.
     pub notifier: Arc<Notifier>,
     /// The messages that bounces may refer to.
     pub records: VerpRecords,
-    /// Decides whether a delivery is of interest for the blacklist.
+    /// The blacklist recorder, which knows whether a recipient has rejections that a delivery would
+    /// clear.
     pub blacklist: EventRecorder,
 }
 
 impl VerpSender {
-    /// The envelope for one recipient. The sender's own return path remains if the customer's
-    /// server notifies the sender itself, and if the message could not be recorded.
+    /// Returns the envelope for one recipient, with a VERP return path. The sender's own return
+    /// path is kept if the sender is due a success DSN from the customer's server, or if the
+    /// delivery cannot be recorded.
     async fn envelope_for(&self, id: EntryId, message: &LoadedMessage, index: u32) -> Envelope {
         let envelope = &message.envelope;
         let Some(recipient) = envelope.recipients.get(index as usize) else {
@@ -75,7 +77,7 @@ impl VerpSender {
         }
     }
 
-    /// Why the sender will not be notified of a later bounce, as far as this is decided now.
+    /// Returns why the sender will not be notified of a later bounce, if that is already decided.
     fn no_bounce(&self, message: &LoadedMessage, recipient: u32) -> Option<NoBounce> {
         let envelope = &message.envelope;
         match self.notifier.rule(message, recipient, Cause::Rejected) {
@@ -119,9 +121,9 @@ impl VerpSender {
     }
 }
 
-/// When a return path expires, at least `lifetime_s` from now. It is counted from the acceptance of
-/// the message, so that all attempts have the same return path: greylisting waits for the same
-/// sender to try again (RFC 6647).
+/// Returns when a return path expires, at least `lifetime_s` from now. The time is derived from the
+/// acceptance of the message, so that retries have the same return path: greylisting waits for the
+/// same sender to try again (RFC 6647).
 fn expiry(accepted_s: u64, now_s: u64, lifetime_s: u64) -> u32 {
     let lifetime_s = lifetime_s.max(1);
     let periods = now_s.saturating_sub(accepted_s) / lifetime_s;

@@ -1,8 +1,8 @@
-//! The local part of a VERP return path: a message, one of its recipients, an expiry time and a
-//! signature. Pure.
+//! Encodes and verifies the local part of a VERP return path, which contains a queue ID, a
+//! recipient index, an expiry time and a signature.
 //!
-//! It consists of `rp-` and 33 bytes in base32: 56 characters, of the 64 that every server accepts.
-//! It is case-insensitive, because some servers change the case.
+//! A token consists of `rp-` and 33 bytes in base32: 56 characters, of the 64 that every server
+//! accepts. Tokens are case-insensitive, because some servers change the case.
 
 use std::fmt;
 
@@ -14,23 +14,23 @@ use super::SigningKey;
 use crate::bounce::policy::NoBounce;
 
 const PREFIX: &str = "rp-";
-/// Length of the truncated signature: 80 bits, too many to guess over SMTP.
+/// The length of the truncated signature: 80 bits, too many to guess over SMTP.
 const SIGNATURE_BYTES: usize = 10;
-/// Length of the truncated hash of the recipient. It is keyed, so that nobody can search for
-/// another address with the same hash.
+/// The length of the truncated hash of the recipient's address. The hash is keyed, so that nobody
+/// can search for another address with the same hash.
 const MARK_BYTES: usize = 5;
 const SIGNED_BYTES: usize = 18 + MARK_BYTES;
 
 /// The content of a VERP return path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerpToken {
-    /// The message.
+    /// The queue ID of the message that was sent with this return path.
     pub id: EntryId,
-    /// The index of the recipient.
+    /// The index of the recipient in the envelope.
     pub recipient: u16,
-    /// Why the sender receives no bounce. If `None`, a record has the sender.
+    /// Why the sender receives no bounce. If `None`, the sender is stored in `VerpRecords`.
     pub no_bounce: Option<NoBounce>,
-    /// When it expires: seconds since 1970, UTC.
+    /// When the token expires, in seconds since 1970, UTC.
     pub expires_s: u32,
     mark: [u8; MARK_BYTES],
 }
@@ -38,16 +38,16 @@ pub struct VerpToken {
 /// Why a return path is not valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Forged {
-    /// The fleet has not signed it, or has deleted the key.
+    /// The fleet has not signed the return path, or has deleted the signing key.
     #[error("it is not signed by this fleet")]
     Signature,
-    /// It was valid once.
+    /// The return path has a valid signature, but has expired.
     #[error("it has expired")]
     Expired,
 }
 
 impl Forged {
-    /// The name in the delivery log and in metrics.
+    /// Returns the label of this error in the delivery log and in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Signature => "wrong_signature",
@@ -56,13 +56,13 @@ impl Forged {
     }
 }
 
-/// Whether a local part looks like a VERP return path.
+/// Returns whether `local_part` has the prefix of a VERP token. The token is not verified.
 pub fn is_verp_token(local_part: &str) -> bool {
     local_part.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))
 }
 
 impl VerpToken {
-    /// A token for the recipient with this canonical address.
+    /// Creates a token for the recipient with the canonical address `address`.
     pub fn new(
         key: &SigningKey,
         id: EntryId,
@@ -75,7 +75,7 @@ impl VerpToken {
         Self { id, recipient, no_bounce, expires_s, mark }
     }
 
-    /// The local part, signed.
+    /// Signs the token with `key`, and encodes it as the local part of a return path.
     pub fn seal(&self, key: &SigningKey) -> String {
         let mut bytes = self.signed(key);
         let signature = hmac::sign(&key.hmac, &bytes);
@@ -83,7 +83,11 @@ impl VerpToken {
         format!("{PREFIX}{}", BASE32_NOPAD.encode(&bytes).to_ascii_lowercase())
     }
 
-    /// Read a local part that one of `keys` has signed.
+    /// Decodes a local part that one of `keys` has signed, without checking its expiry.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Forged::Signature` if the local part is malformed or not signed by one of `keys`.
     pub fn open(keys: &[SigningKey], local_part: &str) -> Result<Self, Forged> {
         let digits = local_part.get(PREFIX.len()..).filter(|_| is_verp_token(local_part));
         let digits = digits.ok_or(Forged::Signature)?.to_ascii_uppercase();
@@ -97,13 +101,18 @@ impl VerpToken {
         Self::read(signed).ok_or(Forged::Signature)
     }
 
-    /// Like [`VerpToken::open`], but fails if the token has expired at `now_s`.
+    /// Decodes a local part like [`VerpToken::open`], and also checks its expiry.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Forged::Signature` if the token is malformed or not signed by one of `keys`, and
+    /// `Forged::Expired` if it has expired at `now_s`.
     pub fn open_at(keys: &[SigningKey], local_part: &str, now_s: u64) -> Result<Self, Forged> {
         let tag = Self::open(keys, local_part)?;
         if now_s < u64::from(tag.expires_s) { Ok(tag) } else { Err(Forged::Expired) }
     }
 
-    /// Whether it was created for this canonical address.
+    /// Returns whether the token was created for the canonical address `address`.
     pub(crate) fn is_for(&self, keys: &[SigningKey], address: &str) -> bool {
         keys.iter().any(|key| mark(key, self.id, self.recipient, address) == self.mark)
     }
@@ -143,12 +152,12 @@ impl fmt::Display for VerpToken {
     }
 }
 
-/// Identifies a key among the three that can be in use.
+/// Returns the low byte of the key's number, which distinguishes the three keys that can be in use.
 fn number(key: &SigningKey) -> u8 {
     key.number.to_be_bytes()[3]
 }
 
-/// Binds a token to an address without revealing it.
+/// Returns the keyed hash that binds a token to `address` without revealing the address.
 fn mark(key: &SigningKey, id: EntryId, recipient: u16, address: &str) -> [u8; MARK_BYTES] {
     let text = format!("recipient {id} {recipient} {address}");
     let signature = hmac::sign(&key.hmac, text.as_bytes());
@@ -157,12 +166,13 @@ fn mark(key: &SigningKey, id: EntryId, recipient: u16, address: &str) -> [u8; MA
     mark
 }
 
-/// Compare in constant time.
+/// Compares two byte strings in constant time.
 fn is_same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |all, (a, b)| all | (a ^ b)) == 0
 }
 
-/// The reasons that are known at delivery. The code is the position plus one; 0 is no reason.
+/// The reasons for suppressing a bounce that a token can carry. Each is encoded as its index plus
+/// one, and 0 means that the bounce is not suppressed.
 const REASONS: [NoBounce; 5] = [
     NoBounce::NullSender,
     NoBounce::OwnAddress,

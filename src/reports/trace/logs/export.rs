@@ -10,9 +10,9 @@ use super::super::record::{Notification, Outcome};
 use super::super::rejections::RejectionRow;
 use super::super::{days, value};
 
-/// Rows of each table in one step. New records wait meanwhile.
+/// The number of rows that one export step reads from each table. New records wait during a step.
 const ROWS: i64 = 2000;
-/// Results in one line, so that its size is bounded.
+/// The maximum number of delivery results in one exported line, which bounds its size.
 const RESULTS_MAX: usize = 1000;
 
 const MESSAGES: &str = "SELECT m.id, s.value, u.value, m.author_name, m.client, h.value, t.value, \
@@ -41,7 +41,7 @@ const REJECTIONS: &str = "SELECT r.rowid, r.client, s.value, a.value, r.owner, w
     JOIN word w ON w.id = r.reason LEFT JOIN address a ON a.id = r.recipient \
     WHERE r.rowid > ?1 AND ?3 = 0 ORDER BY r.rowid LIMIT ?2";
 
-/// The last rows that were read.
+/// The progress of an export: the ID of the last row read from each table.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) struct Cursor {
     message: i64,
@@ -49,8 +49,8 @@ pub(in super::super) struct Cursor {
     rejection: i64,
 }
 
-/// The records after `cursor`, which advances unless there are none. With a time after the start of
-/// the day in `since_us`, these are only the messages that have had a result since.
+/// Returns the next records after `cursor`, which advances unless there are none. If `since_us` is
+/// after the start of the day, only messages that have had a result since then are included.
 pub(in super::super) fn next(
     db: &Connection,
     start_us: u64,
@@ -60,7 +60,8 @@ pub(in super::super) fn next(
     let since_ms = since_us.saturating_sub(start_us) / 1000;
     let (mut records, day) = (DayRecords::default(), Export { db, start_us, since_ms });
     day.each(MESSAGES, &mut cursor.message, |row| day.message(row, &mut records.changes))?;
-    // A notification is written after its message, which has the customer that may see it.
+    // Notifications are exported after all messages, because the message determines which customer
+    // may see them.
     if records.changes.is_empty() {
         day.each(NOTIFICATIONS, &mut cursor.notification, |row| {
             day.notified(row).map(|notified| records.notified.push(notified))
@@ -169,7 +170,8 @@ impl Export<'_> {
             reply: row.get(7)?,
         };
         let (id, to) = (self.id(row.get(1)?)?, address(row, 2)?.unwrap_or_default());
-        // The status code is stored only with the recipient's result, which has been exported.
+        // The status code is a placeholder: the real one is stored with the recipient's result,
+        // which has already been exported.
         Ok(Notified { id, to, dsn: Enhanced(5, 0, 0), notification })
     }
 

@@ -1,7 +1,7 @@
 //! The file with the trace log of one host and day.
 //!
-//! It has compressed blocks of lines and no index, so it takes half the space of the day's database
-//! and a fraction of the time. SQLite only makes its changes atomic.
+//! The file has compressed blocks of lines and no search index, so it takes half the space of the
+//! day's database and a fraction of the time to write. SQLite is used only to make changes atomic.
 
 use std::io;
 use std::path::Path;
@@ -10,7 +10,8 @@ use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
 
 use super::super::{day, days, lines};
 
-/// `first` and `next` count the lines of a stream. `checksum` is that of the compressed lines.
+/// The table of blocks. A block has the lines `first..next` of a stream, and a checksum of their
+/// compressed form.
 const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS block (stream INTEGER NOT NULL, \
     first INTEGER NOT NULL, next INTEGER NOT NULL, checksum INTEGER NOT NULL, \
     lines BLOB NOT NULL, UNIQUE (stream, first))";
@@ -20,15 +21,16 @@ const PUT: &str = "INSERT OR REPLACE INTO block VALUES (?, ?, ?, ?, ?)";
 
 /// Lines are added to a block until it has this size, which is the window of LZ4.
 const BLOCK_BYTES: usize = 64 << 10;
-/// The length of the write-ahead log. Only the last block changes, so a short one is enough.
+/// The size of the write-ahead log in pages. Only the last block changes, so a short log is enough.
 const RECENT_PAGES: u64 = 128;
-/// Size of lines that were compressed together. One line has less than a tenth of it.
+/// The maximum uncompressed size of lines that are compressed together. A single line is less than
+/// a tenth of this size.
 pub const LINES_BYTES_MAX: usize = 64 << 20;
 
 /// Why a trace log cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TraceLogError {
-    /// Its content is invalid.
+    /// The file is corrupt, or contains an invalid block or line.
     #[error("it is damaged: {0}")]
     Damaged(String),
     /// The disk is full, or fails.
@@ -47,7 +49,7 @@ impl From<rusqlite::Error> for TraceLogError {
 
 impl From<serde_json::Error> for TraceLogError {
     fn from(error: serde_json::Error) -> Self {
-        // Its text may quote an address.
+        // The parser's message is left out, because it may quote an email address.
         Self::Damaged(format!("a line is invalid at column {}", error.column()))
     }
 }
@@ -56,7 +58,7 @@ pub(super) fn compress(lines: &[u8]) -> Vec<u8> {
     lz4_flex::block::compress_prepend_size(lines)
 }
 
-/// `None` if the data is invalid.
+/// Decompresses LZ4 data. Returns `None` if it is invalid or would exceed `LINES_BYTES_MAX`.
 pub(super) fn decompress(packed: &[u8]) -> Option<Vec<u8>> {
     let (size, packed) = lz4_flex::block::uncompressed_size(packed).ok()?;
     (size <= LINES_BYTES_MAX).then(|| lz4_flex::block::decompress(packed, size).ok())?
@@ -70,15 +72,15 @@ struct Block {
     lines: Vec<u8>,
 }
 
-/// An open file.
+/// An open file with the trace log of one host and day.
 pub(super) struct TraceLog(Connection);
 
 impl TraceLog {
-    /// Open the file, or create it.
+    /// Opens or creates the trace log file at `path`.
     pub(super) fn open(path: &Path) -> Result<Self, TraceLogError> {
         days::create(path)?;
         let db = day::connect(path, OpenFlags::default())?;
-        // Otherwise an erased address could remain in unused parts of the file.
+        // Without `secure_delete`, an erased address could remain in unused parts of the file.
         db.pragma_update(None, "secure_delete", true)?;
         db.pragma_update(None, "journal_mode", "wal")?;
         db.pragma_update(None, "synchronous", "full")?;
@@ -89,7 +91,7 @@ impl TraceLog {
         Ok(Self(db))
     }
 
-    /// The streams, with their numbers of lines.
+    /// Returns the number of each stream in the file, with its length in lines.
     pub(super) fn lengths(&self) -> Result<Vec<(u64, u64)>, TraceLogError> {
         let sql = "SELECT stream, next FROM block WHERE (stream, first) IN \
                    (SELECT stream, max(first) FROM block GROUP BY stream)";
@@ -98,9 +100,9 @@ impl TraceLog {
         Ok(rows.collect::<rusqlite::Result<_>>()?)
     }
 
-    /// Durably add lines to a stream. `first`: the position of the first one, or `None` for the end
-    /// of the stream. Lines that it has are skipped, and after a gap nothing is added. Returns its
-    /// length.
+    /// Durably appends lines to a stream, and returns its new length. `first` is the position of
+    /// the first line, or `None` for the end of the stream. Lines that are already stored are
+    /// skipped, and lines that would leave a gap are not added.
     pub(super) fn append(
         &self,
         stream: u64,
@@ -128,7 +130,7 @@ impl TraceLog {
         Ok(block.next)
     }
 
-    /// Lines of a stream from a position on, of about this size, and the position after them.
+    /// Returns about `bytes` bytes of lines from the position `at`, and the position after them.
     pub(super) fn read(
         &self,
         stream: u64,
@@ -146,7 +148,8 @@ impl TraceLog {
         Ok((text, at))
     }
 
-    /// Show `change` all lines. It may return others in their place, as many as before.
+    /// Passes the lines of each block to `change`, which may return the same number of lines to
+    /// replace them.
     pub(super) fn rewrite(
         &self,
         mut change: impl FnMut(&[u8]) -> serde_json::Result<Option<Vec<u8>>>,
@@ -162,11 +165,11 @@ impl TraceLog {
             }
         }
         transaction.commit()?;
-        // The write-ahead log may have the old lines.
+        // The write-ahead log is truncated, because it may still contain the old lines.
         Ok(self.0.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()))?)
     }
 
-    /// The last block that begins at this position or before it.
+    /// Returns the last block of `stream` that begins at or before the position `at`.
     fn block(&self, stream: u64, at: u64) -> Result<Option<Block>, TraceLogError> {
         let found = self.0.prepare_cached(LAST)?.query_row([stream, at], |row| row.try_into());
         let found: Option<(u64, u64, u32, Vec<u8>)> = found.optional()?;

@@ -1,4 +1,4 @@
-//! Deletes from trace logs, and from the databases that were made of them.
+//! Erases addresses and deletes old days in trace logs, and in the databases built from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,18 +14,23 @@ use super::unpack::Unpacked;
 use super::{Holding, TraceLogs};
 
 impl TraceLogs {
-    /// The number of the last erasure that was carried out here.
+    /// Returns the number of the last address erasure that this host has carried out.
     pub fn erased(&self) -> u64 {
         self.store.lock().manifest.erased
     }
 
-    /// All erasures up to this one were carried out.
+    /// Records that this host has carried out all address erasures up to `number`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest cannot be written. The previous number then stays in effect.
     pub fn set_erased(&self, number: u64) -> io::Result<()> {
         self.store.lock().update(|manifest| manifest.erased = number)
     }
 
-    /// Erase an address. `own` does that in this host's databases. No record moves meanwhile.
-    /// `number`: that of this erasure in the replicated state.
+    /// Erases an address from all trace logs, and calls `own` to erase it from this host's
+    /// databases. Replication waits meanwhile. `number` identifies the erasure in the replicated
+    /// state.
     pub(in super::super) fn erase(
         &self,
         person: &Person,
@@ -66,7 +71,12 @@ impl TraceLogs {
         Ok(erased)
     }
 
-    /// The wanted addresses in all trace logs.
+    /// Returns the addresses in all trace logs for which `is_wanted` is true.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a trace log cannot be read or is deleted during the scan, and with `InvalidData` if
+    /// one is damaged.
     pub fn find(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<BTreeSet<String>> {
         let mut found = BTreeSet::new();
         for (origin, holding) in self.holdings() {
@@ -83,7 +93,7 @@ impl TraceLogs {
         Ok(found)
     }
 
-    /// Delete the days before this one, and accept them no more.
+    /// Deletes the days before `first_us`, and refuses further lines for them.
     pub(in super::super) fn expire(&self, first_us: u64) -> io::Result<()> {
         let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
         store.expired_us = first_us;
@@ -92,13 +102,18 @@ impl TraceLogs {
         store.origins().into_iter().try_for_each(|origin| remove(&mut store, origin, first_us))
     }
 
-    /// The start of the first day that has not expired.
+    /// Returns the start of the first day that has not expired.
     pub(in super::super) fn expired_us(&self) -> u64 {
         self.store.lock().expired_us
     }
 
-    /// Keep all files within the limit. Databases can be made again, so they get only the room that
-    /// the trace logs leave. Of these, the oldest days are deleted, but never today.
+    /// Enforces the size limit by deleting the oldest days of the trace logs, but never today.
+    /// Unpacked databases can be rebuilt, so they get only the space that the trace logs leave.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest cannot be written, a folder cannot be listed, or a file cannot be
+    /// deleted.
     pub fn make_room(&self) -> io::Result<()> {
         let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
         let mut sizes: BTreeMap<u64, u64> = BTreeMap::new();
@@ -127,7 +142,13 @@ impl TraceLogs {
         evict_databases(&mut unpacked, &store, self.limits.bytes_max.saturating_sub(total))
     }
 
-    /// Delete a trace log that other hosts have, unless it has grown beyond `known`.
+    /// Deletes the trace log of `origin`, which other hosts have, unless it has changed since
+    /// `known`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest cannot be written or the files cannot be deleted. Some days may then
+    /// remain.
     pub fn discard(&self, origin: HostId, known: &Holding) -> io::Result<()> {
         let (mut unpacked, mut store) = (self.unpacked.lock(), self.store.lock());
         if store.lengths.get(&origin).is_some_and(|lengths| *lengths != known.lengths) {
@@ -139,7 +160,8 @@ impl TraceLogs {
     }
 }
 
-/// Delete the oldest databases that do not fit into `room_bytes`, unless a search needs them.
+/// Deletes the oldest unpacked databases that do not fit into `room_bytes`, unless a search needs
+/// them.
 fn evict_databases(unpacked: &mut Unpacked, store: &Store, room_bytes: u64) -> io::Result<()> {
     let mut all = Vec::new();
     for origin in store.origins() {
@@ -158,7 +180,7 @@ fn evict_databases(unpacked: &mut Unpacked, store: &Store, room_bytes: u64) -> i
     Ok(())
 }
 
-/// Delete the files of an origin's days before `first_us`.
+/// Deletes the trace logs and unpacked databases of `origin` for the days before `first_us`.
 fn remove(store: &mut Store, origin: HostId, first_us: u64) -> io::Result<()> {
     let folder = store.folder(origin);
     if !folder.exists() {

@@ -6,7 +6,7 @@
 //! that has a trace log can pass it on. A trace log is unpacked into databases only when somebody
 //! needs it.
 //!
-//! All methods block.
+//! All methods of `TraceLogs` may block on disk I/O.
 
 pub(super) mod export;
 mod file;
@@ -29,69 +29,70 @@ use self::store::Store;
 use self::unpack::Unpacked;
 use super::{TraceLimits, days};
 
-/// Size of the lines that are sent or unpacked together, about 2,000 messages.
+/// The size of the lines that are sent or unpacked together, about 2,000 messages.
 const PIECE_BYTES: usize = 1 << 20;
-/// After a restart, a replica may regard the records of this much more time as missing.
+/// How far a replica's coverage advances before it is saved. After a restart, the replica may
+/// wrongly regard the records of this much time as missing.
 const COVERAGE_SAVED_EVERY_US: u64 = 30_000_000;
-/// Clocks of different hosts differ by less than this.
+/// The largest difference that is assumed between the clocks of two hosts.
 const SKEW_MAX_US: u64 = 300_000_000;
 
-/// The lines of one day that one process has written.
+/// The ID of a stream: the trace log lines of one day that one process has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stream {
     /// The start of the day: microseconds since 1970, UTC.
     pub day_us: u64,
-    /// The time at which it was begun, in the same unit.
+    /// The time at which the stream was started, in microseconds since 1970.
     pub number: u64,
 }
 
 /// The number of lines of each stream.
 pub type Lengths = BTreeMap<Stream, u64>;
 
-/// The period of which a trace log has all records: microseconds since 1970, UTC.
+/// The period for which a trace log has all records, in microseconds since 1970, UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// Earlier days were deleted for lack of space; 0 if none was.
+    /// The start of the period if earlier days were deleted for lack of space, or else 0.
     pub since_us: u64,
-    /// The origin may have recorded more after this time.
+    /// The end of the period. The host that writes the trace log may have later records.
     pub until_us: u64,
 }
 
 impl Coverage {
-    /// Greater for the better one.
+    /// Returns a sort key that is greater for better coverage: a later end, then an earlier start.
     pub fn rank(self) -> impl Ord {
         (self.until_us, std::cmp::Reverse(self.since_us))
     }
 }
 
-/// What a host has of one trace log.
+/// A summary of how much a host stores of one trace log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Holding {
-    /// Its streams.
+    /// The number of lines that the host has of each stream.
     pub lengths: Lengths,
-    /// `None` if it has not been complete yet.
+    /// The period for which the host has all records, or `None` if it is not known to have all.
     pub coverage: Option<Coverage>,
 }
 
-/// Consecutive lines of a stream, without their text.
+/// The header of a run of consecutive trace log lines. Their text is sent separately.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Piece {
-    /// The host that wrote them.
+    /// The host that wrote the lines.
     pub origin: HostId,
-    /// Their stream.
+    /// The stream that the lines belong to.
     pub stream: Stream,
-    /// The position of the first one.
+    /// The position of the first line in the stream.
     pub first: u64,
-    /// The number of the last erasure that was applied to them.
+    /// The number of the last address erasure that was applied to the lines.
     pub erased: u64,
 }
 
-/// The trace logs on this host.
+/// The trace logs on this host: its own, and those that it keeps for other hosts.
 pub struct TraceLogs {
     /// The folder of this host's own databases.
     trace_dir: PathBuf,
     limits: TraceLimits,
-    /// Locked before `store`.
+    /// Which trace logs have been unpacked into databases. Lock this before `store`.
     unpacked: Mutex<Unpacked>,
     store: Mutex<Store>,
 }
@@ -102,13 +103,15 @@ impl TraceLogs {
         Self { trace_dir: trace_dir.to_owned(), limits, unpacked: Mutex::default(), store }
     }
 
-    /// Close the files, as the use of another day does. Until then, their caches hide damage.
+    /// Closes the open files, as a switch to another day does. While they are open, their caches
+    /// hide damage.
     #[cfg(test)]
     pub(super) fn close_files(&self) {
         self.store.lock().open.clear();
     }
 
-    /// All trace logs by their origins, with that of this host.
+    /// Returns a summary of each trace log on this host, including its own, by the host that wrote
+    /// it.
     pub fn holdings(&self) -> BTreeMap<HostId, Holding> {
         let store = self.store.lock();
         let holding = |origin: &HostId| {
@@ -122,14 +125,20 @@ impl TraceLogs {
         store.lengths.keys().chain(store.manifest.coverage.keys()).map(holding).collect()
     }
 
-    /// The lines of a stream from a position on, compressed, for another host.
+    /// Reads lines of a stream from the position `first`, compressed for sending to another host.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream has no lines from `first` on, or its file cannot be read. A damaged file
+    /// is deleted, and causes `InvalidData`.
     pub fn read(&self, origin: HostId, stream: Stream, first: u64) -> io::Result<(Piece, Vec<u8>)> {
         let erased = self.erased(); // the lines must not be older
         let (lines, _) = self.lines(origin, stream, first)?;
         Ok((Piece { origin, stream, first, erased }, file::compress(&lines)))
     }
 
-    /// Some lines of a stream, and the position after them. It is an error if there are none.
+    /// Returns lines of a stream from `first` on, and the position after them. Fails if there are
+    /// none.
     fn lines(&self, origin: HostId, stream: Stream, first: u64) -> io::Result<(Vec<u8>, u64)> {
         let mut store = self.store.lock();
         let length = store.lengths.get(&origin).and_then(|lengths| lengths.get(&stream));
@@ -145,14 +154,21 @@ impl TraceLogs {
         Ok(found)
     }
 
-    /// Durably add what another host has read. Returns the length of the stream.
+    /// Durably appends compressed lines from another host, and returns the new length of the
+    /// stream.
     ///
     /// **Invariant:** lines from a host that has missed an erasure are refused.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `packed` is invalid, the two hosts have applied different erasures, or the day is
+    /// no longer kept. Also fails if the disk reserve or the size limit is reached, or the file
+    /// cannot be written.
     pub fn append(&self, piece: Piece, packed: &[u8]) -> io::Result<u64> {
         self.append_after(piece, packed, |_| Ok(()))
     }
 
-    /// The same, but `first` gets the lines before they are added.
+    /// Appends lines like `append`, but passes them to the callback `first` beforehand.
     pub(super) fn append_after(
         &self,
         piece: Piece,
@@ -172,13 +188,19 @@ impl TraceLogs {
         store.append(piece.origin, piece.stream, Some(piece.first), &lines)
     }
 
-    /// Compare a trace log with that of another host. If this one has all of it, it has its
-    /// coverage as well. Returns the first day that is kept here, and the lengths.
+    /// Compares the trace log of `origin` with another host's summary, and adopts that host's
+    /// coverage if all its lines are here. Returns the first day that is kept here, and the local
+    /// stream lengths.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the new coverage cannot be saved in the manifest.
     pub fn compare(&self, origin: HostId, other: &Holding) -> io::Result<(u64, Lengths)> {
         let mut store = self.store.lock();
         let lengths = store.lengths.get(&origin).cloned().unwrap_or_default();
         let first_us = store.first_us();
-        // One from a clock that was ahead would never be replaced.
+        // Coverage that ends in the future is ignored: it comes from a wrong clock, and would never
+        // be replaced.
         let is_past = |known: &&Coverage| known.until_us <= wall_us() + SKEW_MAX_US;
         let known = store.manifest.coverage.get(&origin).filter(is_past).copied();
         if let Some(coverage) =
@@ -197,8 +219,8 @@ impl TraceLogs {
 }
 
 impl Holding {
-    /// The streams since a day of which `other` lacks lines, the newest first, with the positions
-    /// of these.
+    /// Returns the ranges of lines that `other` lacks in the streams since the day `first_us`,
+    /// newest first.
     pub fn beyond(
         &self,
         first_us: u64,

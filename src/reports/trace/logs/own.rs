@@ -1,4 +1,4 @@
-//! This host's own trace log.
+//! Writes this host's own trace log, and detects when it has lost lines.
 
 use std::io;
 
@@ -10,20 +10,21 @@ use super::super::{day, days, lines, search};
 use super::{Coverage, Lengths, Stream, TraceLogs, export};
 
 impl TraceLogs {
-    /// Write a trace log from now on, and after restarts. Earlier records have to be exported.
+    /// Enables this host's trace log permanently, and marks the existing days for export into it.
     pub(in super::super) fn begin(&self, own: HostId) -> io::Result<()> {
         let mut store = self.store.lock();
         if store.manifest.own == Some(own) {
             return Ok(());
         }
-        // Records that are being written may begin a day.
+        // Today is always included, because records that are being written may create its database.
         let days = days::all(&self.trace_dir)?.into_iter().map(|(start_us, _)| start_us);
         let days = days.chain([days::day_start(wall_us())]).collect();
         store.exporting = None;
         store.update(|manifest| (manifest.own, manifest.unexported) = (Some(own), days))
     }
 
-    /// Add records, unless there is no trace log. After a failure, the day is exported again.
+    /// Appends records to this host's trace log, if that is enabled. After a failure, the day is
+    /// marked for export.
     pub(in super::super) fn record(&self, day_us: u64, records: &DayRecords) {
         let mut store = self.store.lock();
         let Some(own) = store.manifest.own.filter(|_| day_us >= store.first_us()) else { return };
@@ -36,8 +37,15 @@ impl TraceLogs {
         }
     }
 
-    /// Add some of the records that only the databases have. Returns whether there are no more.
-    /// Records that were being written when the trace log began must have been written.
+    /// Copies one batch of missing records from the databases into the trace log, and returns
+    /// whether the export is complete. Writes that were in progress when the trace log was enabled
+    /// must have finished.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a database cannot be read, the disk reserve or size limit is reached, or the trace
+    /// log or manifest cannot be written. The next call retries. A damaged database is skipped
+    /// instead.
     pub fn export(&self) -> io::Result<bool> {
         let mut store = self.store.lock();
         let (Some(own), Some(day_us)) =
@@ -69,7 +77,8 @@ impl TraceLogs {
         Ok(store.manifest.unexported.is_empty())
     }
 
-    /// All records until this time were written. Returns whether the trace log has them.
+    /// Marks this host's trace log as complete up to `until_us`, by which all records must have
+    /// been written. Returns `false` instead if the log is disabled or an export is pending.
     pub fn cover(&self, until_us: u64) -> bool {
         let manifest = &mut self.store.lock().manifest;
         let own = manifest.own.filter(|_| manifest.unexported.is_empty());
@@ -77,8 +86,8 @@ impl TraceLogs {
             .is_some()
     }
 
-    /// A stream of which another host has more than this host, its origin, and its length here.
-    /// That happens when a disk was reverted to a snapshot.
+    /// Returns one of this host's streams that is longer on another host, with its local length.
+    /// Lines are lost in this way when a disk is reverted to a snapshot.
     pub fn lost(&self, other: &Lengths) -> Option<(Stream, u64)> {
         let store = self.store.lock();
         let own = store.lengths.get(&store.manifest.own?);
@@ -89,8 +98,9 @@ impl TraceLogs {
         lost.map(|(stream, _)| (*stream, length(stream))).next_back()
     }
 
-    /// Another host has this much of this host's trace log. If that is more than this process has
-    /// written, it went back in time with its machine, and its new lines need other positions.
+    /// Starts a new stream if another host has more lines of the current stream than this process
+    /// has written. The machine was then rolled back while running, and line positions must not be
+    /// reused.
     pub fn check_lengths(&self, other: &Lengths) {
         let mut store = self.store.lock();
         let Some(own) = store.manifest.own else { return };

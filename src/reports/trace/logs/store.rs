@@ -17,7 +17,7 @@ use super::{Coverage, Lengths, Stream};
 const SUFFIX: &str = ".log";
 const MANIFEST: &str = "manifest.json";
 
-/// What the files of the trace logs do not show.
+/// The persistent state of the trace logs that cannot be derived from their files.
 #[derive(Default, Clone, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Manifest {
@@ -25,32 +25,33 @@ pub(super) struct Manifest {
     pub(super) own: Option<HostId>,
     /// Days whose database has records that this host's trace log lacks.
     pub(super) unexported: BTreeSet<u64>,
-    /// The number of the last erasure that was carried out here.
+    /// The number of the last address erasure that this host has carried out.
     pub(super) erased: u64,
-    /// Days before this one were deleted for lack of space.
+    /// The time before which all days were deleted for lack of space.
     pub(super) evicted_us: u64,
     pub(super) coverage: BTreeMap<HostId, Coverage>,
 }
 
-/// All trace logs.
+/// The files of all trace logs on this host, with their manifest and stream lengths.
 pub(super) struct Store {
     dir: PathBuf,
-    /// The day of each origin that was used last.
+    /// The most recently used file of each host's trace log, with its day.
     pub(super) open: BTreeMap<HostId, (u64, TraceLog)>,
     pub(super) manifest: Manifest,
     pub(super) lengths: BTreeMap<HostId, Lengths>,
-    /// The stream to which this process adds its records.
+    /// The number of the stream to which this process appends its records.
     pub(super) live: u64,
-    /// Days before this one have expired.
+    /// The start of the first day that has not expired.
     pub(super) expired_us: u64,
-    /// The limit `trace_bytes_max`.
+    /// The size limit for all trace logs, from `limits.trace_bytes_max`.
     bytes_max: u64,
-    /// The day that is being exported: its stream, and where that continues.
+    /// The export in progress: the stream that it writes, and its position in the day's database.
     pub(super) exporting: Option<(Stream, super::export::Cursor)>,
 }
 
 impl Store {
-    /// What cannot be read is logged and left out: other hosts have it, too.
+    /// Opens the trace logs in `dir`. Unreadable files are logged and skipped, since other hosts
+    /// have copies.
     pub(super) fn open(dir: &Path, bytes_max: u64) -> Self {
         let manifest = match std::fs::read(dir.join(MANIFEST)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Manifest::default()),
@@ -79,7 +80,7 @@ impl Store {
         store
     }
 
-    /// Read the lengths of a day's streams from its file.
+    /// Reads the lengths of a day's streams from the day's file.
     pub(super) fn reload(&mut self, origin: HostId, day_us: u64) -> io::Result<()> {
         let found = match self.path(origin, day_us).exists() {
             true => self.with(origin, day_us, TraceLog::lengths)?,
@@ -97,7 +98,7 @@ impl Store {
         Ok(())
     }
 
-    /// Change the manifest, if that can be stored.
+    /// Applies `change` to the manifest and saves it. If saving fails, the manifest is unchanged.
     pub(super) fn update(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
         let mut manifest = self.manifest.clone();
         change(&mut manifest);
@@ -107,7 +108,7 @@ impl Store {
         Ok(())
     }
 
-    /// The first day that is kept.
+    /// Returns the start of the first day that has neither expired nor been evicted.
     pub(super) fn first_us(&self) -> u64 {
         self.expired_us.max(self.manifest.evicted_us)
     }
@@ -116,13 +117,13 @@ impl Store {
         self.dir.join(origin.to_string())
     }
 
-    /// The origins with a folder.
+    /// Returns the hosts that have a folder of trace logs here.
     pub(super) fn origins(&self) -> Vec<HostId> {
         let entries = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 
-    /// Origin and day of each trace log.
+    /// Returns the host and the day of each trace log file.
     pub(super) fn files(&self) -> Vec<(HostId, u64)> {
         let of = |origin| {
             let days = days::with_suffix(&self.folder(origin), SUFFIX).unwrap_or_default();
@@ -135,13 +136,13 @@ impl Store {
         self.folder(origin).join(days::name(day_us) + SUFFIX)
     }
 
-    /// The size of a trace log.
+    /// Returns the size in bytes of the trace log file of `origin` for one day.
     pub(super) fn size(&self, origin: HostId, day_us: u64) -> u64 {
         days::size(&self.path(origin, day_us))
     }
 
-    /// Fail if today's files alone exceed the limit, so that deleting earlier days does not help.
-    /// This is measured before each write: a whole day may arrive within seconds.
+    /// Fails if today's files alone exceed the size limit, so that deleting earlier days would not
+    /// help. The check precedes each write, because a whole day may arrive within seconds.
     pub(super) fn check_size(&self) -> io::Result<()> {
         let today = Stream { day_us: days::day_start(wall_us()), number: 0 };
         let mut files = BTreeSet::new();
@@ -155,7 +156,8 @@ impl Store {
         }
     }
 
-    /// Use a trace log. A damaged one is deleted, so that it is written or received again.
+    /// Runs `work` on a trace log file. A damaged file is deleted, so that it is exported or
+    /// received again.
     pub(super) fn with<T>(
         &mut self,
         origin: HostId,
@@ -181,11 +183,13 @@ impl Store {
         }
     }
 
-    /// A trace log lacks records.
+    /// Records that the trace log of `origin` lacks records of a day. For this host's own log, the
+    /// day is exported again.
     pub(super) fn doubt(&mut self, origin: HostId, day_us: u64) {
         let mut is_new = self.manifest.coverage.remove(&origin).is_some();
         if self.manifest.own == Some(origin) {
-            // Other hosts may have more lines of the streams so far.
+            // A new stream is started, because other hosts may have more lines of the existing
+            // streams.
             (self.live, self.exporting) = (wall_us(), None);
             is_new |= self.manifest.unexported.insert(day_us);
         }
@@ -194,7 +198,7 @@ impl Store {
         }
     }
 
-    /// See [`TraceLog::append`].
+    /// Checks the size limit, and appends lines to a stream with [`TraceLog::append`].
     pub(super) fn append(
         &mut self,
         origin: HostId,
@@ -210,7 +214,7 @@ impl Store {
         Ok(length)
     }
 
-    /// Delete a trace log.
+    /// Deletes the trace log file of `origin` for one day.
     pub(super) fn remove(&mut self, origin: HostId, day_us: u64) -> io::Result<()> {
         if let Some(lengths) = self.lengths.get_mut(&origin) {
             lengths.retain(|stream, _| stream.day_us != day_us);

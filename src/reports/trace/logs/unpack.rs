@@ -12,34 +12,37 @@ use super::super::day::{self, Day};
 use super::super::{days, lines};
 use super::{Lengths, TraceLogs};
 
-/// How long the databases that a search needs are made and kept, even beyond the limit.
+/// How long after a search the databases of the searched host are built and kept, even beyond the
+/// size limit.
 const IN_USE_FOR: Duration = Duration::from_mins(10);
 
-/// What has been unpacked.
+/// Tracks which trace logs have been unpacked into searchable databases.
 #[derive(Default)]
 pub(super) struct Unpacked {
-    /// The streams that each origin and day had when it was last unpacked completely.
+    /// The stream lengths at the last complete unpacking, by host and day.
     pub(super) done: BTreeMap<(HostId, u64), Lengths>,
-    /// When somebody last searched the records of an origin.
+    /// When the records of each host were last searched.
     searched: BTreeMap<HostId, Instant>,
-    /// There is no room for the databases of earlier days, so they are made only for a search.
+    /// The first day whose databases fit on disk. Earlier days are unpacked only for a search.
     pub(super) cached_us: u64,
 }
 
 impl Unpacked {
-    /// Whether somebody is likely to search the records of this origin again.
+    /// Returns whether the records of `origin` were searched recently, and so are likely to be
+    /// again.
     pub(super) fn is_in_use(&self, origin: HostId) -> bool {
         self.searched.get(&origin).is_some_and(|at| at.elapsed() < IN_USE_FOR)
     }
 }
 
 impl TraceLogs {
-    /// The folder with the databases of an origin.
+    /// Returns the folder with the trace logs and unpacked databases of the host `origin`.
     pub(in super::super) fn folder(&self, origin: HostId) -> PathBuf {
         self.store.lock().folder(origin)
     }
 
-    /// Unpack the days of a period for a search. Returns the day at which `deadline` passed.
+    /// Unpacks the days in `period_us` for a search. If `deadline` passes, returns the unfinished
+    /// day.
     pub(in super::super) fn unpack(
         &self,
         origin: HostId,
@@ -51,8 +54,13 @@ impl TraceLogs {
         self.unpack_days(&mut unpacked, origin, period_us, deadline)
     }
 
-    /// Unpack some more for later searches: all days of an origin that somebody searches, and as
-    /// many as fit of one that `has_left`. Returns whether more is left.
+    /// Unpacks days for later searches until `deadline`: all days if `origin` was searched
+    /// recently, or as many as fit if it has left the fleet. Returns whether work remains.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk reserve or size limit is reached, a trace log cannot be read, or a
+    /// database cannot be written. A damaged database is deleted, so the next call rebuilds it.
     pub fn prepare(&self, origin: HostId, has_left: bool, deadline: Instant) -> io::Result<bool> {
         let mut unpacked = self.unpacked.lock();
         let since_us = match unpacked.is_in_use(origin) {
@@ -64,12 +72,14 @@ impl TraceLogs {
             .map(|day| day.is_some())
     }
 
-    /// The first day of which the hosts that have left have databases, unless that is every day.
+    /// Returns the first day that stays unpacked for hosts that have left, or `None` if all days
+    /// do.
     pub(in super::super) fn cached_us(&self) -> Option<u64> {
         Some(self.unpacked.lock().cached_us).filter(|cached_us| *cached_us > self.expired_us())
     }
 
-    /// The newest day is first.
+    /// Unpacks the days in `period_us`, newest first. If `deadline` passes, returns the unfinished
+    /// day.
     fn unpack_days(
         &self,
         unpacked: &mut Unpacked,
@@ -94,7 +104,8 @@ impl TraceLogs {
         Ok(None)
     }
 
-    /// Returns whether the time was sufficient.
+    /// Replays one day of a trace log into its database, and returns whether that finished before
+    /// `deadline`.
     fn unpack_day(
         &self,
         origin: HostId,
@@ -103,7 +114,7 @@ impl TraceLogs {
         deadline: Instant,
     ) -> io::Result<bool> {
         let path = days::path(&self.folder(origin), day_us);
-        // The next attempt begins anew if the database is damaged.
+        // A damaged database is deleted, so that the next attempt rebuilds it.
         let failed = |error: rusqlite::Error| match day::is_damage(&error) {
             true => days::remove(&path).err().unwrap_or_else(|| io::Error::other(error)),
             false => io::Error::other(error),
@@ -127,7 +138,12 @@ impl TraceLogs {
         Ok(true)
     }
 
-    /// Delete the databases of an origin that answers for itself. Its trace log stays.
+    /// Deletes the unpacked databases of `origin`, which answers searches itself. Its trace log
+    /// stays.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a database file cannot be deleted.
     pub fn pack(&self, origin: HostId) -> io::Result<()> {
         let mut unpacked = self.unpacked.lock();
         unpacked.searched.remove(&origin);

@@ -1,4 +1,4 @@
-//! Finds the addresses that a search is about.
+//! Resolves the sender or recipient text of a search to the addresses in a day's database.
 
 use rusqlite::types::Value;
 use rusqlite::{Connection, params};
@@ -6,42 +6,44 @@ use rusqlite::{Connection, params};
 use super::super::{address_list, value};
 use super::word;
 
-/// Beyond this number, messages are read in order of time, since many of them match.
+/// The maximum number of matching addresses to look up by index. With more, many messages match, so
+/// they are scanned in order of time.
 const ADDRESSES_MAX: usize = 2000;
-/// Matches are counted up to this number to select the index.
+/// The limit on counting matching rows when the most selective index is chosen.
 pub(super) const COUNT_MAX: i64 = 10_000;
 
-/// The addresses that a text stands for.
+/// The stored addresses that match a search text.
 pub(super) struct Addresses {
     meaning: Meaning,
-    /// Their rows.
+    /// The row IDs of the matching addresses.
     pub(super) ids: Vec<i64>,
-    /// There are more.
+    /// Whether more than `ADDRESSES_MAX` addresses match, so that `ids` may be incomplete.
     pub(super) is_cut: bool,
 }
 
-/// What a text is.
+/// The condition by which addresses are compared with a search text.
 enum Meaning {
-    /// An address, or the null reverse-path.
+    /// The address must equal this text, which is empty for the null reverse-path.
     Whole(String),
-    /// The row of a domain.
+    /// The address must be in the domain with this ID in the table `word`.
     Domain(i64),
-    /// A part of an address.
+    /// The address must contain this text.
     Part(String),
 }
 
-/// How a text that is not a whole address is understood.
+/// How a search text that is not a complete address is interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reading {
-    /// As a domain if the day has mail of that domain, and otherwise as a part of an address.
+    /// The text is a domain if the day has mail of that domain, and otherwise a substring of an
+    /// address.
     Likely,
     Domain,
     Part,
 }
 
 impl Reading {
-    /// The readings to try until one finds something. What a customer finds must not
-    /// depend on the mail of others, so its texts are read by their form.
+    /// Returns the interpretations to try until one finds something. A customer's results must not
+    /// depend on the mail of others, so only the form of a customer's text decides.
     pub(super) fn all_of(text: Option<&str>, is_customer: bool) -> &'static [Self] {
         let Some(text) = text.filter(|_| is_customer) else { return &[Self::Likely] };
         let name = value::stored_domain(text.strip_prefix('@').unwrap_or(text));
@@ -56,7 +58,7 @@ impl Reading {
 impl Addresses {
     pub(super) fn find(db: &Connection, text: &str, reading: Reading) -> rusqlite::Result<Self> {
         let found = Self::find_stored(db, value::stored_address(text).into_owned(), reading)?;
-        // Without `@`, an international text may be a part of a domain.
+        // A non-ASCII text without `@` may be part of a domain, which is stored as A-labels.
         match value::stored_domain(text) {
             domain if found.ids.is_empty() && !text.is_ascii() && !text.contains('@') => {
                 Self::find_stored(db, domain.into_owned(), reading)
@@ -76,20 +78,21 @@ impl Addresses {
             && let Some(domain) = word(db, text.strip_prefix('@').unwrap_or(&text))?
         {
             let (ids, is_cut) = in_domain(db, domain)?;
-            // The word may be something else, such as the name of a client.
+            // A word without addresses is not a domain, but for example a client's HELO name.
             if !ids.is_empty() {
                 return Ok(Self { meaning: Meaning::Domain(domain), ids, is_cut });
             }
         }
         if reading == Reading::Domain {
-            // No address is equal to it.
+            // The day has no such domain, so an exact comparison is used, which matches no address.
             return Ok(Self { meaning: Meaning::Whole(text), ids: Vec::new(), is_cut: false });
         }
         let (ids, is_cut) = containing(db, &text)?;
         Ok(Self { meaning: Meaning::Part(text), ids, is_cut })
     }
 
-    /// The condition that a table of addresses fulfills, with the parameter of this number.
+    /// Returns the SQL condition on the address table aliased as `table`, with the placeholder
+    /// number `parameter`.
     pub(super) fn condition(&self, table: &str, parameter: usize) -> String {
         match self.meaning {
             Meaning::Whole(_) => format!("{table}.value = ?{parameter}"),
@@ -98,7 +101,7 @@ impl Addresses {
         }
     }
 
-    /// The value of that parameter.
+    /// Returns the value to bind to the placeholder in `condition`.
     pub(super) fn value(&self) -> Value {
         match &self.meaning {
             Meaning::Whole(text) | Meaning::Part(text) => Value::Text(text.clone()),
@@ -106,7 +109,8 @@ impl Addresses {
         }
     }
 
-    /// The number of rows with these addresses in columns of tables, at most about [`COUNT_MAX`].
+    /// Counts the rows that have these addresses in the `(table, column)` pairs, up to about
+    /// [`COUNT_MAX`].
     pub(super) fn count(
         &self,
         db: &Connection,
@@ -132,7 +136,7 @@ impl Addresses {
     }
 }
 
-/// The rows of addresses in a domain, and whether there are more.
+/// Returns the IDs of the addresses in `domain`, and whether they exceed `ADDRESSES_MAX`.
 fn in_domain(db: &Connection, domain: i64) -> rusqlite::Result<(Vec<i64>, bool)> {
     let mut find = db.prepare("SELECT id FROM address WHERE domain = ? LIMIT ?")?;
     let ids = find.query_map(params![domain, ADDRESSES_MAX + 1], |row| row.get(0))?;
@@ -141,7 +145,7 @@ fn in_domain(db: &Connection, domain: i64) -> rusqlite::Result<(Vec<i64>, bool)>
     Ok((ids, is_cut))
 }
 
-/// The same for addresses that contain a text.
+/// Returns the IDs of the addresses that contain `text`, and whether they exceed `ADDRESSES_MAX`.
 fn containing(db: &Connection, text: &str) -> rusqlite::Result<(Vec<i64>, bool)> {
     let mut ids = Vec::new();
     address_list::containing(db, text, |id| {

@@ -1,4 +1,4 @@
-//! Finds messages of one day.
+//! Searches the messages in the trace database of one day.
 
 use std::cmp::Reverse;
 use std::fmt::Write as _;
@@ -11,12 +11,13 @@ use super::super::{days, notifications, value};
 use super::addresses::{Addresses, COUNT_MAX, Reading};
 use super::list;
 
-/// Parameters before those of the conditions: the key and the range of rows.
+/// The number of SQL parameters before those of the filter: the index key and the range of row IDs.
 const FIXED: usize = 3;
-/// The column of an index without delivered mail ([`Outcome::code`] 2), which most messages are.
+/// The key expression for the partial index that omits delivered mail ([`Outcome::code`] 2), which
+/// is most mail.
 const UNDELIVERED: &str = "r.status <> 2 AND r.status";
 
-/// A search in one day.
+/// A search in one day's database, with the filter's addresses already resolved.
 pub(super) struct Search<'a> {
     pub(super) db: &'a Connection,
     pub(super) start_us: u64,
@@ -25,15 +26,15 @@ pub(super) struct Search<'a> {
     pub(super) recipients: Option<Addresses>,
 }
 
-/// The rows that are read, and how.
+/// The query plan of a search for messages.
 enum Plan {
-    /// Those with one of these values in an indexed column.
+    /// The search looks up the given values in each of these indexed columns.
     Index(Vec<(&'static str, Vec<Value>)>),
-    /// All, newest first.
+    /// The search reads all messages, newest first.
     Scan,
 }
 
-/// A message for one recipient, with its rows in the tables.
+/// A matching message and recipient, with their row IDs in the database.
 struct Match {
     message: i64,
     number: i64,
@@ -55,7 +56,7 @@ impl<'a> Search<'a> {
         Ok(Self { db, start_us, filter, senders, recipients })
     }
 
-    /// The newest messages.
+    /// Returns the newest messages that match the filter, with one row for each recipient.
     pub(super) fn messages(&self) -> rusqlite::Result<Vec<TraceRow>> {
         let is_impossible =
             |addresses: &Option<Addresses>| addresses.as_ref().is_some_and(|a| a.ids.is_empty());
@@ -92,7 +93,8 @@ impl<'a> Search<'a> {
         for (addresses, columns) in [(&self.senders, senders), (&self.recipients, recipients)] {
             let Some(addresses) = addresses else { continue };
             let count = addresses.count(self.db, columns.map(|(table, name, _)| (table, name)))?;
-            // A single value needs no sorting, so the newest rows are found at once.
+            // The index entries of a single address need no sorting, so the newest rows are found
+            // at once.
             let is_quick = !addresses.is_cut && addresses.ids.len() == 1;
             if count < plan.0 || (is_quick && matches!(plan.1, Plan::Scan)) {
                 let keys = columns.map(|(_, _, column)| (column, integers(&addresses.ids)));
@@ -120,9 +122,9 @@ impl<'a> Search<'a> {
         self.filter.status.iter().map(|status| status.code()).collect()
     }
 
-    /// Add the newest messages with each key.
+    /// Adds to `found` the newest matches for the SQL condition `key`, run once for each of `keys`.
     fn read(&self, key: &str, keys: &[Value], found: &mut Vec<Match>) -> rusqlite::Result<()> {
-        // The first table in the list is read first.
+        // With `CROSS JOIN`, SQLite reads the left table first, so that must be the indexed table.
         let (tables, order) = match key.starts_with("r.") {
             true => ("recipient r CROSS JOIN message m ON m.id = r.message", "r.message"),
             false => ("message m CROSS JOIN recipient r ON r.message = m.id", "m.id"),
@@ -160,7 +162,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Add all conditions, also the one that the index fulfills.
+    /// Appends all conditions of the filter to `sql`, even the one that the index already
+    /// satisfies.
     fn conditions(&self, sql: &mut String, values: &mut Vec<Value>) {
         // Writing to a String cannot fail.
         if let Some(senders) = &self.senders {
@@ -176,7 +179,8 @@ impl<'a> Search<'a> {
             let _ = write!(sql, " AND ({to} OR {given})");
         }
         if let Some(owner) = self.filter.owner {
-            // The plus sign leaves the choice of the index to the plan.
+            // The unary plus keeps SQLite from preferring the owner index to the index that `plan`
+            // chose.
             let _ = write!(sql, " AND +r.owner = {owner}");
         }
         if let Some(client) = self.filter.client {
@@ -217,7 +221,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Keep the newest messages. One may have been found twice: for example by sender and author.
+/// Keeps the newest `limit` matches without duplicates, such as a message found by sender and by
+/// author.
 fn keep_newest(found: &mut Vec<Match>, limit: usize) {
     found.sort_unstable_by_key(|found| (Reverse(found.message), found.number));
     found.dedup_by_key(|found| (found.message, found.number));

@@ -19,18 +19,20 @@ use super::{day, days};
 use addresses::Reading;
 use messages::Search;
 
-/// A search ends after this time, with what it has found.
+/// The time after which a search starts no further days, and returns what it has found.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// How much longer the days that have begun may take, before the one who asked gives up.
+/// The time beyond `TIMEOUT` in which the days already being searched may finish, before the caller
+/// gives up.
 const OVERTIME: Duration = Duration::from_secs(4);
-/// Instructions of SQLite between two looks at the clock.
+/// The number of SQLite instructions between two checks of the deadline.
 const STEPS: i32 = 50_000;
-/// Days that are searched at the same time.
+/// The number of days that are searched in parallel.
 const DAYS_AT_ONCE: usize = 4;
 
-/// Open a database for reading.
+/// Opens a day's database for queries only.
 pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
-    // Without a mutex, reading all addresses of a day takes less time. Only one thread uses it.
+    // Only one thread uses the connection, and omitting SQLite's mutex speeds up scans of all
+    // addresses.
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = day::connect(path, flags)?;
     db.busy_timeout(TIMEOUT)?;
@@ -38,13 +40,14 @@ pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
     Ok(db)
 }
 
-/// The row of a word, such as a domain.
+/// Returns the ID of `value` in the table `word`, which stores domains and other frequent texts
+/// once.
 pub(super) fn word(db: &Connection, value: &str) -> rusqlite::Result<Option<i64>> {
     let mut find = db.prepare_cached("SELECT id FROM word WHERE value = ?")?;
     find.query_row([value], |row| row.get(0)).optional()
 }
 
-/// Rows for the operator `IN`.
+/// Formats `ids` as a comma-separated list for the SQL operator `IN`.
 fn list(ids: &[i64]) -> String {
     ids.iter().map(i64::to_string).collect::<Vec<_>>().join(",")
 }
@@ -84,13 +87,14 @@ pub(super) fn search(dir: &Path, filter: &Filter) -> SearchResult {
     found
 }
 
-/// Keep the newest rows. Rejections that may be about other senders must not hide any others.
+/// Keeps the newest rows up to the limit. Rejections that match only the sender's domain rank last,
+/// so that they displace no exact matches.
 fn keep_newest(rows: &mut Vec<TraceRow>, filter: &Filter) {
     rows.sort_by_key(|row| (row.is_vague(filter.from.as_deref()), Reverse(row.at_us)));
     rows.truncate(filter.limit);
 }
 
-/// Search several days at the same time, and add their results in order.
+/// Searches `days` in parallel, and adds their results to `found` in order.
 fn search_days(
     days: &[&(u64, PathBuf)],
     filter: &Filter,
@@ -123,7 +127,8 @@ fn search_days(
     }
 }
 
-/// The newest rows of one day, and the counted rejections that may include more.
+/// Returns the newest matches of one day, and the period of any counted-only rejections that may
+/// match too.
 fn search_day(
     start_us: u64,
     path: &Path,
@@ -145,7 +150,8 @@ fn search_day(
     Ok((Vec::new(), counted_only))
 }
 
-/// The same for one reading of the addresses.
+/// Runs `search`, which has one interpretation of the filter's addresses, and returns results like
+/// `search_day`.
 fn rows_of(
     search: &Search<'_>,
     filter: &Filter,

@@ -1,5 +1,5 @@
-//! Finds rejected recipients of one day. Those of attacks were only counted, without sender and
-//! recipient.
+//! Searches the rejected recipients of one day. During attacks, rejections are only counted,
+//! without sender and recipient.
 
 use std::fmt::Write as _;
 
@@ -13,12 +13,12 @@ use super::super::value;
 use super::messages::Search;
 use super::{list, word};
 
-/// Parameters before those of the conditions: the range of times.
+/// The number of SQL parameters before those of the filter: the start and end of the time range.
 const FIXED: usize = 2;
 const BY_SENDER: &str = "rejection_sender";
 
 impl Search<'_> {
-    /// The newest rejections.
+    /// Returns the newest rejections that match the filter.
     pub(super) fn rejections(&self) -> rusqlite::Result<Vec<TraceRow>> {
         if self.recipients.as_ref().is_some_and(|recipients| recipients.ids.is_empty()) {
             return Ok(Vec::new());
@@ -33,7 +33,8 @@ impl Search<'_> {
         let mut values = Vec::new();
         // Writing to a String cannot fail.
         if let Some(from) = &self.filter.from {
-            // Of several senders in one domain, only that is recorded.
+            // The domain is matched too, because a row for several senders records only their
+            // domain.
             let domain = from.rsplit_once('@').map_or(&**from, |(_, domain)| domain);
             let forms = [value::stored_address(from), value::stored_domain(domain)];
             values.extend(forms.map(|form| Value::Text(form.into_owned())));
@@ -76,8 +77,8 @@ impl Search<'_> {
         rows.collect()
     }
 
-    /// The index that leaves out the most. A customer's search reads no rejections of others,
-    /// except those of the very recipients that it names.
+    /// Returns the name of the most selective index. A customer's search reads no rejections of
+    /// other customers, except for the very recipients that it names.
     fn index(&self) -> &'static str {
         match self.filter {
             _ if self.recipients.as_ref().is_some_and(|to| !to.is_cut) => "rejection_recipient",
@@ -88,13 +89,15 @@ impl Search<'_> {
         }
     }
 
-    /// The period of the rejections that were only counted, and may include the wanted address.
+    /// Returns the period of the rejections that were only counted and may include the searched
+    /// address.
     pub(super) fn counted_only(&self) -> rusqlite::Result<Option<CountedOnly>> {
         let Filter { from, to, owner, client, .. } = self.filter;
         let Some(any) = word(self.db, ANY)?.filter(|_| from.is_some() || to.is_some()) else {
             return Ok(None);
         };
-        // The row of a domain may be a wildcard. A part of an address may be in any domain.
+        // `GLOB` is needed because the recorded domain may be a wildcard. A partial address is not
+        // compared, since it may be in any domain.
         let sql = "SELECT min(first), max(last) FROM rejection r INDEXED BY rejection_sender \
             LEFT JOIN address a ON a.id = r.recipient WHERE sender = ?3 \
             AND last >= ?1 AND first < ?2 AND (?4 IS NULL OR client IS NULL OR client = ?4) \
@@ -109,7 +112,7 @@ impl Search<'_> {
         })
     }
 
-    /// The wanted period as it is stored.
+    /// Returns the filter's time range in milliseconds since the start of the day.
     fn period(&self) -> [Value; 2] {
         let period = [self.filter.since_us, self.filter.until_us.unwrap_or(u64::MAX)];
         period.map(|at_us| Value::Integer(self.ms(at_us)))

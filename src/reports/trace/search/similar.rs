@@ -7,32 +7,33 @@ use super::super::record::Filter;
 use super::super::{address_list, value};
 use super::open;
 
-/// Addresses that are suggested.
+/// The maximum number of addresses that are suggested.
 const SUGGESTED_MAX: usize = 3;
-/// The time for suggestions. The addresses of the newest days are compared first.
+/// The time limit for finding suggestions. The addresses of the newest days are compared first.
 const TIMEOUT: Duration = Duration::from_millis(300);
-/// How similar a suggestion must be, from 0 to 1.
+/// The minimum Jaro-Winkler similarity of a suggestion, from 0 to 1.
 const SIMILARITY: f64 = 0.85;
-/// Whether an address was a recipient of a customer.
+/// The query for whether the address `?1` was a recipient of the customer `?2`.
 const IS_RECIPIENT: &str = "SELECT 1 FROM address a WHERE a.value = ?1 AND ( \
     EXISTS (SELECT 1 FROM rejection WHERE recipient = a.id AND owner = ?2) OR \
     EXISTS (SELECT 1 FROM recipient WHERE address = a.id AND +owner = ?2))";
 
-/// Known addresses that differ little from the ones searched for, the most similar first.
+/// Returns recorded addresses that resemble those in `filter`, the most similar first.
 pub(super) fn find<'a>(
     days: impl Iterator<Item = &'a (u64, PathBuf)>,
     filter: &Filter,
 ) -> Vec<String> {
     let deadline = Instant::now() + TIMEOUT;
-    // A customer must not learn the addresses of others, and they may be any sender.
+    // Customers get no suggestions for senders, which could reveal addresses from other customers'
+    // mail.
     let senders = filter.from.as_ref().filter(|_| filter.owner.is_none());
     let wanted = [senders, filter.to.as_ref()].into_iter().flatten();
-    // A word without a domain differs too much from every address.
+    // A search text without `@` differs too much from every address to be compared.
     let wanted = wanted.filter(|text| text.contains('@')).map(|text| value::stored_address(text));
     let wanted: Vec<_> = wanted.collect();
     let mut found: Vec<(f64, String)> = Vec::new();
     for (_, path) in days.take_while(|_| !wanted.is_empty() && Instant::now() < deadline) {
-        // The search has reported a day that cannot be read.
+        // An unreadable day is skipped here, because the search itself reports it.
         let Ok(db) = open(path) else { continue };
         let Ok(mut recipient) = db.prepare(IS_RECIPIENT) else { continue };
         let mut is_theirs = |address: &str| {

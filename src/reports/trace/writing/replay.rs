@@ -1,5 +1,5 @@
-//! Writes the records of another host's trace log. They may be repeated, or arrive out of order: a
-//! trace log has all earlier records of a day once more if it began later than that day.
+//! Writes the records of another host's trace log. Records may be repeated or out of order, because
+//! a trace log that began late gets all earlier records of a day once more.
 
 use rusqlite::{OptionalExtension as _, params};
 
@@ -21,13 +21,14 @@ const SET_REPEATED: &str = "UPDATE recipient SET first = min(first, ?3), count =
 const SET_BYTES: &str = "UPDATE message SET bytes = ?2 WHERE id = ?1 AND bytes IS NULL";
 const IS_NOTIFIED: &str =
     "SELECT 1 FROM notification WHERE message = ? AND address = ? AND at = ? AND kind = ?";
-/// Counts of periods that overlap are about the same rejections.
+/// Upserts a rejection row. Counts are added only for disjoint periods, because overlapping periods
+/// describe the same rejections.
 const MERGE_REJECTION: &str = "INSERT INTO rejection VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) \
     ON CONFLICT DO UPDATE SET first = min(first, ?5), last = max(last, ?6), reply = ?8, \
     count = iif(?5 > last OR ?6 < first, count + ?7, max(count, ?7))";
 
 impl Writing<'_> {
-    /// Add what the day lacks of these records.
+    /// Adds those of `records` that the day's database lacks.
     pub(in super::super) fn replay(mut self, records: &DayRecords) -> rusqlite::Result<()> {
         for change in &records.changes {
             let row = days::row(change.id);

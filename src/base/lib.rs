@@ -1,5 +1,5 @@
-//! What all layers use: the elements of SMTP, the configuration file, the operating system, DNS,
-//! MIME, SPF, DKIM and DMARC, the local store, logs and metrics.
+//! The foundation of all other layers: SMTP types, the configuration file, access to the operating
+//! system, DNS, MIME, SPF, DKIM and DMARC, the local store, logs and metrics.
 
 pub mod authentication;
 pub mod config;

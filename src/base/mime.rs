@@ -1,9 +1,10 @@
-//! Reads the header fields and the text of strangers' messages (RFC 2045, RFC 2046). Pure.
+//! Parses the header fields and the text of untrusted messages (RFC 2045, RFC 2046), without any
+//! I/O.
 //!
-//! **Invariant:** only this file uses mail-parser, and only for one header, field or body at a
-//! time. Its parser of whole messages descends into attached ones without a limit. Here they are
-//! never opened, and nothing that was decoded is parsed for parts again. What exceeds a limit, or
-//! causes a panic, stays unparsed.
+//! **Invariant:** only this file uses `mail-parser`, and only for one header, field or body at a
+//! time, because its parser for whole messages recurses into attached messages without a limit.
+//! This module never opens attached messages, and never looks for parts in decoded content. Input
+//! that exceeds a limit, or causes a panic, stays unparsed.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -15,22 +16,25 @@ use mail_parser::{ContentType, HeaderValue, MessageParser};
 use memchr::memmem;
 use mxfleet_cluster::panics::contain;
 
-/// The part of a message that is read. What counts is at its beginning.
+/// How much of a message is parsed. The content that matters is at the beginning.
 pub const BYTES_MAX: usize = 512 << 10;
-/// Levels of multiparts. Each searches the message once; genuine mail has up to four.
+/// The maximum nesting depth of multiparts. Each level scans the message once; genuine mail has up
+/// to four.
 const DEPTH_MAX: usize = 8;
-/// Parts at all levels.
+/// The maximum number of MIME parts that are read, at all nesting levels together.
 const PARTS_MAX: usize = 64;
-/// The length of a Content-Type field, whose parameters take quadratic time (RFC 2231 section 3).
+/// The maximum length of a Content-Type field, since parsing its parameters takes quadratic time
+/// (RFC 2231 section 3).
 const CONTENT_TYPE_BYTES_MAX: usize = 4096;
-/// Encoded words of a field that are decoded (RFC 2047). Each searches the field for its end.
+/// The maximum number of encoded words (RFC 2047) that are decoded in one field. Each costs a scan
+/// of the field for its end.
 const ENCODED_WORDS_MAX: usize = 32;
 
 /// A message or one of its parts: a header and a body.
 #[derive(Debug)]
 pub struct Entity<'a> {
     bytes: &'a [u8],
-    /// The name of each field, and where its value is.
+    /// The name of each header field, and the range of its value in `bytes`.
     fields: Vec<(mail_parser::HeaderName<'a>, Range<usize>)>,
     body: &'a [u8],
 }
@@ -38,19 +42,21 @@ pub struct Entity<'a> {
 /// The decoded text of a message, without that of attached messages.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Text {
-    /// The parts for people. HTML is converted if there is no plain text.
+    /// The human-readable parts of the message. HTML is converted if there is no plain text.
     pub plain: String,
-    /// The parts with a delivery status (RFC 3464 section 2.1).
+    /// The content of the `message/delivery-status` parts (RFC 3464 section 2.1).
     pub status: String,
 }
 
 impl<'a> Entity<'a> {
-    /// Find the fields of a header. Their values are parsed when they are needed.
+    /// Splits a message into its header fields and body. Field values are parsed only when they are
+    /// needed.
     pub fn parse(bytes: &'a [u8]) -> Self {
         let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
         let split = || {
             let (mut stream, mut found) = (MessageStream::new(bytes), Vec::new());
-            // Without any named field, the parser would ignore its default.
+            // One field must be named explicitly, or the parser would disregard
+            // `default_header_ignore`.
             let parser = MessageParser::new().ignore_header("From").default_header_ignore();
             stream.parse_headers(&parser, &mut found);
             let place = |one: mail_parser::Header<'a>| {
@@ -62,17 +68,17 @@ impl<'a> Entity<'a> {
         Self { bytes, fields, body }
     }
 
-    /// The names of all fields.
+    /// Returns the names of all header fields.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.fields.iter().map(|(name, _)| name.as_str())
     }
 
-    /// The undecoded values of the fields with this name.
+    /// Returns the undecoded values of the header fields with this name.
     pub fn values(&self, name: &str) -> impl Iterator<Item = String> {
         self.raw(name).map(|value| String::from_utf8_lossy(value.trim_ascii()).into_owned())
     }
 
-    /// The decoded Subject field (RFC 2047).
+    /// Returns the decoded Subject field (RFC 2047).
     pub fn subject(&self) -> Option<String> {
         Some(
             parsed(self.raw("Subject").last()?, |field| field.parse_unstructured())
@@ -81,12 +87,13 @@ impl<'a> Entity<'a> {
         )
     }
 
-    /// The Message-ID, without brackets.
+    /// Returns the Message-ID, without its angle brackets.
     pub fn message_id(&self) -> Option<String> {
         Some(parsed(self.raw("Message-ID").last()?, |field| field.parse_id()).into_text()?.into())
     }
 
-    /// The addresses in the fields with this name. That of a mailbox with only a name is empty.
+    /// Returns the addresses in the header fields with this name. A mailbox that has only a display
+    /// name yields an empty string.
     pub fn addresses(&self, name: &str) -> impl Iterator<Item = Cow<'a, str>> {
         let fields = self.raw(name).map(|value| parsed(value, |field| field.parse_address()));
         let mailboxes =
@@ -94,13 +101,13 @@ impl<'a> Entity<'a> {
         mailboxes.map(|mailbox| mailbox.address.unwrap_or_default())
     }
 
-    /// Whether its type is `multipart/report` (RFC 6522).
+    /// Returns whether the content type is `multipart/report` (RFC 6522).
     pub fn is_report(&self) -> bool {
         self.content_type()
             .is_some_and(|kind| (kind.ctype(), kind.subtype()) == ("multipart", Some("report")))
     }
 
-    /// The text of its parts, each followed by an empty line.
+    /// Returns the decoded text of the entity's parts, each followed by an empty line.
     pub fn text(&self) -> Text {
         let collect = || {
             let mut found = TextCollector::default();
@@ -136,7 +143,8 @@ impl<'a> Entity<'a> {
         target.push_str("\n\n");
     }
 
-    /// The body without its transfer encoding; unchanged if that is invalid.
+    /// Decodes a base64 or quoted-printable body. A body that cannot be decoded is returned
+    /// unchanged.
     fn decoded_body(&self) -> Cow<'a, [u8]> {
         let encoding = self.values("Content-Transfer-Encoding").last().unwrap_or_default();
         let mut stream = MessageStream::new(self.body);
@@ -181,14 +189,15 @@ impl TextCollector {
     }
 }
 
-/// The decoded value of a field, if it has encoded words (RFC 2047).
+/// Decodes the encoded words (RFC 2047) in a field value. Returns `None` if there are none.
 pub(crate) fn decode_words(value: &[u8]) -> Option<String> {
     memmem::find(value, b"=?")?;
     let line = [value, b"\n"].concat();
     Some(parsed(&line, |field| field.parse_unstructured()).into_text()?.into())
 }
 
-/// Further encoded words become plain text, so that they cannot hide an address behind them.
+/// Parses a field value with `parse`, and contains any panic. Encoded words beyond
+/// `ENCODED_WORDS_MAX` become plain text, so that they cannot hide an address that follows them.
 fn parsed(
     value: &[u8],
     parse: for<'a> fn(&mut MessageStream<'a>) -> HeaderValue<'a>,
@@ -200,12 +209,14 @@ fn parsed(
     contain(|| parse(&mut MessageStream::new(&bounded)).into_owned()).unwrap_or_default()
 }
 
-/// The first parts of a multipart body (RFC 2046 section 5.1.1); `None` if it has no delimiter.
+/// Splits a multipart body into its first `PARTS_MAX` parts (RFC 2046 section 5.1.1). Returns
+/// `None` if the boundary does not occur.
 fn split<'a>(body: &'a [u8], boundary: &str) -> Option<Vec<&'a [u8]>> {
     let delimiter = format!("--{boundary}");
     let after = |at: usize| &body[at + delimiter.len()..];
     let is_last = |at: usize| after(at).starts_with(b"--");
-    // The boundary of an inner part may begin with this one.
+    // A prefix match is not enough, because the boundary of a nested multipart may begin with this
+    // boundary.
     let is_whole =
         |at: &usize| is_last(*at) || after(*at).first().is_none_or(u8::is_ascii_whitespace);
     let mut places = memmem::find_iter(body, &delimiter).filter(is_whole);

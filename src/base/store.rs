@@ -4,8 +4,8 @@
 //! ends a node. So it runs in a child process ([`child`]), which starts at the first request and
 //! ends when it is idle. A request and its answer are one line of JSON each.
 //!
-//! sled is a log: what is removed stays in its files for some time. So keys are stored as keyed
-//! hashes, and values must not contain mail addresses.
+//! sled is log-structured, so removed data stays in its files for some time. Keys are therefore
+//! stored as keyed hashes, and values must not contain mail addresses.
 
 mod child;
 #[cfg(test)]
@@ -25,43 +25,45 @@ use tokio::sync::{mpsc, oneshot};
 use crate::config::Limits;
 use crate::system::random;
 
-/// sled's cache. Its default is 1 GiB.
+/// The size of sled's page cache, whose default would be 1 GiB.
 const CACHE_BYTES: u64 = 8 << 20;
-/// Expired entries are deleted at the first request after this time.
+/// How often expired entries are deleted. The sweep runs at the first request after this interval.
 const SWEEP_INTERVAL: Duration = Duration::from_hours(1);
-/// Requests that wait for the child process. More callers wait for room.
+/// The maximum number of requests that are queued for the child process. Further callers wait for
+/// room.
 const WAITING_MAX: usize = 64;
-/// Authors who get an automatic reply in one day. It limits what a flood can make us send.
+/// The maximum number of authors who get an automatic reply in one day. This limits what a flood
+/// can make us send.
 const AUTO_REPLIES_MAX: usize = 20_000;
-/// Servers about which something is known: more than a host delivers to in a day.
+/// The maximum number of entries about servers, which is more than a host delivers to in a day.
 const SERVERS_MAX: usize = 100_000;
 
-/// A kind of fact.
+/// A table of the local store. Each table holds one kind of fact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Table {
-    /// Authors who got an automatic reply (RFC 3834 section 2).
+    /// This table lists the authors who got an automatic reply (RFC 3834 section 2).
     AutoReplies = 0,
-    /// Recipients of VERP deliveries whose bounce was processed.
+    /// This table lists the recipients of VERP deliveries whose bounce was processed.
     Bounces = 1,
-    /// What was learned about servers.
+    /// This table holds what the host has learned about servers, such as workarounds.
     Servers = 2,
-    /// The networks of known senders, in shards.
+    /// This table holds the networks of known senders, one entry per shard.
     Networks = 3,
 }
 
-/// Whether a table has a key.
+/// Whether a key is in a table of the local store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
     Present,
     #[default]
     Absent,
-    /// Absent, and the table has no room for it.
+    /// The key is absent, and the table has no room to add it.
     Full,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The cause is in the log.
+    /// The store's child process has failed. The cause is in the node's log.
     #[error("the local store is unavailable")]
     Unavailable,
     #[error("the local store is full")]
@@ -70,7 +72,8 @@ pub enum StoreError {
     Value(#[from] serde_json::Error),
 }
 
-/// The store of a node. Clones share it. A call can take a minute while the store fails.
+/// A handle to the local store of a node, which clones share. While the store is failing, a call
+/// can take a minute.
 #[derive(Clone)]
 pub struct Store {
     requests: mpsc::Sender<Pending>,
@@ -84,7 +87,8 @@ impl std::fmt::Debug for Store {
     }
 }
 
-/// A request whose caller waits. Dropping it means that the store is unavailable.
+/// A request, with the channel for its answer. Dropping the channel signals that the store is
+/// unavailable.
 type Pending = (Request, oneshot::Sender<Outcome>);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -105,27 +109,29 @@ enum Action {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Entry(
-    /// When it expires.
+    /// The time at which the entry expires.
     UnixTime,
     Value,
 );
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Outcome {
-    /// Of the key, before the action.
+    /// Whether the key was in the table before the action.
     presence: Presence,
     values: Vec<Value>,
 }
 
 impl Store {
-    /// The store in the folder `dir`, which is not touched before the first call. Needs a runtime.
+    /// Creates a handle to the store in `dir`, which is not touched before the first call. Must be
+    /// called in a Tokio runtime.
     pub fn new(dir: PathBuf, clock: Clock, limits: &Limits) -> Self {
         let (requests, pending) = mpsc::channel(WAITING_MAX);
         tokio::spawn(child::supervise(dir, pending));
         Self { requests, clock, bounces_max: limits.verp_reports_max }
     }
 
-    /// An empty store within this process, since a test program cannot be the child process.
+    /// Creates an empty store that runs within this process, since a test binary cannot act as the
+    /// child process.
     #[cfg(any(test, feature = "testing"))]
     #[allow(clippy::unwrap_used, reason = "only tests use this")]
     pub fn temporary(clock: Clock, limits: &Limits) -> Self {
@@ -140,11 +146,24 @@ impl Store {
         Self { requests, clock, bounces_max: limits.verp_reports_max }
     }
 
+    /// Returns whether `table` has an unexpired entry for `key`, and if not, whether there is room
+    /// for one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Unavailable`] if the child process cannot answer, even after a
+    /// restart.
     pub async fn check(&self, table: Table, key: &str) -> Result<Presence, StoreError> {
         Ok(self.call(table, Action::Check { key: key.to_owned() }).await?.presence)
     }
 
-    /// Add a key without a value if it is [`Presence::Absent`]. Returns its presence before.
+    /// Adds a key without a value if it is [`Presence::Absent`]. Returns the key's presence before
+    /// the call.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Unavailable`] if the child process cannot answer. A full table is not
+    /// an error, but gives [`Presence::Full`].
     pub async fn add(
         &self,
         table: Table,
@@ -156,7 +175,13 @@ impl Store {
         Ok(self.call(table, action).await?.presence)
     }
 
-    /// Set the value of a key. Keys cannot be read back, so a value names its own subject.
+    /// Sets the value of a key for `lifetime`. Keys are hashed and cannot be read back, so the
+    /// value must identify what it is about.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Full`] if the key is new and the table has no room. Also fails if
+    /// `value` cannot be encoded as JSON, or the child process cannot answer.
     pub async fn put(
         &self,
         table: Table,
@@ -172,14 +197,24 @@ impl Store {
         }
     }
 
-    /// Returns whether the key was present.
+    /// Removes a key, and returns whether it was present.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Unavailable`] if the child process cannot answer, even after a
+    /// restart.
     pub async fn remove(&self, table: Table, key: &str) -> Result<bool, StoreError> {
         let outcome = self.call(table, Action::Remove { key: key.to_owned() }).await?;
         Ok(outcome.presence == Presence::Present)
     }
 
-    /// All values that have not expired, in no order. Those of another type, which another version
-    /// of the program may have written, count as lost.
+    /// Returns all unexpired values of a table, in no particular order. Skips values that are not a
+    /// `T`, which another version of the program may have written.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Unavailable`] if the child process cannot answer, even after a
+    /// restart.
     pub async fn values<T: DeserializeOwned>(&self, table: Table) -> Result<Vec<T>, StoreError> {
         let values = self.call(table, Action::List).await?.values;
         Ok(values.into_iter().filter_map(|value| serde_json::from_value(value).ok()).collect())
@@ -203,7 +238,12 @@ impl Store {
     }
 }
 
-/// Be the child process: answer the requests on standard input, until it ends or one fails.
+/// Runs the store's child process, which answers requests until its standard input ends.
+///
+/// # Errors
+///
+/// Fails if the resource limits cannot be set, the database cannot be opened, read or written, a
+/// request is malformed, or a pipe breaks.
 pub fn serve(dir: &Path) -> io::Result<()> {
     child::confine()?;
     let mut database = Database::open(dir)?;
@@ -214,19 +254,20 @@ pub fn serve(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The open database. A key is the number of its table and a hash.
+/// The open sled database. Each key consists of the number of its table and a hash of the caller's
+/// key.
 struct Database {
     db: sled::Db,
     hash_key: hmac::Key,
-    /// Entries of each table, also those that expired since the last sweep.
+    /// The number of entries in each table, including those that have expired since the last sweep.
     entries: [usize; 4],
     swept_at: Option<UnixTime>,
 }
 
 impl Database {
-    /// Where the key of the hashes is stored. No table has this number.
+    /// The database key under which the HMAC secret is stored. No table has this number.
     const HASH_KEY: [u8; 1] = [u8::MAX];
-    /// Enough that no two keys have the same hash.
+    /// The length of a hashed key, which is enough to make collisions negligible.
     const HASH_BYTES: usize = 16;
 
     fn open(dir: &Path) -> io::Result<Self> {
@@ -283,7 +324,7 @@ impl Database {
         Ok(outcome)
     }
 
-    /// Delete the expired entries and count the others.
+    /// Deletes the expired entries, and recounts the entries of each table.
     fn sweep(&mut self, now: UnixTime) -> io::Result<()> {
         for (table, entries) in (0_u8..).zip(&mut self.entries) {
             *entries = 0;
@@ -300,7 +341,7 @@ impl Database {
     }
 }
 
-/// The value of a stored entry, unless it has expired.
+/// Decodes a stored entry and returns its value, or `None` if it has expired.
 fn unexpired(entry: &[u8], now: UnixTime) -> io::Result<Option<Value>> {
     let Entry(expires_at, value) = serde_json::from_slice(entry)?;
     Ok((now < expires_at).then_some(value))

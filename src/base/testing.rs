@@ -23,7 +23,7 @@ use crate::system::clock::wall_time;
 pub const UNRELATED_ROOT: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/unrelated-root.pem");
 
-/// An envelope from `sender@example.test` to these recipients.
+/// Returns an envelope from `sender@example.test` to `recipients`.
 pub fn envelope(recipients: &[&str]) -> Envelope {
     let recipient = |text: &&str| Recipient::new(Address::parse(text, true).unwrap());
     Envelope {
@@ -49,7 +49,7 @@ pub fn envelope(recipients: &[&str]) -> Envelope {
     }
 }
 
-/// The host `mx{n}` before it joins.
+/// Returns the description with which the test host `mx{n}` joins a fleet.
 pub fn new_host(n: u8) -> NewHost {
     NewHost {
         name: format!("mx{n}"),
@@ -60,8 +60,8 @@ pub fn new_host(n: u8) -> NewHost {
     }
 }
 
-/// Found a fleet with this host, which is number 1. Host 2 joins it, and leaves it by these
-/// commands.
+/// Bootstraps a fleet with this host as host 1, adds host 2, and then applies the commands in
+/// `left`, by which host 2 leaves.
 pub async fn with_host_2(cluster: &Cluster, left: &[Command]) {
     let (hash, expires_at) = ([7; 32], wall_time() + MINUTE);
     let name = "mx2".to_owned();
@@ -76,7 +76,7 @@ pub async fn with_host_2(cluster: &Cluster, left: &[Command]) {
     }
 }
 
-/// Where the log goes in a test.
+/// A shared buffer that captures log output in a test.
 #[derive(Clone, Default)]
 pub struct Lines(Arc<Mutex<Vec<u8>>>);
 
@@ -97,7 +97,8 @@ impl Lines {
     }
 }
 
-/// Real sockets and threads give no other sign.
+/// Polls `is_so` until it is true, and panics after 15 s. Tests with real sockets and threads have
+/// no event to wait for.
 pub async fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..1500 {
         if is_so() {

@@ -1,13 +1,15 @@
-//! Decides whether SPF and DKIM are checked when a message arrives. Pure.
+//! Decides whether SPF and DKIM are checked when a message arrives, or only if its delivery fails.
 
 use mxfleet_cluster::settings::NonCustomers;
 
 use crate::smtp::{Notify, Recipient};
 
-/// Most mail is delivered at once, and its result is never needed. So a sender whose domain is not
-/// a customer's is checked only when the message fails. `reports_later`: a recipient's server
-/// accepts everything and sends bounces later, to a return path that is signed at delivery and must
-/// contain the decision whether the sender is notified.
+/// Returns whether the bounce policy needs a message to be authenticated on arrival.
+///
+/// Most mail is delivered at once, so a sender outside customers' domains is normally checked only
+/// if the message fails. `reports_later` means that a recipient's server accepts everything and
+/// sends bounces later. They go to a return path that is signed at delivery, and must already
+/// encode whether the sender is notified.
 pub(super) fn must_check(
     is_customer: bool,
     non_customers: NonCustomers,

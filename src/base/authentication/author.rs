@@ -1,4 +1,4 @@
-//! Finds the author's domain in the From field, for DMARC. Pure.
+//! Finds the author's domain in the From field, for DMARC.
 //!
 //! Mail programs disagree about the author in a malformed field such as `a@one.test <b@two.test>`.
 //! So every `@` outside of quotes and comments counts, and all must be followed by the same domain.
@@ -9,17 +9,20 @@ use super::header::fields;
 use crate::mime::decode_words;
 use crate::smtp::address::domain_to_ascii;
 
-/// The longest domain in UTF-8. IDNA takes quadratic time for longer texts.
+/// The maximum length of a domain in UTF-8. The limit is needed because IDNA conversion takes
+/// quadratic time.
 const DOMAIN_BYTES_MAX: usize = 1024;
-/// Domains of a message with several authors that are checked. Each costs DNS lookups.
+/// The maximum number of domains that are checked for a message with several authors. Each costs
+/// DNS lookups.
 const CANDIDATES_MAX: usize = 4;
-/// Their addresses. For each one, the rest of its field may be read.
+/// The maximum number of addresses that are examined in the From fields. For each, the rest of its
+/// field may be scanned.
 const ADDRESSES_MAX: usize = 20;
-/// Parents of an invalid name that are tried, as many as in the tree walk of DMARC.
+/// The number of parent domains that are tried for an invalid name, as in the DMARC tree walk.
 const PARENTS_MAX: usize = 7;
 
-/// The domain as A-label; `None` if there is no author, or if there are several in different
-/// domains, of which mail programs may show any (RFC 9989 section 5.3.1).
+/// Returns the author's domain as an A-label. Returns `None` if there is no author, or if there are
+/// authors in several domains, any of which a mail program may show (RFC 9989 section 5.3.1).
 pub(super) fn domain(header: &[u8]) -> Option<String> {
     let mut found: Option<Vec<u8>> = None;
     for field in fields(header).filter(|field| field.is("From")) {
@@ -40,8 +43,9 @@ pub(super) fn domain(header: &[u8]) -> Option<String> {
     to_ascii(std::str::from_utf8(&found?).ok()?)
 }
 
-/// The domains that a mail program may show if there is no [`domain`]: all that follow an `@` in a
-/// From field, also in quotes and encoded words. `None` if there are too many to check.
+/// Returns the domains that a mail program may show as the author's if there is no single
+/// [`domain`]: all that follow an `@` in a From field, even in quotes and encoded words. Returns
+/// `None` if there are too many to check.
 pub(super) fn candidates(header: &[u8]) -> Option<BTreeSet<String>> {
     let values = || fields(header).filter(|field| field.is("From")).map(|field| field.value);
     let decoded: Vec<String> = values().filter_map(decode_words).collect();
@@ -60,28 +64,30 @@ pub(super) fn candidates(header: &[u8]) -> Option<BTreeSet<String>> {
     Some(found)
 }
 
-/// The name, or else its longest valid parent: a reader takes `-a.bank.test` for the bank.
+/// Returns `name` if it is a valid domain, or else its longest valid parent: a reader takes
+/// `-a.bank.test` for the bank.
 fn nearest_domain(name: &str) -> Option<String> {
     let name = name.trim_end_matches('.');
     let dots: Vec<usize> = name.rmatch_indices('.').take(PARENTS_MAX).map(|(at, _)| at).collect();
     to_ascii(name).or_else(|| dots.iter().rev().find_map(|at| to_ascii(name.get(at + 1..)?)))
 }
 
-/// The A-label of a domain from a stranger, with or without a final dot.
+/// Converts an untrusted domain, with or without a final dot, to its ASCII (A-label) form.
 pub(super) fn to_ascii(domain: &str) -> Option<String> {
     let domain = domain.strip_suffix('.').unwrap_or(domain);
     let domain = Some(domain).filter(|domain| domain.len() <= DOMAIN_BYTES_MAX)?;
     domain_to_ascii(domain).ok().map(String::from)
 }
 
-/// Take the next byte. A comment counts as a blank, and a quoted string as one quote (RFC 5322
-/// section 3.2). The outer `None` means that the text is malformed.
+/// Consumes the next byte of a field. A comment counts as a space, and a quoted string as one quote
+/// (RFC 5322 section 3.2). Returns `Some(None)` at the end, and `None` if the text is malformed.
 fn next(rest: &mut &[u8]) -> Option<Option<u8>> {
     let Some(&first) = rest.split_off_first() else { return Some(None) };
     let (closing, meaning) = match first {
         b'"' => (b'"', b'"'),
         b'(' => (b')', b' '),
-        // Only some programs take this for an escape.
+        // Outside of quotes, only some mail programs treat a backslash as an escape, so the field
+        // is ambiguous.
         b'\\' if matches!(rest.first(), Some(b'"' | b'(')) => return None,
         _ => return Some(Some(first)),
     };
@@ -97,7 +103,8 @@ fn next(rest: &mut &[u8]) -> Option<Option<u8>> {
     Some(Some(meaning))
 }
 
-/// Take the domain after an `@`, in lower case. An old syntax allows blanks around its dots.
+/// Consumes the domain after an `@`, and returns it in lowercase. An obsolete syntax allows white
+/// space around its dots.
 fn take_domain(rest: &mut &[u8]) -> Option<Vec<u8>> {
     let (mut domain, mut is_after_blank) = (Vec::new(), false);
     loop {

@@ -1,6 +1,6 @@
-//! Collects what is needed to check a message while its text arrives: its author, and for its DKIM
-//! signatures the header and running hashes of the body. Pure, and independent of how the text is
-//! divided into pieces.
+//! Collects what is needed to authenticate a message while its text arrives: the author, and for
+//! DKIM the header and running hashes of the body. This does no I/O, and does not depend on how the
+//! text is divided into pieces.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::dmarc::Records;
 use crate::smtp::authentication::Finding;
 use crate::smtp::dots::Unstuffer;
 
-/// The state of one message.
+/// The input for the DKIM and DMARC checks of one message, collected while its text arrives.
 #[derive(Debug)]
 pub struct Evidence {
     sender_domain: String,
@@ -22,25 +22,28 @@ pub struct Evidence {
 
 #[derive(Debug)]
 enum Stage {
-    /// The header so far.
+    /// The header is still arriving, and these are its bytes so far.
     Header(Vec<u8>),
     Body(Box<Sealed>),
 }
 
-/// What the header shows.
+/// The author and the DKIM signatures of a message whose header is complete.
 #[derive(Debug)]
 pub(super) struct Sealed {
     /// The domain of the From field; `None` unless there is exactly one.
     pub(super) author: Option<String>,
-    /// Otherwise those that a reader may take for it; `None` if they are unknown.
+    /// The domains that a reader may take for the author's if `author` is `None`. `None` if they
+    /// could not be determined.
     pub(super) candidates: Option<BTreeSet<String>>,
     pub(super) signed: Signed,
-    /// The result of SPF and the records of DMARC; `None` until they and the keys were looked up.
+    /// The SPF result and the DMARC records, or `None` until these and the DKIM keys have been
+    /// looked up.
     pub(super) found: Option<(Finding, Records)>,
 }
 
 impl Evidence {
-    /// Start a message from `sender_domain`. A header above `header_bytes_max` proves nothing.
+    /// Starts collecting evidence for a message from `sender_domain`. A header longer than
+    /// `header_bytes_max` is not examined, and so proves nothing.
     pub fn new(sender_domain: &str, header_bytes_max: usize, signatures_max: usize) -> Self {
         Self {
             sender_domain: sender_domain.to_owned(),
@@ -51,7 +54,7 @@ impl Evidence {
         }
     }
 
-    /// Add the next piece of the text, as it is sent by SMTP.
+    /// Adds the next piece of the message text, dot-stuffed as in SMTP.
     pub fn see(&mut self, mut piece: &[u8]) {
         while let Some(mut text) = self.dots.next(&mut piece) {
             if let Stage::Header(header) = &mut self.stage {
@@ -73,7 +76,7 @@ impl Evidence {
         }
     }
 
-    /// `None` until the header is complete.
+    /// Returns the parsed header, or `None` while it is still arriving.
     pub(super) fn header(&mut self) -> Option<&mut Sealed> {
         match &mut self.stage {
             Stage::Header(_) => None,
@@ -81,18 +84,18 @@ impl Evidence {
         }
     }
 
-    /// The text is complete.
+    /// Ends the message text, and returns the parsed header with the body hashes.
     pub(super) fn seal(self) -> Sealed {
         match self.stage {
-            // A message without a body may lack the empty line too.
+            // A message without a body may also lack the empty line that ends the header.
             Stage::Header(header) => read(header, &self.sender_domain, self.signatures_max),
             Stage::Body(sealed) => *sealed,
         }
     }
 }
 
-/// Move what belongs to the header from `text` to `header`, as far as there is room. The result is
-/// whether the empty line was reached.
+/// Moves header lines from `text` to `header`, until that has `bytes_max` bytes. Returns whether
+/// the empty line that ends the header was reached.
 fn take_header(header: &mut Vec<u8>, text: &mut &[u8], bytes_max: usize) -> bool {
     let fits = &text[..text.len().min(bytes_max.saturating_sub(header.len()))];
     for line in fits.split_inclusive(|byte| *byte == b'\n') {

@@ -1,11 +1,11 @@
-//! The fields of a header (RFC 5322 section 2.2). Pure.
+//! Splits a message header into its fields (RFC 5322 section 2.2).
 
-/// A field as it was received.
+/// A header field, exactly as it was received.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Field<'a> {
-    /// What is before the colon. In an old syntax it ends in blanks.
+    /// The bytes before the colon. In an obsolete syntax, the name may end in white space.
     pub(super) name: &'a [u8],
-    /// What follows the colon, with its folding and its CRLF.
+    /// The bytes after the colon, including any folding and the final CRLF.
     pub(super) value: &'a [u8],
 }
 
@@ -15,7 +15,7 @@ impl Field<'_> {
     }
 }
 
-/// The fields from top to bottom.
+/// Returns the fields of `header` from top to bottom.
 pub(super) fn fields(mut header: &[u8]) -> impl Iterator<Item = Field<'_>> {
     let unfolded = std::iter::from_fn(move || {
         let mut ends = memchr::memchr_iter(b'\n', header).map(|at| at + 1);

@@ -1,4 +1,4 @@
-//! Is a message from its sender's domain? SPF (RFC 7208) of MAIL FROM, DKIM
+//! Checks whether a message comes from its sender's domain, with SPF (RFC 7208) for MAIL FROM, DKIM
 //! (RFC 6376) and DMARC.
 //!
 //! Customers' servers can rely on the result, and it decides whether a bounce would reach the real
@@ -6,7 +6,8 @@
 //! `temperror`. An operator can restrict the checks to mail for which the bounce policy may need
 //! them (`filter.authentication`).
 //!
-//! The text is not kept: [`Evidence`] has the header and running hashes of the body.
+//! The checks do not buffer the message: [`Evidence`] has only the header and running hashes of the
+//! body.
 
 mod arrival;
 mod author;
@@ -43,35 +44,38 @@ use evidence::Sealed;
 use silence::Silence;
 use spf::Subject;
 
-/// The client that sent the message.
+/// The SMTP client that sent the message that is being authenticated.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
-    /// Its address.
+    /// The client's IP address, which SPF checks.
     pub ip: IpAddr,
-    /// Its name in EHLO or HELO.
+    /// The name that the client gave in EHLO or HELO.
     pub helo: &'a str,
 }
 
-/// Checks messages. There is one per node.
+/// The service that checks messages with SPF, DKIM and DMARC. Each node has one.
 #[derive(Clone)]
 pub struct Authenticator {
     silence: Silence,
     cluster: Cluster,
     hostname: Arc<str>,
     limits: Arc<Limits>,
-    /// A permit for each lookup of a message beyond two at a time.
+    /// The permits for parallel DNS lookups. A message needs one for each lookup beyond two at a
+    /// time.
     spare_lookups: Arc<Semaphore>,
 }
 
 impl Authenticator {
-    /// An authenticator that identifies itself as `hostname`.
+    /// Creates an authenticator, which identifies itself as `hostname` if the fleet has no
+    /// authserv-id.
     pub fn new(cluster: Cluster, dns: Dns, hostname: &str, limits: Arc<Limits>) -> Self {
         let spare_lookups = Arc::new(Semaphore::new(limits.authentication_parallel_lookups_max));
         let silence = Silence::new(dns);
         Self { silence, cluster, hostname: hostname.into(), limits, spare_lookups }
     }
 
-    /// Start checking a message that arrives, if the result is needed before it fails.
+    /// Starts checking an arriving message. Returns `None` if the check can wait until a delivery
+    /// fails.
     pub fn arrival(&self, sender: &ReversePath, recipients: &[Recipient]) -> Option<Evidence> {
         let view = self.cluster.view();
         let checks_all = view.filters().authentication && is_for_customer(&view, recipients);
@@ -87,8 +91,9 @@ impl Authenticator {
         needed.then(|| self.evidence(sender))
     }
 
-    /// The result of a message that is not checked, if a customer gets it. Without our field, the
-    /// first one that the customer's server finds would be the sender's.
+    /// Returns an empty result for an unchecked message that goes to a customer. Without our
+    /// `Authentication-Results` field, the first one that the customer's server finds would be the
+    /// sender's.
     pub fn unchecked(&self, recipients: &[Recipient]) -> Option<Authentication> {
         is_for_customer(&self.cluster.view(), recipients).then(|| self.no_results())
     }
@@ -99,24 +104,27 @@ impl Authenticator {
         Authentication { by, checked: Checked::Nothing, spf, dkim, dmarc }
     }
 
-    /// Start checking a message that arrived earlier; `None` while the DNS servers are down.
+    /// Starts checking a message that arrived earlier. Returns `None` while the DNS servers are
+    /// down.
     pub fn later(&self, sender: &Address) -> Option<Evidence> {
         (!self.silence.lasts()).then(|| self.evidence(sender))
     }
 
-    /// Start checking a message from `sender`.
+    /// Starts checking a message from `sender`. The caller feeds the text to the returned
+    /// [`Evidence`].
     pub fn evidence(&self, sender: &Address) -> Evidence {
         self.evidence_of(sender.domain())
     }
 
     fn evidence_of(&self, domain: &str) -> Evidence {
-        // A stored header also has our Received field and the changes of filters.
+        // The limit is doubled, because a stored header also has our Received field and the changes
+        // of filters.
         let header_bytes_max = 2 * self.limits.header_bytes_max;
         Evidence::new(domain, header_bytes_max, self.limits.authentication_signatures_max)
     }
 
-    /// The name of the client, as [`Self::client_name`] finds it. If the header is complete, the
-    /// lookups for [`Self::check`] are made at the same time.
+    /// Returns the client's name in reverse DNS, as [`Self::client_name`] does. If the header is
+    /// complete, the lookups for [`Self::check`] are made at the same time.
     pub async fn prepare(
         &self,
         evidence: &mut Evidence,
@@ -133,7 +141,7 @@ impl Authenticator {
         name
     }
 
-    /// Check SPF, and look up the keys of DKIM and the policy of DMARC, all within one timeout.
+    /// Checks SPF, and looks up the DKIM keys and the DMARC policy, all within one timeout.
     async fn look_up(
         &self,
         header: &mut Sealed,
@@ -161,8 +169,8 @@ impl Authenticator {
         (spf, records)
     }
 
-    /// The result after the text is complete. The independent lookups together take at most
-    /// `authentication_timeout`, and then the rest of DMARC does.
+    /// Returns the SPF, DKIM and DMARC results of a message whose text is complete. The independent
+    /// lookups share one `authentication_timeout`, and the rest of DMARC gets another.
     pub async fn check(
         &self,
         evidence: Evidence,
@@ -189,14 +197,15 @@ impl Authenticator {
         Authentication { checked, spf, dkim, dmarc, ..self.no_results() }
     }
 
-    /// Whether SPF confirms that `client` may send for `sender`, before there is a text.
+    /// Returns whether SPF confirms that `client` may send for `sender`. The message text is not
+    /// needed.
     pub async fn confirms(&self, client: Client<'_>, sender: &Address) -> bool {
         let (local_part, domain) = (sender.local_part(), sender.domain());
         let subject = Subject { ip: client.ip, helo: client.helo, local_part, domain };
         self.spf(&self.silence.dns(), subject, self.deadline()).await == Finding::Pass
     }
 
-    /// The name of a client in reverse DNS, if it leads back to the client.
+    /// Returns a client's name in reverse DNS, if that name resolves back to the client's address.
     pub async fn client_name(&self, client: IpAddr) -> Option<String> {
         if client.is_loopback() {
             return None;
@@ -208,7 +217,8 @@ impl Authenticator {
             self.silence.suspect();
             return None;
         };
-        // Brackets in a name could look like another address to those who read the header.
+        // Names with unusual characters are dropped: brackets could look like another address to a
+        // reader of the header.
         name.filter(|name| {
             name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
         })
@@ -237,8 +247,9 @@ impl Authenticator {
         })
     }
 
-    /// A second author must not be a way around the policy of the first (RFC 9989 section 11.5). So
-    /// the strictest policy applies that one of the `candidates` fails.
+    /// Checks DMARC for a message without a single From domain. The strictest policy among the
+    /// failing `candidates` applies, so that a second author cannot evade the policy of the first
+    /// (RFC 9989 section 11.5).
     async fn dmarc_without_author(
         &self,
         dns: &Dns,
@@ -258,14 +269,16 @@ impl Authenticator {
     }
 }
 
-/// Without a sender, SPF checks the name of the client (RFC 7208 section 2.4). If that is no domain,
-/// the result is `none` (section 4.3).
+/// Returns the domain that SPF checks: the sender's, or the client's HELO name if there is no
+/// sender (RFC 7208 section 2.4). An invalid name becomes empty, which gives the result `none`
+/// (section 4.3).
 fn spf_domain(client: Client<'_>, sender: Option<&Address>) -> String {
     let helo = || author::to_ascii(client.helo).unwrap_or_default();
     sender.map_or_else(helo, |sender| sender.domain().to_owned())
 }
 
-/// Only customers' servers read the result.
+/// Returns whether any recipient belongs to a customer. Only customers' servers read our
+/// authentication results.
 fn is_for_customer(view: &State, recipients: &[Recipient]) -> bool {
     recipients.iter().any(|to| view.domains().get(to.row()).is_some())
 }

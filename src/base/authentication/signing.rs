@@ -19,7 +19,8 @@ use rustls::pki_types::PrivateKeyDer;
 use crate::smtp::dots::Unstuffer;
 use crate::system::clock::wall_time;
 
-/// The signed fields. Those that are named twice cannot be added again (RFC 6376 section 8.15).
+/// The header fields that are signed. Listing a field twice keeps anybody from adding a second
+/// instance of it (RFC 6376 section 8.15).
 const FIELDS: [&str; 13] = [
     "From",
     "From",
@@ -36,16 +37,16 @@ const FIELDS: [&str; 13] = [
     "Content-Transfer-Encoding",
 ];
 
-/// Why there is no new key, or no signature.
+/// Why a DKIM key could not be created, or a message could not be signed.
 #[derive(Debug, thiserror::Error)]
 pub enum SigningError {
-    /// The fleet did not accept the key.
+    /// The new key could not be committed to the replicated state.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The key cannot be encrypted or decrypted.
+    /// The private key cannot be encrypted or decrypted.
     #[error(transparent)]
     Vault(#[from] VaultError),
-    /// A library has failed, or the fleet has refused the key.
+    /// A cryptographic library has failed, or the replicated state has rejected the key.
     #[error("{0}")]
     Key(String),
 }
@@ -54,37 +55,45 @@ fn failed(error: impl std::fmt::Display) -> SigningError {
     SigningError::Key(format!("{error}"))
 }
 
-/// Create a key that takes the place of the one with the selector `replaces`, or is the first.
+/// Creates a DKIM key and stores it in the replicated state. `replaces` is the selector of the
+/// current key, or `None` for the first key.
+///
+/// # Errors
+///
+/// Returns [`SigningError::Propose`] if the change cannot be committed, for example without a
+/// quorum. Also fails if the key cannot be generated or encrypted, or if the replicated state
+/// rejects it.
 pub async fn create_key(
     cluster: &Cluster,
     actor: &str,
     replaces: Option<String>,
 ) -> Result<(), SigningError> {
-    // The search for primes can take a second.
+    // The key is generated on a blocking thread, because the search for primes can take a second.
     let pair = tokio::task::spawn_blocking(|| KeyPair::generate(KeySize::Rsa2048));
     let pair = pair.await.map_err(failed)?.map_err(failed)?;
     let public = pair.public_key().as_der().map_err(failed)?.as_ref().to_vec();
     let sealed = cluster.seal(DkimKey::ABOUT, pair.as_der().map_err(failed)?.as_ref())?;
-    // Another fleet may sign for the same domain.
+    // The selector includes a hash of the key, because another fleet may sign for the same domain.
     let selector = format!("mxfleet-{}", HEXLOWER.encode(&digest(&SHA256, &public).as_ref()[..4]));
     let command = Command::DkimKey { key: DkimKey { selector, public, sealed }, replaces };
     cluster.change(actor, wall_time(), command).await?.map(drop).map_err(failed)
 }
 
-/// The domain for which the host with this name signs: that of the sender of notifications.
+/// Returns the domain for which generated mail is signed: that of the sender of notifications, or
+/// `hostname` if no such sender is set.
 pub fn signing_domain(state: &State, hostname: &str) -> String {
     let address = state.settings().service_address();
     address.as_deref().map_or(hostname, domain_of).to_ascii_lowercase()
 }
 
-/// The name and the text of the TXT record of a key (RFC 6376 section 3.6).
+/// Returns the name and the text of the TXT record that publishes `key` (RFC 6376 section 3.6).
 pub fn record(key: &DkimKey, domain: &str) -> (String, String) {
     let name = format!("{}._domainkey.{domain}", key.selector);
     (name, format!("v=DKIM1; k=rsa; p={}", BASE64.encode(&key.public)))
 }
 
-/// A message, with CRLF and stuffed dots, after its signature. If there is no usable key, it stays
-/// as it is, because unsigned mail may still arrive.
+/// Prepends a DKIM signature to `text`, a dot-stuffed message with CRLF line ends. Without a usable
+/// key, returns the message unchanged, because unsigned mail may still arrive.
 pub fn signed(cluster: &Cluster, hostname: &str, text: Vec<u8>) -> Vec<u8> {
     let state = cluster.view();
     let Some(key) = state.dkim_key() else { return text };

@@ -1,4 +1,4 @@
-//! Knows whether our name servers are down, so that not every message waits for a timeout.
+//! Detects that our DNS servers are down, so that messages do not each wait for a timeout.
 //!
 //! A sender can make its own lookups slow, so a timeout only starts a test. The name servers are
 //! down if they reply neither to the test nor to any other query, and only until the next reply.
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 use crate::resolver::Dns;
 
-/// The time between the starts of two tests, which is longer than a test.
+/// The minimum time between the starts of two tests of the DNS servers. A test takes less than
+/// this.
 const TEST_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
@@ -21,7 +22,8 @@ pub(super) struct Silence {
 
 #[derive(Debug, Default)]
 struct State {
-    /// [`Dns::replies`] before the last test, if it has failed.
+    /// The value of [`Dns::replies`] before the last failed test. The DNS servers count as down
+    /// until that counter changes.
     failed_after: Option<u64>,
     tested: Option<Instant>,
 }
@@ -31,7 +33,7 @@ impl Silence {
         Self { dns, state: Arc::default() }
     }
 
-    /// Whether the name servers are down. Then they are tested again in the background.
+    /// Returns whether the DNS servers are down, and if so, tests them again in the background.
     pub(super) fn lasts(&self) -> bool {
         let lasts = self.state.lock().failed_after == Some(self.dns.replies());
         if lasts {
@@ -40,12 +42,14 @@ impl Silence {
         lasts
     }
 
-    /// The resolver for a check. While the name servers are down, it has only the cache.
+    /// Returns the resolver for a check. While the DNS servers are down, the resolver uses only its
+    /// cache.
     pub(super) fn dns(&self) -> Dns {
         if self.lasts() { self.dns.offline() } else { self.dns.clone() }
     }
 
-    /// A lookup has taken too long.
+    /// Starts a background test of the DNS servers, as after a timeout, unless one has started
+    /// recently.
     pub(super) fn suspect(&self) {
         let mut state = self.state.lock();
         if state.tested.is_none_or(|tested| tested.elapsed() >= TEST_EVERY) {

@@ -14,7 +14,12 @@ use crate::smtp::address::domain_to_ascii;
 
 const NODE_NAME_BYTES_MAX: usize = 63;
 
-/// Read and check a configuration. `Err` has all problems.
+/// Parses and validates the text of a configuration file.
+///
+/// # Errors
+///
+/// Returns every unknown, missing or invalid option, ordered by line. A text that is not valid TOML
+/// yields only the syntax error.
 pub fn check(text: &str) -> Result<Config, Vec<Problem>> {
     let source = Source::parse(text).map_err(|problem| vec![problem])?;
     let config = read(&source);
@@ -95,7 +100,7 @@ fn read(source: &Source<'_>) -> Option<Config> {
     })
 }
 
-/// Report listeners that use the same port.
+/// Reports listeners whose addresses overlap on the same port.
 fn check_listeners(source: &Source<'_>, listeners: &[(&str, SocketAddr)]) {
     let overlap = |one: SocketAddr, other: SocketAddr| {
         let is_any = one.ip().is_unspecified() || other.ip().is_unspecified();
@@ -129,7 +134,8 @@ fn smtp(section: &Section<'_>) -> Option<Smtp> {
         section.problem("listen", "needs at least one address");
     }
     if !section.has("listen") {
-        // Nothing is public by default.
+        // By default SMTP listens only on loopback, so that nothing becomes public unless it is
+        // configured.
         listen = Some(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 25))]);
     }
     let exempt_networks = section.texts("exempt_networks", network).unwrap_or_default();
@@ -185,7 +191,8 @@ fn console(section: &Section<'_>) -> Option<Console> {
         section.problem("proxies", "would let everybody log in under any name");
     }
     let listen = listen?;
-    // Tokens must not cross a network in plain text.
+    // HTTPS is the default except on loopback, because tokens must not cross a network in plain
+    // text.
     let https = https.unwrap_or(!listen.ip().is_loopback());
     Some(Console { listen, access: ConsoleAccess { https, proxies, identity_header } })
 }
@@ -254,7 +261,8 @@ fn smarthost(section: &Section<'_>) -> Option<SmarthostLogin> {
     if !options.iter().any(|option| section.has(option)) {
         return None;
     }
-    // It may be copied from the setting, with its port. Only the name is in the certificate.
+    // The value may be copied from `delivery.smarthost` with its port. The port is dropped, because
+    // the server's certificate has only the name.
     let server = section.required("server", |text| match text.parse() {
         Ok(mxfleet_cluster::Route::Servers(mut servers)) if servers.len() == 1 => {
             Ok(servers.remove(0).host)

@@ -2,7 +2,7 @@
 //! limits are read in the same way, so that tests can reach them quickly, but they are left out of the
 //! reference and may change in any release. A new limit that no test must change is a constant.
 //!
-//! Beyond a limit we answer 4xx, wait, or drop and count.
+//! When a limit is reached, the node answers 4xx, waits, or drops the excess and counts it.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -21,7 +21,7 @@ const GIB: u64 = 1024 * MIB;
 /// Defines [`Limits`] from lines of the form `name: type = default, allowed values;`.
 macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, $allowed:expr;)*) => {
-        /// The limits of one node.
+        /// The limits on one node's memory, disk, time and rates, from the `[limits]` section.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Limits { $($(#[$doc])* pub $name: $type,)* }
 
@@ -32,7 +32,7 @@ macro_rules! limits {
         }
 
         impl Limits {
-            /// Read the `[limits]` section. Missing and invalid limits have their defaults.
+            /// Reads the `[limits]` section. Missing and invalid limits get their defaults.
             pub(super) fn read(section: &Section<'_>) -> Self {
                 section.only(&[$(stringify!($name),)*]);
                 Self { $($name: read(section, stringify!($name), $default, $allowed),)* }
@@ -43,181 +43,210 @@ macro_rules! limits {
 
 limits! {
     // Capacity: the limits to look at first.
-    /// Concurrent sessions; more are greeted with 421. Each needs a file descriptor and 20 to
-    /// 300 KiB of memory.
+    /// The maximum number of concurrent SMTP sessions; further clients are greeted with 421. Each
+    /// session needs a file descriptor and 20 to 300 KiB of memory.
     sessions_max: usize = 5000, 1..;
-    /// Concurrent sessions of one client (IPv4 address or IPv6 /64) while the host is crowded; more
-    /// are greeted with 421. The networks around it have a multiple: IPv4 /24 and IPv6 /56 twice,
-    /// IPv6 /48 four times.
+    /// The maximum number of concurrent sessions of one client (IPv4 address or IPv6 /64) while the
+    /// host is crowded; more are greeted with 421. An IPv4 /24 or IPv6 /56 may have twice as many,
+    /// and an IPv6 /48 four times as many.
     sessions_per_network_max: usize = 64, 1..;
-    /// Concurrent connections to all customers' servers together. Each needs a file descriptor.
+    /// The maximum number of concurrent connections to all customers' servers together. Each needs
+    /// a file descriptor.
     outbound_connections_max: usize = 2000, 1..;
-    /// Free disk space below which mail is answered 452, so that results can still be recorded.
+    /// The free disk space below which new mail is answered 452, so that delivery results can still
+    /// be recorded.
     disk_reserve_bytes: u64 = 256 * MIB, 0..;
-    /// A node exits if one write to its spool hangs this long, so that other hosts deliver its mail.
-    /// Snapshots and failovers of storage usually take less.
+    /// A node exits if one write to its spool hangs this long, so that other hosts deliver its
+    /// mail. Storage snapshots and failovers usually take less time.
     disk_hang_timeout: Duration = 2 * MINUTE, SECOND..;
-    /// Percentage of the disk space not used by others that the queued mail of one customer may
-    /// use. Beyond it its recipients are answered 452, so that one failing server cannot block all.
+    /// The percentage of the disk space not used by others that one customer's queued mail may
+    /// take. Beyond this share, the customer's recipients are answered 452, so that one failing
+    /// server cannot block all mail.
     spool_share_percent: u64 = 20, 0..=100;
-    /// Mail that failed without a bounce, and is kept for `queue.keep_failed`. It never gets more
-    /// than a quarter of the free disk space. A busy host rewrites all of it about once an hour.
+    /// The maximum disk space for mail that failed without a bounce and is kept for
+    /// `queue.keep_failed`. Kept mail never gets more than a quarter of the free disk space. A busy
+    /// host rewrites all kept mail about once an hour.
     kept_bytes_max: u64 = 512 * MIB, 0..;
-    /// Size of the trace, which also uses at most a tenth of the disk. The oldest days are deleted
-    /// before `trace.retention` if it is larger.
+    /// The maximum size of the trace, which is also limited to a tenth of the disk. If the trace
+    /// grows larger, its oldest days are deleted before `trace.retention` has passed.
     trace_bytes_max: u64 = 20 * GIB, MIB..;
 
     // What one client may do.
-    /// Rejected or unknown commands in one session before 421, as in Postfix. It slows down
-    /// dictionary attacks. Deferred recipients do not count, nor those rejected after an accepted one.
+    /// The number of rejected or unknown commands after which a session ends with 421, as in
+    /// Postfix. This slows down dictionary attacks. Deferred recipients do not count, nor do those
+    /// rejected after an accepted recipient.
     session_errors_max: u32 = 20, 0..;
-    /// Recipients of one message before 452. RFC 5321 section 4.5.3.1.8 requires at least 100.
-/// At most 2,000, so that their states fit into one call to the host with the copy.
+    /// The maximum number of recipients of one message; more are answered 452. RFC 5321 section
+    /// 4.5.3.1.8 requires at least 100. The upper bound is 2,000, so that the recipients' states
+    /// fit into one call to the host with the copy.
 recipients_max: usize = 1000, 100..=2000;
-    /// Size of the header of a message, as in Exchange. DKIM and filters need it in memory, and
-    /// what they cannot see must not be delivered.
+    /// The maximum size of a message header, as in Exchange. DKIM and filters need the header in
+    /// memory, and what they cannot see must not be delivered.
     header_bytes_max: usize = 256 * KIB, 4 * KIB..=256 * KIB;
-    /// Fields in the header of a message. Each is a request to each milter. Genuine mail has at
-    /// most a few hundred.
+    /// The maximum number of fields in a message header. Each field costs a request to each milter.
+    /// Genuine mail has at most a few hundred.
     header_fields_max: usize = 2000, 100..=10_000;
-    /// Received fields in a message before it is rejected as a loop (RFC 5321 section 6.3).
+    /// The number of Received fields that a message may have before it is rejected as a loop
+    /// (RFC 5321 section 6.3).
     hops_max: usize = 100, 1..;
-    /// Time for one command line, from our last reply to its CRLF (RFC 5321 section 4.5.3.2.7).
+    /// How long a client may take to send a command line, from our last reply to the line's CRLF
+    /// (RFC 5321 section 4.5.3.2.7).
     command_timeout: Duration = 5 * MINUTE, MILLISECOND..;
-    /// Longest silence during DATA or BDAT, so that a dead client frees its session.
+    /// How long a client may be silent during DATA or BDAT. The limit frees the sessions of dead
+    /// clients.
     data_idle_timeout: Duration = 3 * MINUTE, MILLISECOND..;
-    /// Bytes per second of a message's text. A client that is always faster has any time it needs.
+    /// The minimum rate, in bytes per second, at which a client must send a message. A client that
+    /// is always faster may take as long as it needs.
     data_rate_min: u64 = 500, 1..;
-    /// Time for the PROXY header of a load balancer, as in Postfix.
+    /// How long a load balancer may take to send its PROXY header, as in Postfix.
     proxy_header_timeout: Duration = 5 * SECOND, MILLISECOND..;
-    /// ETRN commands of one client per minute, with multiples as in `sessions_per_network_max`;
-    /// more are answered 458.
+    /// The maximum number of ETRN commands from one client per minute; more are answered 458.
+    /// Larger networks get multiples, as in `sessions_per_network_max`.
     etrn_per_network_max: usize = 20, 0..;
-    /// Shortest time between two retries of a domain that ETRN causes. An earlier request waits.
+    /// The shortest time between two retries of a domain that ETRN causes. A request that comes
+    /// sooner waits.
     etrn_interval: Duration = 30 * SECOND, MILLISECOND..;
-    /// Messages of one client to role addresses per hour, with multiples as in
-    /// `sessions_per_network_max`; more are answered 450. Contacts of customers whose address SPF
-    /// confirms are counted separately.
+    /// The maximum number of messages from one client to role addresses per hour; more are
+    /// answered 450. Larger networks get multiples, as in `sessions_per_network_max`. Customers'
+    /// contacts whose address SPF confirms are counted separately.
     role_messages_per_network_max: usize = 10, 0..;
-    /// Messages of all clients to role addresses per hour. Half of it is reserved for clients that
-    /// have sent none.
+    /// The maximum number of messages from all clients to role addresses per hour. Half of the
+    /// limit is reserved for clients that have sent none.
     role_messages_max: usize = 100, 0..;
 
     // Junk.
-    /// Unknown recipients of a domain that wait for the first reply of a server that rejects most of
-    /// them. Beyond it, each client network gets 100 more in five minutes, and then 450. Known
-    /// senders may use twice as many. If the server is slow to answer, the limit is ten times as high.
+    /// How many unknown recipients of a domain may wait for the first reply of a server that
+    /// rejects most of them. Beyond the limit, each client network gets 100 more in five minutes,
+    /// and then 450 replies. Known senders may use twice as many. If the server is slow to answer,
+    /// the limit is ten times as high.
     guesses_queued_max: u64 = 1000, 1..;
-    /// Rejections of one domain by one check that are logged and traced in ten minutes; more are
-    /// only counted. Each takes about 250 bytes in the log, and as much in the trace.
+    /// How many rejections per domain and check are logged and traced in ten minutes; more are only
+    /// counted. Each takes about 250 bytes in the log, and as much in the trace.
     rejections_logged_max: u64 = 2000, 1..;
-    /// How long a client waits for a callout. A later answer counts for its next attempt.
+    /// How long a client waits for a callout. An answer that arrives later is used for the client's
+    /// next attempt.
     callout_timeout: Duration = 5 * SECOND, MILLISECOND..;
-    /// Concurrent connections for callouts to the servers of one domain. More means more load
-    /// there during a dictionary attack.
+    /// The maximum number of concurrent callout connections to the servers of one domain. A higher
+    /// limit puts more load on those servers during a dictionary attack.
     callout_connections_max: usize = 4, 1..;
 
     // Filters and DNS.
-    /// Connections to one milter on which a recipient or a message is being checked. Others wait
-    /// for at most `filter.timeout`. With the idle ones it is 100, the default of Postfix.
+    /// The maximum number of connections to one milter that are checking a recipient or a message.
+    /// Further checks wait for at most `filter.timeout`. With the idle connections, the default
+    /// total is 100, as in Postfix.
     milter_sessions_max: usize = 80, 1..=100_000;
-    /// Connections to one milter that wait for an SMTP client. Beyond it the oldest is closed, and
-    /// the milter gets the commands of that transaction again when it continues.
+    /// The maximum number of connections to one milter that wait for an SMTP client. Beyond the
+    /// limit, the oldest is closed, and its commands are replayed to the milter when the
+    /// transaction continues.
     milter_idle_sessions_max: usize = 20, 0..;
-    /// Memory for all bodies that milters have replaced and that are not stored yet; a message
-    /// beyond it is deferred. It must exceed `smtp.message_size_max`.
+    /// The memory for all bodies that milters have replaced and that are not stored yet. A message
+    /// that does not fit is deferred. The limit must exceed `smtp.message_size_max`.
     filter_body_bytes_max: usize = 256 * KIB * KIB, KIB * KIB..=1024 * 1024 * KIB * KIB;
-    /// Time for the independent lookups of one message, and again for the rest of DMARC. Then the
-    /// result is `temperror`.
+    /// The time limit for the parallel SPF, DKIM and DMARC lookups of one message, and again for
+    /// the rest of DMARC. A timeout gives the result `temperror`.
     authentication_timeout: Duration = 3 * SECOND, Duration::ZERO..;
-    /// Time for one DNS lookup with all its retries. Then it fails temporarily.
+    /// The time limit for one DNS lookup with all its retries. A timeout is a temporary failure.
     dns_timeout: Duration = 10 * SECOND, MILLISECOND..;
-    /// Time for one run of `dns.command`. Then all its processes are killed, and it is retried. No
-    /// other change of DNS is made meanwhile.
+    /// The time limit for one run of `dns.command`, after which its processes are killed and the
+    /// command is retried. No other DNS change is made meanwhile.
     dns_command_timeout: Duration = 30 * SECOND, MILLISECOND..;
 
     // Delivery.
-    /// Time for a TCP connect, as in Postfix.
+    /// The time limit for opening a TCP connection to a server, as in Postfix.
     connect_timeout: Duration = 30 * SECOND, MILLISECOND..;
-    /// Time for the banner and the replies to EHLO, MAIL and RCPT (RFC 5321 section 4.5.3.2).
+    /// How long to wait for a server's banner, and for its replies to EHLO, MAIL and RCPT (RFC 5321
+    /// section 4.5.3.2).
     reply_timeout: Duration = 5 * MINUTE, MILLISECOND..;
-    /// Time for the reply to the final dot (RFC 5321 section 4.5.3.2.6). Less causes duplicates.
+    /// How long to wait for a server's reply to the final dot (RFC 5321 section 4.5.3.2.6). A
+    /// shorter time causes duplicates.
     final_reply_timeout: Duration = 10 * MINUTE, MILLISECOND..;
-    /// Recipients that a server may reject on one connection before we close it. Servers slow down
-    /// clients with many unknown recipients: Postfix does from the tenth error on.
+    /// How many recipients a server may reject before we close the connection. Servers slow down
+    /// clients with many unknown recipients: Postfix does so from the tenth error on.
     rejections_per_connection_max: usize = 8, 1..;
-    /// Longest pause before an unreachable destination is tried again. After a repair, its mail
-    /// can wait this long.
+    /// The longest pause before an unreachable destination is tried again. Mail can wait this long
+    /// after the server is repaired.
     probe_pause_max: Duration = 5 * MINUTE, MILLISECOND..;
-    /// Text of delivered messages is removed from the disk after this time. Compaction takes up to
-    /// 15 minutes more, so that no text is left an hour after delivery.
+    /// The time after which the text of a delivered message is removed from the disk. Compaction
+    /// takes up to 15 minutes more, so by default no text is left an hour after delivery.
     delivered_text_retention: Duration = 45 * MINUTE, Duration::ZERO..;
-    /// Size of the record of ended messages, 16 bytes for each one of this host and each copy. A
-    /// host that is away until its copies are no longer in the record delivers them again.
+    /// The maximum size of the record of ended messages, which takes 16 bytes for each message of
+    /// this host and each copy. A host that is away until its copies have dropped out of the record
+    /// delivers them again.
     ended_bytes_max: u64 = 128 * MIB, 64 * KIB as u64..;
 
     // Pages and the HTTP API.
-    /// Connections; a new one replaces an idle one.
+    /// The maximum number of HTTP connections. At the limit, a new connection replaces an idle one.
     http_connections_max: usize = 512, 1..;
-    /// Connections of one client network, with multiples as in `sessions_per_network_max`; a
-    /// browser opens six. Behind a proxy, concurrent requests.
+    /// The maximum number of HTTP connections from one client network, with multiples as in
+    /// `sessions_per_network_max`. A browser opens six. Behind a proxy, the limit applies to
+    /// concurrent requests.
     http_connections_per_network_max: usize = 16, 1..;
-    /// Requests of one operator, with its token, its sessions and the customer links that it made.
-    /// A billing system can add some thousand domains without a pause.
+    /// The maximum requests per minute of one operator, counting its token, its sessions and the
+    /// customer links that it made. The default lets a billing system add a few thousand domains
+    /// without a pause.
     operator_requests_per_minute_max: u32 = 3000, 1..;
-    /// Requests of one customer, with all its tokens and links.
+    /// The maximum requests per minute of one customer, counting all its tokens and links.
     customer_requests_per_minute_max: u32 = 600, 1..;
-    /// Changes among those. Each is an entry in the Raft log and in the audit log.
+    /// How many of a customer's requests per minute may be changes. Each change is an entry in the
+    /// Raft log and in the audit log.
     customer_changes_per_minute_max: u32 = 120, 1..;
-    /// Searches for mail of one operator or customer. Each makes all hosts read their disks.
+    /// How many searches for mail one operator or customer may run per minute. Each makes all hosts
+    /// read their disks.
     searches_per_minute_max: u32 = 120, 1..;
-    /// Invalid tokens of one client network, and as many invalid links and cookies, with multiples
-    /// as in `sessions_per_network_max`. Each asks the leader. Valid ones are never refused.
+    /// How many invalid tokens one client network may present per minute, and as many invalid links
+    /// and cookies, with multiples as in `sessions_per_network_max`. Each costs a call to the
+    /// leader. Valid credentials are never refused.
     failed_logins_per_minute_max: usize = 30, 1..;
 
     // Internal limits.
 
     // Sessions: what one client may do.
-    /// Longest command line, CRLF included. RFC 5321 requires 512; extensions add to it.
+    /// The maximum length of an SMTP command line, including CRLF. RFC 5321 requires 512 bytes, and
+    /// extensions need more.
     command_bytes_max: usize = 2 * KIB, 512..;
-    /// Longer command lines are answered 500 up to this length, and 421 beyond it, so that a line
-    /// cannot be endless.
+    /// The length up to which an overlong command line is answered 500. A longer line ends the
+    /// session with 421, so that a line cannot be endless.
     command_discard_bytes_max: u64 = MIB, 0..;
-    /// Commands in one session before 421, so that no session lasts forever.
+    /// The number of commands after which a session ends with 421, so that no session lasts
+    /// forever.
     session_commands_max: u32 = 100_000, 1..;
-    /// Commands such as NOOP and RSET since the last message, before each further one counts as an
-    /// error. The same as `smtpd_junk_command_limit` in Postfix.
+    /// How many commands such as NOOP and RSET may follow the last message before each further one
+    /// counts as an error, like `smtpd_junk_command_limit` in Postfix.
     session_junk_commands_max: u32 = 100, 1..;
-    /// Messages in one session before 421, announced with MAILMAX (RFC 9422).
+    /// The number of messages after which a session ends with 421. The limit is announced with
+    /// MAILMAX (RFC 9422).
     session_messages_max: u32 = 25_000, 1..;
-    /// Addresses and parameters of one envelope before 452. The default holds a hundred recipients
-    /// of the greatest length; a thousand of them would take a MiB in each session.
+    /// The maximum size of the addresses and parameters in one envelope; more recipients are
+    /// answered 452. The default holds a hundred recipients of the greatest length; a thousand
+    /// would take a MiB in each session.
     envelope_bytes_max: usize = 64 * KIB, 4 * KIB..;
-    /// Memory of all envelopes being received, not counting the first 4 KiB of each. When it is
-    /// used up, long lists of recipients are answered 452 and other mail passes.
+    /// The memory for all envelopes being received, not counting the first 4 KiB of each. When it
+    /// is used up, long lists of recipients are answered 452 and other mail passes.
     all_envelopes_bytes_max: usize = 64 * KIB * KIB, 0..;
-    /// Percentage of `sessions_max` reserved for exempt networks and for networks without a
-    /// session, so that clients with many sessions cannot take the last one.
+    /// The percentage of `sessions_max` that is reserved for exempt networks and for networks
+    /// without a session, so that clients with many sessions cannot take the last one.
     sessions_reserved_percent: usize = 10, 0..=100;
-    /// Percentage of `sessions_max` from which on the host is crowded: `sessions_per_network_max`
-    /// applies, and silent clients are closed after `crowded_timeout`. Below it, large providers
-    /// may use as many sessions as they want.
+    /// The percentage of `sessions_max` at which the host counts as crowded:
+    /// `sessions_per_network_max` applies, and silent clients are closed after `crowded_timeout`.
+    /// Below this level, large providers may use as many sessions as they want.
     sessions_crowded_percent: usize = 80, 0..=100;
-    /// Longest silence of a client while the host is crowded, as in Postfix under stress.
+    /// How long a client may be silent while the host is short of sessions, as in Postfix under
+    /// stress.
     crowded_timeout: Duration = 10 * SECOND, MILLISECOND..;
-    /// Memory of all headers being received, not counting the first 64 KiB of each. When it is used
-    /// up, messages with larger headers are answered 452 and other mail passes.
+    /// The memory for all headers being received, not counting the first 64 KiB of each. When it is
+    /// used up, messages with larger headers are answered 452 and other mail passes.
     all_headers_bytes_max: usize = 64 * KIB * KIB, 0..;
     /// A message that is too long is read to its end, so that the client gets the reply 552. If it
     /// is too long by more than this, the session ends with 421.
     discard_bytes_max: u64 = GIB, 0..;
-    /// Received fields written by this host before a message is rejected as a loop. Forwarded mail
-    /// can pass more than once.
+    /// How many Received fields of this host a message may have before it is rejected as a loop.
+    /// Forwarded mail can pass through more than once.
     own_hops_max: usize = 4, 0..;
-    /// Pause before the banner for new clients. One that sends something during it is disconnected.
+    /// The pause before the banner for new clients. A client that sends anything during the pause
+    /// is disconnected.
     greet_pause: Duration = 2 * MILLISECOND, Duration::ZERO..;
-    /// Connections of load balancers whose PROXY header has not arrived; more are greeted with 421.
-    /// They do not count as sessions yet.
+    /// The maximum number of load balancer connections whose PROXY header has not arrived; more are
+    /// greeted with 421. Such connections do not count as sessions yet.
     proxy_connections_max: usize = 1024, 1..=1_000_000;
     /// How long a client may send the text of a message slower than `data_rate_min`. Faster phases
     /// make up for slower ones.
@@ -225,96 +254,115 @@ recipients_max: usize = 1000, 100..=2000;
     /// After closing a session we discard what the client still sends for this time. Otherwise a
     /// TCP reset could destroy our last reply.
     linger_timeout: Duration = 2 * SECOND, Duration::ZERO..;
-    /// Pause after `accept` failed for lack of file descriptors or memory. It prevents a busy loop.
+    /// The pause after `accept` has failed for lack of file descriptors or memory, which prevents a
+    /// busy loop.
     accept_pause: Duration = 100 * MILLISECOND, MILLISECOND..;
-    /// Time for a TLS handshake, so that a stalled one frees its connection.
+    /// The time limit for a TLS handshake, so that a stalled handshake frees its connection.
     tls_handshake_timeout: Duration = 30 * SECOND, MILLISECOND..;
-    /// Time for running transactions to finish when the node stops. Keep it well below the time
-    /// after which the supervisor kills the node.
+    /// How long running transactions may take to finish when the node stops. Keep this well below
+    /// the time after which the supervisor kills the node.
     shutdown_timeout: Duration = 30 * SECOND, Duration::ZERO..;
     /// A starting node waits this long for the latest replicated state before it accepts mail. During
     /// an election, or without a quorum, it then uses the last state it has.
     catch_up_timeout: Duration = 5 * SECOND, Duration::ZERO..;
 
     // Spool: disk and memory of queued messages.
-    /// Size of one segment file, preallocated. The spool takes and frees disk space in such steps.
+    /// The size of one preallocated segment file. The spool takes and frees disk space in steps of
+    /// this size.
     segment_bytes: u64 = 64 * MIB, MIB..;
-    /// Queued mail to our own role addresses. Anybody can write to them.
+    /// The maximum size of all queued mail to our own role addresses, which anybody can write to.
     role_waiting_bytes_max: u64 = 64 * MIB, 0..;
-    /// Size of a message to our own postmaster while no operators are configured to read it.
+    /// The maximum size of a message to our own postmaster while no operators are configured to
+    /// read it.
     unread_message_bytes_max: u64 = MIB, 0..;
-    /// Messages up to this size are one record, which is read whenever its envelope is needed.
+    /// A message up to this size is stored in one spool record, which is read whenever its envelope
+    /// is needed.
     inline_message_bytes_max: usize = 64 * KIB, 0..;
     /// Messages up to this size are stored in one write, and are copied and first delivered from
     /// memory. That is about 98% of all mail. Larger ones are written in steps of this size.
     fresh_message_bytes_max: usize = KIB * KIB, 0..;
-    /// Memory for these texts together. Without room, messages are written in steps of 64 KiB.
+    /// The memory for the texts of all new messages up to `fresh_message_bytes_max`. When it is
+    /// used up, messages are written in steps of 64 KiB.
     fresh_cache_bytes_max: usize = 64 * KIB * KIB, 0..;
-    /// Text waiting to be written to disk; beyond it clients wait.
+    /// The maximum amount of message text that waits to be written to disk. Beyond the limit,
+    /// clients wait.
     spool_queue_bytes_max: usize = 64 * KIB * KIB, 0..;
-    /// Bytes per write. More saves system calls, less lets other writers in between.
+    /// The maximum size of one write to the spool. Larger writes save system calls, and smaller
+    /// ones let other writers in between.
     spool_batch_bytes_max: usize = 4 * KIB * KIB, 0..;
-    /// Status updates waiting for a failing disk. Beyond it, updates that only postpone a retry
-    /// are dropped.
+    /// The maximum number of status updates that wait for a failing disk. Beyond the limit, updates
+    /// that only postpone a retry are dropped.
     status_updates_waiting_max: usize = 100_000, 0..;
-    /// Segments with a smaller percentage of live data are compacted. More saves disk space, and
-    /// costs writes.
+    /// A spool segment is compacted when its live data falls below this percentage. A higher value
+    /// saves disk space and costs writes.
     compact_live_percent: u64 = 50, 0..=100;
-    /// Bytes per second that compaction may write, so that it does not delay new mail.
+    /// The maximum rate at which spool compaction writes, so that it does not delay new mail.
     compact_bytes_per_second: u64 = 16 * MIB, 1..;
 
     // Delivery.
-    /// Concurrent connections to a destination before its capacity is known, as in Postfix.
+    /// The number of concurrent connections to a destination before its capacity is known, as in
+    /// Postfix.
     initial_destination_concurrency: u32 = 5, 1..;
-    /// Messages on one connection before it is closed, so that no connection lasts forever.
+    /// The number of messages after which an outbound connection is closed, so that no connection
+    /// lasts forever.
     messages_per_connection_max: u32 = 1000, 1..;
     /// An idle connection is closed after this time, as in Postfix. Until then new mail reuses it.
     connection_idle_timeout: Duration = 2 * SECOND, Duration::ZERO..;
-    /// Time for the reply to DATA (RFC 5321 section 4.5.3.2.4).
+    /// How long to wait for a server's reply to DATA (RFC 5321 section 4.5.3.2.4).
     data_reply_timeout: Duration = 2 * MINUTE, MILLISECOND..;
-    /// Time for sending one block of text (RFC 5321 section 4.5.3.2.5).
+    /// The time limit for sending one block of message text (RFC 5321 section 4.5.3.2.5).
     data_block_timeout: Duration = 3 * MINUTE, MILLISECOND..;
-    /// Size of one reply, all lines together, so that a server cannot fill the memory.
+    /// The maximum size of one SMTP reply with all its lines, so that a server cannot fill our
+    /// memory.
     reply_bytes_max: usize = 8 * KIB, 512..;
-    /// Lines of one reply, so that it cannot be endless.
+    /// The maximum number of lines in one SMTP reply, so that a reply cannot be endless.
     reply_lines_max: usize = 128, 1..;
-    /// Commands sent before their replies are read. With more, both sides could wait for each other
-    /// with full buffers (RFC 2920 section 3.1).
+    /// The maximum number of commands that are sent before their replies are read. With more, both
+    /// sides could wait for each other with full buffers (RFC 2920 section 3.1).
     pipelined_commands_max: usize = 100, 1..;
-    /// Time for a last reply after QUIT or a failed write. It is short, since it rarely matters.
+    /// How long to wait for a last reply after QUIT or a failed write. The wait is short, since
+    /// that reply rarely matters.
     last_reply_timeout: Duration = 2 * SECOND, MILLISECOND..;
-    /// First pause before an unreachable destination is tried again; it doubles each time.
+    /// The first pause before an unreachable destination is tried again. The pause doubles after
+    /// each failure.
     probe_pause_min: Duration = 5 * SECOND, MILLISECOND..;
-    /// Delivery results waiting to be recorded by the blacklist; beyond it connections wait.
+    /// The maximum number of attempts whose results are being reported, in bounces or to the
+    /// blacklist. Beyond the limit, connections wait.
     results_waiting_max: usize = 1000, 1..;
-    /// Servers tried in one attempt to deliver a message. Each can cost a timeout.
+    /// The maximum number of servers that are tried in one delivery attempt. Each can cost a
+    /// timeout.
     servers_per_attempt_max: usize = 10, 1..;
-    /// Lines waiting to be written to the delivery log, and to the log of the node; more are
-    /// dropped and counted.
+    /// The maximum number of lines that wait to be written to the delivery log, and likewise to the
+    /// node's log; more are dropped and counted.
     log_lines_max: usize = 10_000, 1..;
-    /// Addresses tried for one server name, so that other servers get a turn.
+    /// The maximum number of addresses that are tried for one server name, so that other servers
+    /// get a turn.
     addresses_per_host_max: usize = 4, 1..;
-    /// Memory for DNS answers, which senders can fill. It is enough for 25,000 usual ones.
+    /// The memory for cached DNS answers, which senders can fill. The default holds 25,000 typical
+    /// answers.
     dns_cache_bytes_max: usize = 32 * KIB * KIB, 64 * KIB..;
-    /// Slow DNS lookups that go on for the cache when nothing waits for them. Each needs sockets.
+    /// How many slow DNS lookups may continue, to fill the cache, after their callers have stopped
+    /// waiting. Each needs sockets.
     dns_background_lookups_max: usize = 256, 0..=1_000_000;
 
     // Authentication of senders.
-    /// DNS lookups for one message. RFC 7208 section 4.6.4 allows SPF ten terms, some of which need
-    /// several.
+    /// The maximum number of DNS lookups for the SPF check of one message. RFC 7208 section 4.6.4
+    /// allows ten terms, some of which need several lookups.
     authentication_lookups_max: usize = 40, 0..;
-    /// DKIM signatures verified, those of the author's and the sender's domain first. Each costs a
-    /// DNS lookup and processor time.
+    /// The maximum number of DKIM signatures that are verified per message, starting with those of
+    /// the author's and the sender's domain. Each costs a DNS lookup and CPU time.
     authentication_signatures_max: usize = 5, 0..;
-    /// Lookups of all messages that run beside SPF and the first DKIM key of each. Beyond it, they
-    /// are made in turn. Each lookup needs up to three sockets.
+    /// How many lookups, for all messages together, may run in parallel with each message's SPF
+    /// check and first DKIM key. Beyond the limit, lookups run sequentially. Each needs up to three
+    /// sockets.
     authentication_parallel_lookups_max: usize = 1024, 0..=1_000_000;
 
     // Mail to the operators.
-    /// Calls of the webhook per hour; the next one then reports how many were left out. Customers
-    /// are counted separately.
+    /// The maximum number of webhook calls per hour. The next call reports how many alerts were
+    /// left out. Customers are counted separately.
     webhook_alerts_max: usize = 10, 0..;
-    /// How much of a message operators receive. Anybody can write to them.
+    /// How much of a message to a role address is forwarded to the operators. Anybody can write to
+    /// those addresses.
     role_copy_bytes_max: usize = KIB * KIB, 0..;
 
     // Monitoring.
@@ -324,52 +372,62 @@ recipients_max: usize = 1000, 100..=2000;
     rejections_window: Duration = 5 * MINUTE, MILLISECOND..;
 
     // Callouts.
-    /// Callouts of one domain whose clients have stopped waiting; no further ones are made.
+    /// The maximum number of callouts per domain whose clients have stopped waiting. At the limit,
+    /// no new callouts are made.
     callouts_waiting_max: usize = 100, 0..;
-    /// Pause in callouts to a server that did not answer, so that clients do not wait for it.
+    /// How long callouts to a server are suspended after it did not answer, so that clients do not
+    /// wait for it.
     callout_pause: Duration = 30 * SECOND, Duration::ZERO..;
 
     // Trace, logs and VERP reports.
-    /// Events waiting to be written to the trace; more are dropped and counted.
+    /// The maximum number of events that wait to be written to the trace; more are dropped and
+    /// counted.
     trace_events_max: usize = 50_000, 1..;
     /// A stopping node waits this long for each log to be written, in case its reader hangs.
     log_flush_timeout: Duration = 5 * SECOND, Duration::ZERO..;
-    /// Remembered reports to VERP return paths, so that none counts twice. More are ignored.
+    /// How many reports to VERP return paths are remembered, so that none counts twice. Further
+    /// reports are ignored.
     verp_reports_max: usize = 1_000_000, 0..;
     /// Mail sent with a VERP return path counts as accepted if no failure was reported in this
     /// time. Servers report within minutes.
     verp_report_timeout: Duration = 24 * HOUR, Duration::ZERO..;
 
     // HTTP: the public and the metrics listener, each.
-    /// Time for a request header, so that slow clients cannot occupy the connections.
+    /// The time limit for receiving an HTTP request header, so that slow clients cannot occupy the
+    /// connections.
     http_header_timeout: Duration = 30 * SECOND, MILLISECOND..;
 
     // Blacklist.
-    /// Rejections waiting to be reported to the fleet; beyond it the oldest are dropped, counted.
+    /// The maximum number of rejections that wait to be reported to the fleet. Beyond the limit,
+    /// the oldest are dropped and counted.
     blacklist_backlog_max: usize = 200_000, 1..;
     /// Rejections are collected for this time and reported together, which saves Raft commands.
     blacklist_batch_delay: Duration = 20 * MILLISECOND, Duration::ZERO..;
-    /// Blacklisted recipients waiting for a check whether their server accepts them again, for each
-    /// server. More are dropped; the next message for them starts another check.
+    /// How many blacklisted recipients per server may wait for a recheck, which tests whether the
+    /// server accepts them again. More are dropped; the next message for them starts another
+    /// recheck.
     blacklist_checks_waiting_max: usize = 200, 0..;
-    /// Pause between two such checks of one server, to limit its load.
+    /// The pause between two rechecks of blacklisted recipients at one server, to limit its load.
     blacklist_check_pause: Duration = 500 * MILLISECOND, Duration::ZERO..;
-    /// Time between a recipient's last rejection and its check, so that a short outage of the
-    /// server's directory is over.
+    /// The time between a recipient's last rejection and its recheck, which lets a short outage of
+    /// the server's directory pass.
     blacklist_check_delay: Duration = 10 * SECOND, Duration::ZERO..;
-    /// In a domain that has accepted no mail yet, time until one blacklisted recipient is checked
-    /// without a message for it. It doubles after each check, up to `blacklist_check_interval`.
+    /// In a domain that has accepted no mail yet, the time until a blacklisted recipient is
+    /// rechecked without any message for it. The delay doubles after each recheck, up to
+    /// `blacklist_check_interval`.
     blacklist_doubt_delay: Duration = 10 * SECOND, MILLISECOND..;
-    /// Time between two checks of the same recipient. A new mailbox can stay blacklisted this long.
+    /// The time between two rechecks of the same blacklisted recipient. A new mailbox can stay
+    /// blacklisted this long.
     blacklist_check_interval: Duration = HOUR, Duration::ZERO..;
-    /// Other observations about recipients waiting to be reported to the fleet; more are dropped
-    /// and counted.
+    /// How many observations about recipients, other than rejections, may wait to be reported to
+    /// the fleet; more are dropped and counted.
     observations_waiting_max: usize = 20_000, 0..;
-    /// These observations are collected for this time and reported together.
+    /// Observations about recipients are collected for this time, and then reported to the fleet
+    /// together.
     observations_batch_delay: Duration = 100 * MILLISECOND, Duration::ZERO..;
 }
 
-/// The value of a limit.
+/// A type that the value of a limit can have: a number, a size or a duration.
 trait Value: PartialOrd + Debug + Sized {
     fn read(section: &Section<'_>, name: &str) -> Option<Self>;
 }

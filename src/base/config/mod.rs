@@ -17,84 +17,86 @@ pub use check::check;
 pub use limits::Limits;
 pub use read::{Problem, hint};
 
-/// A valid configuration.
+/// The validated contents of a host's configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Name and data directory of the node.
+    /// The names and the data folder of this host.
     pub node: Node,
-    /// Receiving mail.
+    /// The options for receiving mail.
     pub smtp: Smtp,
-    /// The socket that `mxfleet` commands talk to.
+    /// The Unix socket through which `mxfleet` commands reach the node.
     pub admin_socket: PathBuf,
-    /// Communication with the other nodes of the fleet.
+    /// The options for communicating with the other nodes of the fleet.
     pub cluster: Cluster,
-    /// Address of the public web pages and health checks.
+    /// The address that serves the public web pages and health checks, if any.
     pub http: Option<SocketAddr>,
-    /// Reverse proxies whose `X-Forwarded-For` is trusted.
+    /// The reverse proxies whose `X-Forwarded-For` header is trusted.
     pub http_proxies: Vec<IpNet>,
-    /// The web console and the HTTP API.
+    /// The options of the web console and the HTTP API, or `None` if they are disabled.
     pub console: Option<Console>,
-    /// Address of `/metrics` for Prometheus.
+    /// The address that serves `/metrics` for Prometheus, if any.
     pub metrics: Option<SocketAddr>,
-    /// DNS resolvers; if empty, those of `/etc/resolv.conf`.
+    /// The DNS resolvers to query. If the list is empty, those in `/etc/resolv.conf` are used.
     pub dns_servers: Vec<SocketAddr>,
     /// The TSIG key that signs DNS updates, in the format of `tsig-keygen`.
     pub tsig_key_file: Option<PathBuf>,
     /// The program that publishes DNS records, and its arguments; empty if there is none.
     pub dns_command: Vec<String>,
-    /// Root certificates for the ACME server; `None` means the system's.
+    /// The file of root certificates for verifying the ACME server. `None` means the system's
+    /// roots.
     pub acme_ca_file: Option<PathBuf>,
-    /// Delivering mail.
+    /// The options for delivering mail.
     pub delivery: Delivery,
-    /// The account at the server of the setting `delivery.smarthost`.
+    /// The login for the server that the setting `delivery.smarthost` names.
     pub smarthost: Option<SmarthostLogin>,
-    /// Alerts to the operators.
+    /// The options of the webhook that sends alerts to the operators.
     pub service: Service,
     pub log: Log,
-    /// Limits of memory, disk, time and rates.
+    /// The limits on memory, disk, time and rates.
     pub limits: Limits,
 }
 
-/// Name and data directory of the node.
+/// The `[node]` section: the names and the data folder of this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     /// The name of the host in the fleet, for example `mx1`.
     pub name: String,
-    /// The name in the banner, in EHLO and in Received fields.
+    /// The name that this host uses in its SMTP banner, in EHLO and in Received fields.
     pub hostname: String,
-    /// Directory of the spool, the replicated state and the trace.
+    /// The folder that holds the spool, the replicated state and the trace.
     pub data_dir: PathBuf,
 }
 
-/// Communication with the other nodes of the fleet, over QUIC.
+/// The `[cluster]` section: how this node communicates with the other nodes, over QUIC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     /// The UDP address to listen on. Without one, no other host can join.
     pub listen: Option<SocketAddr>,
-    /// The address at which other nodes reach this one, if it differs from `listen`. It may
-    /// be a name.
+    /// The IP address or DNS name at which other nodes reach this node, if it differs from
+    /// `listen`.
     pub advertise: Option<mxfleet_cluster::NodeAddress>,
-    /// UDP segmentation offload. Some network cards do not support it correctly.
+    /// Whether to use UDP segmentation offload. Some network cards do not support it correctly.
     pub segmentation_offload: bool,
-    /// Skip a command that cannot be applied, instead of stopping Raft.
+    /// Whether to skip a command that cannot be applied, instead of stopping Raft.
     pub skip_failed_commands: bool,
 }
 
-/// The web console and the HTTP API.
+/// The options of the web console and the HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Console {
-    /// The address to listen on.
+    /// The address on which the console listens.
     pub listen: SocketAddr,
-    /// How browsers and programs reach it.
+    /// How browsers and API clients reach the console.
     pub access: ConsoleAccess,
 }
 
 impl Console {
-    /// The URL of the listener, without a path, on the host with this name.
+    /// Returns the base URL of the console on the host `hostname`.
     pub fn url(&self, hostname: &str) -> String {
         let port = self.listen.port();
         match (self.access.https, self.listen.ip().is_unspecified()) {
-            // A certificate is for a name.
+            // HTTPS needs the hostname, because the certificate is for a name and not for an
+            // address.
             (true, _) => format!("https://{hostname}:{port}"),
             (false, true) => format!("http://127.0.0.1:{port}"),
             (false, false) => format!("http://{}", self.listen),
@@ -102,80 +104,84 @@ impl Console {
     }
 }
 
-/// How the web console is reached.
+/// The options for HTTPS and reverse proxies in front of the web console.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConsoleAccess {
-    /// Whether it uses HTTPS, with the certificates of `[smtp]`.
+    /// Whether the console uses HTTPS, with the certificates of `[smtp]`.
     pub https: bool,
     /// Reverse proxies whose `X-Forwarded-For` and `identity_header` are trusted.
     pub proxies: Vec<IpNet>,
-    /// The header in which these proxies name the operator, for single sign-on.
+    /// The HTTP header in which trusted proxies name the operator, for single sign-on.
     pub identity_header: Option<String>,
 }
 
-/// Alerts to the operators, whose addresses are a setting of the fleet.
+/// The options of the webhook for alerts. The operators' email addresses are a fleet setting
+/// instead.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Service {
-    /// A file with the URL that receives an alert for mail to `trouble`. The URL may contain a
-    /// secret, so it is not in the configuration itself.
+    /// A file with the webhook URL that is alerted when mail arrives for the role address
+    /// `trouble`. The URL may contain a secret, so it is not in the configuration itself.
     pub webhook_url_file: Option<PathBuf>,
-    /// Root certificates for that URL; `None` means the system's.
+    /// The file of root certificates for verifying the webhook's server. `None` means the system's
+    /// roots.
     pub webhook_ca_file: Option<PathBuf>,
 }
 
-/// An account at a smarthost.
+/// The credentials with which this host logs in to a smarthost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SmarthostLogin {
     /// The only server that gets the password: its name in lower case, or its IP address.
     pub server: String,
-    /// The name of the account.
+    /// The user name for SMTP authentication at the smarthost.
     pub user: String,
     /// A file with the password, which is a secret and so not in the configuration itself.
     pub password_file: PathBuf,
 }
 
-/// Receiving mail.
+/// The `[smtp]` section: the options for receiving mail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Smtp {
-    /// Addresses to listen on.
+    /// The addresses on which the node accepts SMTP connections.
     pub listen: Vec<SocketAddr>,
-    /// Client networks without limits of their own.
+    /// The client networks that are exempt from per-client limits.
     pub exempt_networks: Vec<IpNet>,
-    /// Load balancers, whose connections must begin with a PROXY header.
+    /// The networks of load balancers, whose connections must begin with a PROXY protocol header.
     pub proxies: Vec<IpNet>,
-    /// Certificates. The first is the default; others are selected by the TLS server name.
+    /// The TLS certificates. The first is the default; the others are selected by server name
+    /// (SNI).
     pub certificates: Vec<Certificate>,
 }
 
-/// PEM files of a certificate.
+/// The PEM files of a TLS certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// The chain, leaf first.
+    /// The PEM file with the certificate chain, leaf first.
     pub cert: PathBuf,
-    /// The private key.
+    /// The PEM file with the private key.
     pub key: PathBuf,
 }
 
-/// Delivering mail.
+/// The `[delivery]` section: the options for delivering mail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// Allow customers' servers on this host, for tests and `mxfleet dev`.
+    /// Whether customers' servers may be on this host, for tests and `mxfleet dev`.
     pub allow_loopback_routes: bool,
-    /// Networks besides the public Internet that names in DNS may lead to.
+    /// The networks, besides the public Internet, that the DNS name of a next hop may resolve to.
     pub allowed_networks: Vec<IpNet>,
-    /// The versions of IP that lead to servers.
+    /// The IP versions that are used to connect to servers.
     pub inet_protocols: InetProtocols,
-    /// Generated mail uses the route of a domain only while the domain is verified.
+    /// Whether generated mail uses the route of a domain only while the domain is verified.
     pub verify_domains: bool,
-    /// Mail is accepted and queued, but not processed.
+    /// Whether delivery is paused. Mail is then accepted and queued, but not processed.
     pub paused: bool,
     /// The port of servers found through MX records.
     pub mx_port: u16,
-    /// Root certificates for customers' servers; `None` means the system's.
+    /// The file of root certificates for verifying customers' servers. `None` means the system's
+    /// roots.
     pub ca_file: Option<PathBuf>,
 }
 
-/// Versions of IP, with the names that Postfix has for them.
+/// The IP versions to use, named as in Postfix's `inet_protocols`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum InetProtocols {
     #[default]
@@ -185,7 +191,7 @@ pub enum InetProtocols {
 }
 
 impl InetProtocols {
-    /// Whether an address is of one of these versions.
+    /// Returns whether `ip` belongs to an enabled IP version.
     pub fn contains(self, ip: IpAddr) -> bool {
         match self {
             Self::All => true,
@@ -197,17 +203,17 @@ impl InetProtocols {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Log {
-    /// Format of all logs.
+    /// The format of all logs, including the delivery log.
     pub format: LogFormat,
-    /// File of the delivery log; `None` means standard output.
+    /// The file that the delivery log is written to. `None` means standard output.
     pub deliveries: Option<PathBuf>,
 }
 
-/// Format of log lines.
+/// The format in which log lines are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// Text in the style of Postfix.
+    /// Each line is plain text in the style of Postfix.
     Text,
-    /// One JSON object per line.
+    /// Each line is one JSON object.
     Json,
 }

@@ -10,7 +10,8 @@ use toml_edit::{Document, Item, TableLike};
 /// A problem in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Line in the file, from 1; 0 if something is missing.
+    /// The line number in the file, starting at 1, or 0 if the problem has no line, as for a
+    /// missing option.
     pub line: usize,
     /// What is wrong and how to correct it.
     pub text: String,
@@ -25,7 +26,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A parsed file. Reading its values collects their problems.
+/// A parsed TOML file, with the problems that have been found while reading its values.
 pub(super) struct Source<'t> {
     text: &'t str,
     document: Document<&'t str>,
@@ -33,7 +34,7 @@ pub(super) struct Source<'t> {
 }
 
 impl<'t> Source<'t> {
-    /// Parse the text. A file that is not TOML has exactly one problem.
+    /// Parses `text` as TOML. Only the first syntax error is reported.
     pub(super) fn parse(text: &'t str) -> Result<Self, Problem> {
         match Document::parse(text) {
             Ok(document) => Ok(Self { text, document, problems: RefCell::default() }),
@@ -44,7 +45,7 @@ impl<'t> Source<'t> {
         }
     }
 
-    /// The top level.
+    /// Returns the top-level table of the file.
     pub(super) fn root(&self) -> Section<'_> {
         Section { source: self, table: Some(self.document.as_table()), path: String::new() }
     }
@@ -53,7 +54,7 @@ impl<'t> Source<'t> {
         self.problems.borrow_mut().push(Problem { line, text: text.into() });
     }
 
-    /// All problems, ordered by line.
+    /// Returns all collected problems, ordered by line.
     pub(super) fn into_problems(self) -> Vec<Problem> {
         let mut problems = self.problems.into_inner();
         problems.sort_by_key(|problem| problem.line);
@@ -61,7 +62,7 @@ impl<'t> Source<'t> {
     }
 }
 
-/// Suggest the most similar option for a name that is none, or list all.
+/// Returns a hint for the unknown option `name`: the most similar of `options`, or a list of all.
 pub fn hint(name: &str, options: &[&str]) -> String {
     let nearest = options
         .iter()
@@ -74,7 +75,7 @@ pub fn hint(name: &str, options: &[&str]) -> String {
     }
 }
 
-/// A table of the file. A missing one is empty.
+/// A table of the TOML file. A missing table behaves like an empty one.
 #[derive(Clone)]
 pub(super) struct Section<'s> {
     source: &'s Source<'s>,
@@ -83,7 +84,7 @@ pub(super) struct Section<'s> {
 }
 
 impl<'s> Section<'s> {
-    /// Report every option that is not in `options`, and suggest the most similar one.
+    /// Reports every key that is not in `options`, and suggests the most similar option.
     pub(super) fn only(&self, options: &[&str]) {
         let Some(table) = self.table else { return };
         for (key, item) in table.iter() {
@@ -91,7 +92,8 @@ impl<'s> Section<'s> {
                 continue;
             }
             let hint = match key {
-                // Operators look for it here, and the most similar option means something else.
+                // Operators look for the message size limit in this file, but it is a fleet
+                // setting, and the most similar option means something else.
                 "message_bytes_max" | "message_size_max" | "message_size_limit" => {
                     "use `mxfleet settings set smtp.message_size_max`".to_owned()
                 }
@@ -102,7 +104,7 @@ impl<'s> Section<'s> {
         }
     }
 
-    /// The table `key` inside this one.
+    /// Returns the table `key` that is nested in this section.
     pub(super) fn section(&self, key: &str) -> Self {
         let path = join(&self.path, key);
         let item = self.table.and_then(|table| table.get(key));
@@ -113,7 +115,7 @@ impl<'s> Section<'s> {
         Section { source: self.source, table, path }
     }
 
-    /// The tables of `[[key]]`.
+    /// Returns the tables in the array `[[key]]`.
     pub(super) fn sections(&self, key: &str) -> Vec<Self> {
         let path = join(&self.path, key);
         let Some(item) = self.table.and_then(|table| table.get(key)) else { return Vec::new() };
@@ -133,7 +135,7 @@ impl<'s> Section<'s> {
         self.find(option).is_some()
     }
 
-    /// A string read by `parse`, whose error is the problem.
+    /// Reads a string option and converts it with `parse`, whose error is reported as a problem.
     pub(super) fn text<T>(
         &self,
         option: &str,
@@ -147,7 +149,8 @@ impl<'s> Section<'s> {
         parse(text).map_err(|why| self.problem(option, &format!("= {text:?}: {why}"))).ok()
     }
 
-    /// Like [`Section::text`], but a missing option is a problem.
+    /// Reads a string option like [`Section::text`], but reports a problem if the option is
+    /// missing.
     pub(super) fn required<T>(
         &self,
         option: &str,
@@ -159,7 +162,8 @@ impl<'s> Section<'s> {
         self.text(option, parse)
     }
 
-    /// A list of strings.
+    /// Reads a list of strings and converts each with `parse`. Invalid items are reported and
+    /// skipped.
     pub(super) fn texts<T>(
         &self,
         option: &str,
@@ -194,7 +198,7 @@ impl<'s> Section<'s> {
         self.in_range(option, u64::try_from(item.as_integer()?).ok())
     }
 
-    /// A number of bytes, such as `1024` or `"25MiB"`.
+    /// Reads an option that is a number of bytes, such as `1024` or `"25MiB"`.
     pub(super) fn size<T: TryFrom<u64>>(&self, option: &str) -> Option<T> {
         let (_, item) = self.find(option)?;
         if item.is_integer() {
@@ -206,7 +210,7 @@ impl<'s> Section<'s> {
         self.in_range(option, Some(self.text(option, parse)?))
     }
 
-    /// A duration such as `"90s"`.
+    /// Reads an option that is a duration, such as `"90s"`.
     pub(super) fn duration(&self, option: &str) -> Option<Duration> {
         let parse = |text: &str| {
             mxfleet_cluster::duration::parse_duration(text)
@@ -223,13 +227,13 @@ impl<'s> Section<'s> {
         number
     }
 
-    /// Report a problem with the value of an option.
+    /// Reports a problem with the value of an option.
     pub(super) fn problem(&self, option: &str, text: &str) {
         let line = self.find(option).map_or(0, |(key, item)| self.line(key, item));
         self.source.problem(line, format!("{} {text}", join(&self.path, option)));
     }
 
-    /// The key and value of an option.
+    /// Returns the key and value of an option, if this section sets it.
     fn find(&self, option: &str) -> Option<(&'s str, &'s Item)> {
         self.table?.iter().find(|(key, _)| *key == option)
     }

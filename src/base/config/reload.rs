@@ -9,10 +9,10 @@ use toml_edit::{Document, Item, Value};
 const RELOADED: &[&str] =
     &["smtp.certificates", "dns.servers", "dns.command", "limits.dns_command_timeout"];
 
-/// An option whose value differs.
+/// An option whose value differs between two configuration files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The option with its section.
+    /// The name of the option with its section, such as `dns.servers`.
     pub key: String,
     /// The old value as written; `None` means the default.
     pub old: Option<String>,
@@ -21,7 +21,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Whether a reload applies the change.
+    /// Returns whether a reload applies the change, so that no restart is needed.
     pub fn is_reloaded(&self) -> bool {
         RELOADED.iter().any(|section| self.key.starts_with(section))
     }
@@ -37,7 +37,8 @@ impl fmt::Display for Change {
     }
 }
 
-/// The changes from one file to another, sorted by option. An invalid file counts as empty.
+/// Returns the differences between two configuration files, sorted by option. A file that is not
+/// valid TOML counts as empty.
 pub fn changes(old: &str, new: &str) -> Vec<Change> {
     let (old, new) = (values(old), values(new));
     let keys: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
@@ -77,7 +78,7 @@ fn collect(text: &str, path: &str, item: &Item, found: &mut BTreeMap<String, Str
     }
 }
 
-/// The value as written in the file, on one line.
+/// Returns a value as it is written in the file, joined into one line.
 fn written(text: &str, value: &Value) -> String {
     let written = value.span().and_then(|span| text.get(span)).unwrap_or_default();
     written.split_whitespace().collect::<Vec<_>>().join(" ")

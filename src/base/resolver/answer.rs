@@ -1,4 +1,4 @@
-//! Finds the answer to a question in the responses of name servers. Pure.
+//! Extracts the answer to a DNS question from the responses of name servers.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,31 +8,35 @@ use hickory_proto::rr::RecordType;
 
 use super::wire::{Data, Response};
 
-/// Maximum time in the cache, so that operators who repair a zone do not wait longer.
+/// The longest time that an answer is cached, so that the repair of a zone takes effect within this
+/// time.
 const TTL_MAX: Duration = Duration::from_hours(1);
-/// Maximum time of negative answers, which are more likely to be repaired.
+/// The longest time that a negative answer is cached. Missing records are more likely to be
+/// repaired than others.
 const NEGATIVE_TTL_MAX: Duration = Duration::from_mins(5);
-/// Minimum time of negative answers. Without an SOA record they have no TTL, and would be repeated
-/// for each connection.
+/// The shortest time that a negative answer is cached. Without an SOA record it has no TTL, and the
+/// query would be repeated for each connection.
 const NEGATIVE_TTL_MIN: Duration = Duration::from_secs(5);
-/// Aliases that are followed, as in BIND. A longer chain, or a loop, leads to no records.
+/// The maximum number of CNAME records that are followed, as in BIND. A longer chain, or a loop,
+/// yields no records.
 const ALIASES_MAX: usize = 16;
-/// What an allocator may add to a string.
+/// The estimated allocator overhead for each string.
 const ALLOCATION_BYTES: usize = 32;
 
-/// The records of one name and type.
+/// The DNS records of one name and type.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Answer {
-    /// The targets of the aliases that lead to the records.
+    /// The targets of the CNAME records that were followed to reach the records.
     pub(super) aliases: Vec<String>,
     pub(super) records: Vec<Data>,
-    /// The name does not exist, for any type (NXDOMAIN).
+    /// Whether the name does not exist at all (NXDOMAIN).
     pub(super) is_missing: bool,
 }
 
 impl Answer {
-    /// Add what a response contains about `name`. If the last alias has neither records nor a proof
-    /// that there are none, the result is its target, which must be looked up.
+    /// Adds a response's aliases and records for `name`. Returns the target of the last alias if it
+    /// must be looked up next, because the response has neither its records nor a proof that there
+    /// are none.
     pub(super) fn add(
         &mut self,
         mut response: Response,
@@ -64,12 +68,12 @@ impl Answer {
         self.select(|data| if let Data::Address(ip) = data { Some(*ip) } else { None })
     }
 
-    /// The records for which `wanted` has a value.
+    /// Returns the values that `wanted` extracts from the records.
     pub(super) fn select<T>(&self, wanted: impl Fn(&Data) -> Option<T>) -> Vec<T> {
         self.records.iter().filter_map(wanted).collect()
     }
 
-    /// The memory that it refers to.
+    /// Estimates the heap memory that this answer uses.
     pub(super) fn bytes(&self) -> usize {
         let texts = self.records.iter().filter_map(|data| match data {
             Data::Alias(text) | Data::Exchanger(_, text) | Data::Name(text) | Data::Text(text) => {
@@ -84,7 +88,7 @@ impl Answer {
     }
 }
 
-/// How long a response is valid.
+/// Returns how long a response may be cached.
 pub(super) fn ttl(response: &Response) -> Duration {
     let seconds = |ttl: u32| Duration::from_secs(ttl.into());
     match response.answers.iter().map(|record| record.ttl).min() {
@@ -94,7 +98,7 @@ pub(super) fn ttl(response: &Response) -> Duration {
     }
 }
 
-/// RFC 2308 section 5.
+/// Returns the TTL of a negative answer, in seconds, from its SOA record (RFC 2308 section 5).
 fn negative_ttl(response: &Response) -> Option<u32> {
     response.authorities.iter().find_map(|record| match record.data {
         Data::Authority(minimum) => Some(record.ttl.min(minimum)),

@@ -1,4 +1,4 @@
-//! Lookups that go on when nobody waits for them.
+//! Lets DNS lookups continue after their caller has stopped waiting.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// Run `work`. If this future is dropped first, a task finishes the work if there is a permit.
+/// Runs `work`. If this future is dropped early, a background task finishes the work, provided that
+/// a permit is free.
 pub(super) async fn finish<T: 'static>(
     work: BoxFuture<'static, T>,
     permits: Option<&Arc<Semaphore>>,

@@ -1,5 +1,5 @@
-//! Answers that are valid until their TTL is over, and recent failures, within a budget of bytes.
-//! Those that were used only once are evicted first, so a flood of names does not displace others.
+//! Caches DNS answers and recent failures within a budget of bytes. Entries that were used only
+//! once are evicted first, so a flood of new names does not displace the others.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use quick_cache::Weighter;
 use super::LookupError;
 use super::answer::Answer;
 
-/// The memory of an entry without its records, with the longest name.
+/// The memory that a cache entry with the longest possible name takes, excluding its records.
 const ENTRY_BYTES: usize = 1024;
 
 pub(super) type Key = (Name, RecordType);
 pub(super) type Outcome = Result<Arc<Answer>, LookupError>;
 type ServerList = Arc<Vec<SocketAddr>>;
 
-/// An answer in the cache.
+/// A lookup result from the cache, and whether its TTL has passed.
 pub(super) enum Cached {
     Valid(Outcome),
     Expired(Outcome),
@@ -29,7 +29,8 @@ pub(super) struct Cache(quick_cache::sync::Cache<Key, CachedLookup, Bytes>);
 
 #[derive(Debug, Clone)]
 struct CachedLookup {
-    /// The name servers that it is from. Others may have other answers.
+    /// The name servers that were in use for this lookup. Different servers may give different
+    /// answers.
     servers: ServerList,
     until: Instant,
     outcome: Outcome,

@@ -1,4 +1,5 @@
-//! One question to one name server: over UDP, and over TCP if the answer is truncated or missing.
+//! Sends one query to one name server: over UDP, and over TCP if the answer is truncated or
+//! missing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,24 +13,24 @@ use tokio::time::timeout;
 use super::name;
 use super::wire::{self, Flaw, Response};
 
-/// Maximum time for the complete answer over TCP, which some networks block, before a longer one is
-/// requested over UDP.
+/// The time limit for repeating a truncated query over TCP, which some networks block. After a
+/// timeout, a larger answer is requested over UDP.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest answer over UDP that we request if TCP does not work.
 const UDP_BYTES_MAX: u16 = 4096;
-/// The flag TC in the third byte of a message (RFC 1035 section 4.1.1).
+/// The mask of the TC flag in the third byte of a DNS message (RFC 1035 section 4.1.1).
 const TRUNCATED: u8 = 0b10;
 
-/// Why a name server has no answer.
+/// Why a query to one name server produced no usable answer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
-    /// It cannot be reached, or does not reply.
+    /// The name server cannot be reached, or does not reply.
     #[error("{0}")]
     Unreachable(#[from] io::Error),
-    /// It replies, but not to the question.
+    /// The name server replies with an error, or with something that does not answer the question.
     #[error("{0}")]
     Unusable(String),
-    /// Its answer is too large, and so is that of any other server.
+    /// The answer is too large, as it would be from any other name server.
     #[error("{}", Flaw::TooLarge)]
     TooLarge,
 }
@@ -43,12 +44,14 @@ impl From<Flaw> for Fault {
     }
 }
 
-/// Ask a server that does not answer over UDP. Waits for an answer as long as the caller does.
+/// Queries a name server over TCP, for when it does not answer over UDP. The caller must set the
+/// timeout.
 pub(super) async fn ask_over_tcp(server: SocketAddr, query: Query) -> Result<Response, Fault> {
     usable(over_tcp(server, &query).await?)
 }
 
-/// Ask a server. Waits for an answer as long as the caller does.
+/// Queries a name server over UDP, and over TCP if the answer is truncated. The caller must set the
+/// timeout.
 pub(super) async fn ask(server: SocketAddr, query: Query) -> Result<Response, Fault> {
     if let Some(answer) = over_udp(server, &query, None).await? {
         return usable(answer);
@@ -64,10 +67,11 @@ pub(super) async fn ask(server: SocketAddr, query: Query) -> Result<Response, Fa
     }
 }
 
-/// Whether another server must be asked, as glibc decides it.
+/// Returns the response if it is final, or an error if the next name server must be tried. The
+/// rules are those of glibc.
 fn usable(answer: Response) -> Result<Response, Fault> {
     match answer.code {
-        // A referral from a server that does not resolve names for us.
+        // This response is a referral from a server that does not resolve names for us.
         ResponseCode::NoError if answer.answers.is_empty() && !answer.is_competent => {
             Err(Fault::Unusable("it does not answer recursive queries".to_owned()))
         }
@@ -91,7 +95,7 @@ fn message(query: &Query, udp_bytes_max: Option<u16>) -> Result<(Message, Vec<u8
     Ok((message, bytes))
 }
 
-/// `None` if the answer is truncated.
+/// Sends a query over UDP. Returns `None` if the answer is truncated.
 async fn over_udp(
     server: SocketAddr,
     query: &Query,
@@ -103,14 +107,15 @@ async fn over_udp(
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(&bytes).await?;
-    // Some servers send more than was requested. One byte more shows that a datagram did not fit.
+    // Some servers send more than was requested. The buffer's extra byte reveals a datagram that
+    // did not fit.
     let mut bytes = Vec::with_capacity(wire::BYTES_MAX + 1);
     loop {
         bytes.clear();
         socket.recv_buf(&mut bytes).await?;
         // Late answers to other questions, and forged ones, have another ID.
         if bytes.starts_with(&asked.id.to_be_bytes()) {
-            // It may end within a record, so it is not parsed.
+            // A truncated answer may end in the middle of a record, so it is not parsed.
             let is_truncated = bytes.len() > wire::BYTES_MAX
                 || bytes.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
             return if is_truncated { Ok(None) } else { parse(&bytes, query).map(Some) };

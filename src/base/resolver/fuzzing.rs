@@ -1,9 +1,10 @@
-//! The way of a response into the cache, for the fuzz targets.
+//! An entry point for fuzzing how a DNS response is parsed for the cache.
 
 use super::answer::Answer;
 use super::wire;
 
-/// The memory that the answer in a response takes in the cache; `None` if it is not usable.
+/// Returns the memory that the answer in `response` would take in the cache, or `None` if the
+/// response is not usable.
 pub fn cached_bytes(response: &[u8]) -> Option<usize> {
     let response = wire::parse(response).ok()?;
     let (name, kind) = response.question.clone()?;

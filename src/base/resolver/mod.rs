@@ -1,4 +1,4 @@
-//! Looks up names in DNS. It behaves like the system's resolver, so that one broken name server of
+//! A caching DNS resolver that behaves like the system's, so that one broken name server among
 //! several, or a new `/etc/resolv.conf`, needs no attention.
 
 mod answer;
@@ -35,61 +35,65 @@ use system::Hosts;
 use watched::Watched;
 use wire::Data;
 
-/// Queries for one lookup, if the name server does not follow aliases.
+/// The maximum number of queries for one lookup, if the name server does not follow CNAME records
+/// itself.
 const QUERIES_MAX: usize = 8;
-/// Names of an address that are compared with it.
+/// The maximum number of an address's PTR names that are checked with a forward lookup.
 const CONFIRMED_MAX: usize = 5;
 /// How long to wait for IPv6 addresses after IPv4 addresses were found. Some name servers never
 /// answer questions for them.
 const AAAA_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a failed lookup is not repeated. RFC 9520 section 3.2 requires at least this.
+/// How long a failed lookup is cached. RFC 9520 section 3.2 requires at least one second.
 const FAILED_FOR: Duration = Duration::from_secs(1);
-/// The same if the lookup took long because of this name: mail to a healthy server must not wait
-/// each time for the name of a spare one.
+/// How long a failure is cached if the name itself is slow to resolve. Mail to a healthy server
+/// must not wait each time for the name of a backup server.
 const FAILED_SLOWLY_FOR: Duration = Duration::from_secs(60);
-/// How long to wait for such a name after that. The lookup continues in the background.
+/// How long to wait for a slow name after its cached failure has expired. The lookup continues in
+/// the background.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(300);
-/// Time for a question that shows whether name servers answer at all.
+/// The time limit for the root NS query that tests whether the name servers answer at all.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long name servers are not asked again after they did not answer for the IPv6 addresses of a
 /// host, or for the name of an address.
 const ASSUMED_FOR: Duration = Duration::from_secs(60);
 
-/// The name servers in `/etc/resolv.conf`, or the one on this host.
+/// Returns the name servers in `/etc/resolv.conf`, or the local host if the file names none.
 pub fn system_name_servers() -> Vec<SocketAddr> {
     system::name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default())
 }
 
-/// No name server has an answer.
+/// The error of a DNS lookup for which no name server gave a usable answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("lookup of {name} failed: {why}")]
 pub struct LookupError {
     pub name: String,
-    /// What the name servers did instead.
+    /// A description of how the name servers failed.
     pub why: String,
     /// Whether no name server has replied at all.
     pub is_silence: bool,
-    /// Whether the lookup took long because of this name.
+    /// Whether the lookup was slow because of this particular name, while our name servers were
+    /// responding.
     pub is_slow_name: bool,
 }
 
-/// A DNS resolver.
+/// A DNS stub resolver. Clones share the cache and the list of name servers.
 #[derive(Debug, Clone)]
 pub struct Dns {
     servers: Arc<Servers>,
     hosts: Arc<Watched<Hosts>>,
     cache: Option<Arc<Cache>>,
-    /// Whether name servers are asked for what the cache does not have.
+    /// Whether a cache miss queries the name servers. If not, the lookup fails at once.
     asks: bool,
-    /// A permit for each lookup that may go on when nobody waits for it.
+    /// The permits for lookups that continue after their caller has stopped waiting.
     background: Arc<Semaphore>,
     timeout: Duration,
 }
 
 impl Dns {
-    /// Create a resolver that uses these name servers, or those in `/etc/resolv.conf`.
+    /// Creates a resolver that uses `name_servers`, or those in `/etc/resolv.conf` if the list is
+    /// empty.
     pub fn new(name_servers: &[SocketAddr], limits: &Limits) -> Self {
-        // Make each series exist before the first lookup.
+        // Each metric series is created now, so that it exists before the first lookup.
         for kind in ["mx", "a", "aaaa"] {
             for result in ["found", "none", "failed"] {
                 METRICS.dns_lookup_duration_seconds.with_label_values(&[kind, result]);
@@ -105,41 +109,42 @@ impl Dns {
         }
     }
 
-    /// The same resolver without a cache.
+    /// Returns a copy of this resolver that bypasses the cache.
     pub fn uncached(&self) -> Self {
         Self { cache: None, ..self.clone() }
     }
 
-    /// A resolver without a cache that asks only this name server.
+    /// Returns a resolver without a cache that queries only `name_server`.
     pub fn only(&self, name_server: SocketAddr) -> Self {
         Self { servers: Arc::new(Servers::new(&[name_server])), ..self.uncached() }
     }
 
-    /// The same resolver with only its cache: other lookups fail at once.
+    /// Returns a copy of this resolver that answers only from its cache. Other lookups fail at
+    /// once.
     pub fn offline(&self) -> Self {
         Self { asks: false, ..self.clone() }
     }
 
-    /// Use these name servers from now on, or those in `/etc/resolv.conf`.
+    /// Switches to `name_servers`, or to those in `/etc/resolv.conf` if the list is empty.
     pub fn configure(&self, name_servers: &[SocketAddr]) {
         self.servers.configure(name_servers);
     }
 
-    /// Whether name servers reply, if only with an error, to a question that any of them can answer
-    /// at once.
+    /// Returns whether any name server replies, even with an error, to a root NS query, which all
+    /// can answer at once.
     pub async fn responds(&self) -> bool {
         let root = Query::query(Name::root(), RecordType::NS);
         let answer = self.servers.ask(&root, ROOT_TIMEOUT).await;
         answer.map_or_else(|why| !why.is_silence(), |_| true)
     }
 
-    /// A number that grows whenever a name server replies.
+    /// Returns a counter that increases whenever a name server replies.
     pub fn replies(&self) -> u64 {
         self.servers.replies()
     }
 
-    /// The result of a lookup, unless it takes longer than `wait_max`. Then it goes on, so that the
-    /// cache has its result the next time, unless `dns_background_lookups_max` others do.
+    /// Waits up to `wait_max` for `lookup`. After a timeout, the lookup continues in the background
+    /// to fill the cache, unless `dns_background_lookups_max` is reached.
     pub async fn within<T: Send + 'static>(
         &self,
         wait_max: Duration,
@@ -155,13 +160,22 @@ impl Dns {
         tokio::time::timeout(wait_max, lookup).await.ok()?.ok()
     }
 
-    /// Whether a name exists, with records of any type (RFC 8020).
+    /// Returns whether a name exists in DNS, with records of any type (RFC 8020).
+    ///
+    /// # Errors
+    ///
+    /// Fails if no name server gives a usable answer in time. NXDOMAIN is not an error.
     pub async fn exists(&self, name: &str) -> Result<bool, LookupError> {
         Ok(!self.records(name, RecordType::A).await?.is_missing)
     }
 
-    /// The MX records of a domain: preference and name. Empty if there are none or the domain does
-    /// not exist. The name is empty in a null MX record (RFC 7505).
+    /// Returns the preference and host name of each MX record of `domain`. The list is empty if
+    /// there are no records or the domain does not exist. A null MX record (RFC 7505) has an empty
+    /// name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no name server gives a usable answer in time, as with SERVFAIL.
     pub async fn exchangers(&self, domain: &str) -> Result<Vec<(u16, String)>, LookupError> {
         Ok(self.records(domain, RecordType::MX).await?.select(|data| match data {
             Data::Exchanger(preference, host) => Some((*preference, host.clone())),
@@ -169,18 +183,27 @@ impl Dns {
         }))
     }
 
-    /// The TXT records of a name, each as one text. Empty if there are none.
+    /// Returns the TXT records of a name, if any, with the strings of each record joined.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no name server gives a usable answer in time, or the answer is too large.
     pub async fn texts(&self, name: &str) -> Result<Vec<String>, LookupError> {
         Ok(self.records(name, RecordType::TXT).await?.select(text))
     }
 
-    /// The same without the cache, and how long the answer is valid; `None` if the lookup fails.
+    /// Looks up TXT records without the cache, and returns them with their TTL. Returns `None` if
+    /// the lookup fails.
     pub async fn fresh_texts(&self, name: &str) -> Option<(Vec<String>, Duration)> {
         let (answer, ttl) = self.ask((name::parse(name).ok()?, RecordType::TXT)).await.ok()?;
         Some((answer.select(text), ttl))
     }
 
-    /// The names of an address.
+    /// Returns the names in the PTR records of an address.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no name server gives a usable answer in time. A missing record is not an error.
     pub async fn names_of(&self, ip: IpAddr) -> Result<Vec<String>, LookupError> {
         let answer = self.records(&name::text(&Name::from(ip)), RecordType::PTR).await?;
         Ok(answer.select(|data| match data {
@@ -189,7 +212,13 @@ impl Dns {
         }))
     }
 
-    /// The name of an address whose own addresses contain it. Anybody can claim another name.
+    /// Returns a PTR name of `ip` that resolves back to `ip` (forward-confirmed reverse DNS). A PTR
+    /// record alone can claim any name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the PTR lookup fails, or if no name is confirmed and a forward lookup has failed.
+    /// The error is cached for a minute.
     pub async fn confirmed_name(&self, ip: IpAddr) -> Result<Option<String>, LookupError> {
         let ip = ip.to_canonical();
         let (servers, key) = (self.servers.list(), (Name::from(ip), RecordType::PTR));
@@ -199,7 +228,8 @@ impl Dns {
         if let Some(Cached::Valid(Err(error))) = cache.get(&servers, &key) {
             return Err(error);
         }
-        // The next message of this client does not wait for the same failure.
+        // The failure is cached, so that the next message of this client does not wait for it
+        // again.
         let keep =
             |error: &LookupError| cache.insert(servers, key, Err(error.clone()), ASSUMED_FOR);
         self.confirm_name(ip).await.inspect_err(keep)
@@ -219,7 +249,11 @@ impl Dns {
         failure.map_or(Ok(None), Err)
     }
 
-    /// The IPv4 or IPv6 addresses of a host.
+    /// Returns either the IPv4 or the IPv6 addresses of a host.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no name server gives a usable answer in time. An unknown host is not an error.
     pub async fn addresses_of_family(
         &self,
         host: &str,
@@ -229,7 +263,12 @@ impl Dns {
         Ok(self.records(host, kind).await?.addresses())
     }
 
-    /// The addresses of a host. IPv6 addresses that are late are omitted.
+    /// Returns the addresses of `host`, which may itself be an IP address. IPv6 addresses that
+    /// arrive late are omitted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no address was found, and the A or the AAAA lookup has failed.
     pub async fn addresses(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
         if let Ok(ip) = host.parse() {
             return Ok(vec![ip]);
@@ -237,7 +276,12 @@ impl Dns {
         Ok(self.leads_to(host).await?.1)
     }
 
-    /// The same, but `/etc/hosts` comes first, as for other programs on this host.
+    /// Returns the addresses of `host` from `/etc/hosts`, or else from DNS, as other programs on
+    /// this machine would.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `host` is not in `/etc/hosts`, and a DNS failure leaves it without any address.
     pub async fn configured_addresses(&self, host: &str) -> Result<Vec<IpAddr>, LookupError> {
         match self.written_addresses(host) {
             Some(addresses) => Ok(addresses),
@@ -245,13 +289,17 @@ impl Dns {
         }
     }
 
-    /// The addresses of a host that need no name server: it is an address, or in `/etc/hosts`.
+    /// Resolves `host` without DNS, if it is an IP address or is listed in `/etc/hosts`.
     pub fn written_addresses(&self, host: &str) -> Option<Vec<IpAddr>> {
         let listed = || self.hosts.get().get(host.trim_end_matches('.')).cloned();
         host.parse().map(|ip| vec![ip]).ok().or_else(listed)
     }
 
-    /// The aliases and addresses of a host. Empty if there are none.
+    /// Returns the CNAME targets and the addresses of a host. Either list may be empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no address was found, and the A or the AAAA lookup has failed.
     pub async fn leads_to(&self, host: &str) -> Result<(Vec<String>, Vec<IpAddr>), LookupError> {
         let (v6, v4) = (self.records(host, RecordType::AAAA), self.records(host, RecordType::A));
         tokio::pin!(v6, v4);
@@ -266,7 +314,8 @@ impl Dns {
         };
         let (v6, v4) = match (v6, v4) {
             (Err(why), Err(_)) => return Err(why),
-            // If one lookup failed, an empty result is unreliable.
+            // If the lookup for one IP version has failed, an empty result for the other does not
+            // prove that there is no address.
             (Ok(one), Err(why)) | (Err(why), Ok(one)) if one.addresses().is_empty() => {
                 return Err(why);
             }
@@ -275,7 +324,7 @@ impl Dns {
         Ok(([&v6.aliases[..], &v4.aliases].concat(), [v6.addresses(), v4.addresses()].concat()))
     }
 
-    /// Remember for a while that there are no such records.
+    /// Caches and returns an empty answer for a query that was not answered in time.
     fn assume_none(&self, host: &str, kind: RecordType) -> Arc<Answer> {
         if let (true, Some(cache), Ok(name)) = (self.asks, &self.cache, name::parse(host)) {
             cache.insert(self.servers.list(), (name, kind), Ok(Arc::default()), ASSUMED_FOR);
@@ -283,9 +332,11 @@ impl Dns {
         Arc::default()
     }
 
-    /// The records of this type, and the aliases that lead to them.
+    /// Returns the records of type `kind` at `name` and the aliases that lead to them, from the
+    /// cache if possible.
     async fn records(&self, name: &str, kind: RecordType) -> Outcome {
-        // An error would let a forger choose `temperror` by a name that is too long.
+        // An invalid name counts as nonexistent. An error would let a forger force `temperror` with
+        // an overlong name.
         let Ok(parsed) = name::parse(name) else {
             return Ok(Arc::new(Answer { is_missing: true, ..Answer::default() }));
         };
@@ -304,19 +355,20 @@ impl Dns {
         }
     }
 
-    /// [`Self::look_up`], which goes on for the cache if the caller stops waiting. Otherwise a name
-    /// whose server is slower than the caller's deadline would never be found.
+    /// Runs [`Self::look_up`] so that it still fills the cache if the caller stops waiting.
+    /// Otherwise a name whose server is slower than the caller's deadline would never be found.
     fn look_up_to_end<'a>(&'a self, name: &'a str, key: Key) -> BoxFuture<'a, Outcome> {
         Box::pin(async move {
             let (dns, name) = (self.clone(), name.to_owned());
-            // In a box, because this large future would be copied for each cached answer, too.
+            // The future is boxed, because it is large and would otherwise be copied even for
+            // cached answers.
             let lookup = Box::pin(async move { dns.look_up(&name, key).await });
             let background = self.cache.is_some().then_some(&self.background);
             background::finish(lookup, background).await
         })
     }
 
-    /// Ask the name servers, and cache the result.
+    /// Queries the name servers, and caches the answer or the failure.
     async fn look_up(&self, name: &str, key: Key) -> Outcome {
         let (servers, kind) = (self.servers.list(), key.1);
         let asked = Instant::now();
@@ -351,7 +403,8 @@ impl Dns {
         answer
     }
 
-    /// Ask the name servers, also for the target of an alias if they return only the alias.
+    /// Queries the name servers, and follows any CNAME that they leave unresolved. Returns the
+    /// answer and its TTL.
     async fn ask(&self, key: Key) -> Result<(Answer, Duration), Failure> {
         let deadline = Instant::now() + self.timeout;
         let (mut name, kind) = key;

@@ -1,14 +1,15 @@
-//! DNS names as text. A name may contain any byte (RFC 2181 section 11), so nothing is rejected but
-//! empty and overlong labels.
+//! Converts DNS names to and from text. A name may contain any byte (RFC 2181 section 11), so only
+//! empty and overlong labels are rejected.
 
 use hickory_proto::ProtoError;
 use hickory_proto::rr::Name;
 
-/// The longest name, with each byte escaped. IDNA takes quadratic time for longer texts.
+/// The length of the longest DNS name with every byte escaped. Longer input is rejected, because
+/// IDNA conversion takes quadratic time.
 const TEXT_BYTES_MAX: usize = 4 * Name::MAX_LENGTH;
 
-/// The name that `text` denotes, with or without a final dot. Backslashes escape as in RFC 1035
-/// section 5.1, and labels beyond ASCII become A-labels.
+/// Parses a DNS name, with or without a final dot. Backslashes escape as in RFC 1035 section 5.1,
+/// and non-ASCII labels become A-labels.
 pub(crate) fn parse(text: &str) -> Result<Name, ProtoError> {
     let text = text.strip_suffix('.').filter(|rest| !rest.ends_with('\\')).unwrap_or(text);
     if text.len() > TEXT_BYTES_MAX {
@@ -32,7 +33,7 @@ pub(crate) fn parse(text: &str) -> Result<Name, ProtoError> {
     Ok(name)
 }
 
-/// The byte after a backslash, which is itself or has three decimal digits.
+/// Decodes the escape sequence after a backslash: a literal character, or three decimal digits.
 fn escaped(bytes: &mut std::str::Bytes<'_>) -> Option<u8> {
     let digit = |byte: u8| byte.is_ascii_digit().then(|| u32::from(byte - b'0'));
     let first = bytes.next()?;
@@ -50,15 +51,15 @@ fn encoded(label: Vec<u8>) -> Vec<u8> {
     ascii.map_or(label, String::into_bytes)
 }
 
-/// A name as text that [`parse`] reads: without a final dot, in lower case, with unusual bytes
-/// escaped. The root is empty.
+/// Formats a name so that [`parse`] can read it: in lowercase, without a final dot, and with
+/// unusual bytes escaped. The root is the empty string.
 pub(crate) fn text(name: &Name) -> String {
     let mut text = String::new();
     name.iter().for_each(|label| push_label(&mut text, label));
     text
 }
 
-/// Add a label to such a text.
+/// Appends a label, lowercased and escaped, to the text form of a DNS name.
 pub(super) fn push_label(text: &mut String, label: &[u8]) {
     if !text.is_empty() {
         text.push('.');

@@ -16,27 +16,28 @@ use super::system;
 use super::watched::Watched;
 use super::wire::Response;
 
-/// Queries to each server, since datagrams get lost.
+/// How many times each name server is queried in one lookup, since datagrams get lost.
 const ROUNDS: u32 = 3;
-/// The one over TCP, since some networks block UDP.
+/// The round of queries, counted from 0, that uses TCP, since some networks block UDP.
 const TCP_ROUND: u32 = 1;
-/// After this time the next server is asked as well.
+/// How long to wait for one name server before the next is queried as well.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a server is asked first after it has answered what others could not.
+/// How long a name server is queried first after it has answered a query that the first server did
+/// not.
 const PREFERRED_FOR: Duration = Duration::from_secs(30);
 
 /// The configured name servers, or those of the system.
 #[derive(Debug)]
 pub(super) struct Servers {
-    /// Empty if the system's are used.
+    /// The name servers from the configuration file. The list is empty if the system's are used.
     configured: Mutex<Arc<Vec<SocketAddr>>>,
     system: Watched<Vec<SocketAddr>>,
     preferred: Mutex<Option<(SocketAddr, Instant)>>,
-    /// Queries that got a reply, if only an error.
+    /// The number of queries that got any reply, even an error.
     replies: AtomicU64,
 }
 
-/// What the servers did instead of answering.
+/// The errors of the individual name servers in a query that got no usable answer.
 #[derive(Debug, Default)]
 pub(super) struct Failure(Vec<(SocketAddr, Fault)>);
 
@@ -54,7 +55,7 @@ impl Servers {
         *self.configured.lock() = Arc::new(servers.to_vec());
     }
 
-    /// The current servers in their configured order.
+    /// Returns the current name servers in their configured order.
     pub(super) fn list(&self) -> Arc<Vec<SocketAddr>> {
         let configured = self.configured.lock();
         if configured.is_empty() { self.system.get() } else { Arc::clone(&configured) }
@@ -73,7 +74,8 @@ impl Servers {
         servers
     }
 
-    /// The first answer. A server that has replied with an error is not asked again.
+    /// Returns the first usable answer that any name server gives in time. A server that has
+    /// replied with an error is not asked again.
     pub(super) async fn ask(&self, query: &Query, within: Duration) -> Result<Response, Failure> {
         let answer = self.ask_in_order(query, within).await;
         if !answer.as_ref().is_err_and(Failure::is_silence) {
@@ -132,7 +134,7 @@ impl Failure {
         self.0.iter().any(|(at, fault)| *at == server && matches!(fault, Fault::Unusable(_)))
     }
 
-    /// Whether no server has replied.
+    /// Returns whether no name server has replied at all.
     pub(super) fn is_silence(&self) -> bool {
         self.0.iter().all(|(_, fault)| matches!(fault, Fault::Unreachable(_)))
     }

@@ -1,13 +1,13 @@
-//! Parses `/etc/resolv.conf` and `/etc/hosts`. Pure.
+//! Parses `/etc/resolv.conf` and `/etc/hosts`.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
-/// The port of name servers.
+/// The standard DNS port.
 const PORT: u16 = 53;
 
-/// The name servers in `/etc/resolv.conf`. If there are none, the one on this host is used
-/// (resolv.conf(5)).
+/// Parses the name servers in the text of `/etc/resolv.conf`. If there are none, the local host is
+/// used, as resolv.conf(5) specifies.
 pub(super) fn name_servers(text: &str) -> Vec<SocketAddr> {
     let mut servers = Vec::new();
     for line in lines(text) {
@@ -19,7 +19,7 @@ pub(super) fn name_servers(text: &str) -> Vec<SocketAddr> {
     if servers.is_empty() { vec![(Ipv4Addr::LOCALHOST, PORT).into()] } else { servers }
 }
 
-/// An address, which may have an interface, such as `fe80::1%eth0`.
+/// Parses the address of a name server, which may include an interface, as in `fe80::1%eth0`.
 fn name_server(text: &str) -> Option<SocketAddr> {
     let Some((address, interface)) = text.split_once('%') else {
         return text.parse().ok().map(|ip: IpAddr| SocketAddr::new(ip, PORT));
@@ -29,10 +29,10 @@ fn name_server(text: &str) -> Option<SocketAddr> {
     Some(SocketAddrV6::new(address.parse().ok()?, PORT, 0, index).into())
 }
 
-/// The addresses of names in lower case.
+/// The addresses in `/etc/hosts`, by lowercase host name.
 pub(super) type Hosts = HashMap<String, Vec<IpAddr>>;
 
-/// The names in `/etc/hosts`.
+/// Parses the text of `/etc/hosts`.
 pub(super) fn hosts(text: &str) -> Hosts {
     let mut hosts = Hosts::new();
     for line in lines(text) {
@@ -45,7 +45,7 @@ pub(super) fn hosts(text: &str) -> Hosts {
     hosts
 }
 
-/// The lines without comments and byte order mark.
+/// Returns the lines of a file, without comments and without a byte order mark.
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim_start_matches('\u{feff}');
     text.lines().map(|line| line.split(['#', ';']).next().unwrap_or_default())

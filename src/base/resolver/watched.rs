@@ -22,7 +22,7 @@ pub(super) struct Watched<T> {
 #[derive(Debug)]
 struct Last<T> {
     checked: Instant,
-    /// Inode, size and modification time.
+    /// The file's inode, size and modification time, or `None` if the file is missing.
     version: Option<(u64, u64, Option<SystemTime>)>,
     content: Arc<T>,
 }
@@ -32,7 +32,7 @@ impl<T> Watched<T> {
         Self { path: Path::new(path), parse, last: Mutex::default() }
     }
 
-    /// The current content.
+    /// Returns the parsed content of the file, after rereading it if a change is detected.
     pub(super) fn get(&self) -> Arc<T> {
         let mut last = self.last.lock();
         let fresh = last.as_ref().filter(|last| last.checked.elapsed() < CHECK_EVERY);

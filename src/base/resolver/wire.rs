@@ -1,7 +1,7 @@
-//! Parses the response of a name server (RFC 1035 section 4.1). Pure.
+//! Parses the response of a name server (RFC 1035 section 4.1).
 //!
-//! The parser of the DNS library has no budget: with compressed names and short strings, a stranger
-//! can make it spend milliseconds and megabytes on one response.
+//! The DNS library's own parser is not used, because its work is unbounded: with compressed names
+//! and short strings, an attacker can make it spend milliseconds and megabytes on one response.
 
 use std::net::IpAddr;
 
@@ -10,15 +10,16 @@ use hickory_proto::rr::{Name, RecordType};
 
 use super::name;
 
-/// The longest response, counted as if its names were not compressed. That is enough for a thousand
-/// addresses, and three times the TXT records of the largest companies.
+/// The maximum size of a DNS response, counted as if its names were not compressed. This is enough
+/// for a thousand addresses, and three times the TXT records of the largest companies.
 pub(super) const BYTES_MAX: usize = 32 * 1024;
-/// The first two bits of a pointer to an earlier name (section 4.1.4).
+/// The two high bits that mark a compression pointer to an earlier name (RFC 1035 section 4.1.4).
 const POINTER: u8 = 0xc0;
-/// Replaces the bytes beyond ASCII in a text that is not UTF-8. No record may contain it.
+/// The ASCII SUB character, which replaces the non-ASCII bytes of a TXT record that is not UTF-8.
+/// No valid record contains it.
 const SUBSTITUTE: u8 = 0x1a;
 
-/// Why a response cannot be used.
+/// Why a DNS response cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Flaw {
     #[error("invalid answer")]
@@ -27,20 +28,20 @@ pub(super) enum Flaw {
     TooLarge,
 }
 
-/// The data of a record. Names are written as by [`name::text`].
+/// The data of a DNS record. Names are in the form that [`name::text`] produces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Data {
-    /// A or AAAA.
+    /// An A or AAAA record holds this address.
     Address(IpAddr),
-    /// CNAME.
+    /// A CNAME record points to this name.
     Alias(String),
-    /// MX.
+    /// An MX record has this preference and host name.
     Exchanger(u16, String),
-    /// PTR.
+    /// A PTR record points to this name.
     Name(String),
-    /// TXT, with its strings joined.
+    /// A TXT record holds this text, with its strings joined.
     Text(String),
-    /// SOA, with the TTL of negative answers.
+    /// An SOA record sets this TTL, in seconds, for negative answers.
     Authority(u32),
     Other,
 }
@@ -53,13 +54,15 @@ pub(super) struct Record {
     pub(super) data: Data,
 }
 
-/// A response without its additional section.
+/// A DNS response, without its additional section.
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) code: ResponseCode,
-    /// Whether the server has the zone or resolves names, and does not only refer to others.
+    /// Whether the server is authoritative (AA) or offers recursion (RA), and so does not only
+    /// refer to other servers.
     pub(super) is_competent: bool,
-    /// Some servers omit the question from an error.
+    /// The name and type that were asked for. Some servers omit the question from an error
+    /// response.
     pub(super) question: Option<(String, RecordType)>,
     pub(super) answers: Vec<Record>,
     pub(super) authorities: Vec<Record>,
@@ -89,7 +92,8 @@ pub(super) fn parse(message: &[u8]) -> Result<Response, Flaw> {
 struct Reader<'a> {
     message: &'a [u8],
     at: usize,
-    /// Bytes that may still be read. Those behind a pointer count each time.
+    /// The number of bytes that may still be read. Bytes behind a compression pointer count each
+    /// time they are read.
     room: usize,
 }
 
@@ -109,7 +113,7 @@ impl<'a> Reader<'a> {
         self.array().map(u16::from_be_bytes)
     }
 
-    /// The type, followed by the class.
+    /// Reads a record type, and skips the class that follows it.
     fn kind(&mut self) -> Result<RecordType, Flaw> {
         let (kind, _class) = (self.number()?, self.number()?);
         Ok(kind.into())
@@ -164,7 +168,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The strings of a TXT record as one text (RFC 7208 section 3.3).
+/// Joins the length-prefixed strings of a TXT record into one text (RFC 7208 section 3.3).
 fn joined(mut strings: &[u8]) -> Option<String> {
     let mut text = Vec::with_capacity(strings.len());
     while let Some((length, rest)) = strings.split_first() {

@@ -1,24 +1,25 @@
 //! Mailbox addresses: the local part as written, and the domain as a lowercase A-label.
 //!
-//! RFC 5321 section 4.1.2, with RFC 6531 for UTF-8. Like other servers, the parser accepts dots in
-//! any place of a local part, because large carriers have such mailboxes. The policy rejects
-//! well-formed addresses that would relay, such as `user%other@domain`.
+//! The syntax is that of RFC 5321 section 4.1.2, with RFC 6531 for UTF-8. Like other servers, the
+//! parser accepts dots anywhere in a local part, because large carriers have such mailboxes.
+//! Well-formed addresses that would relay, such as `user%other@domain`, are rejected later by the
+//! recipient policy.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// RFC 5321 section 4.5.3.1.1 requires 64 and recommends no limit. Return paths that encode another
-/// address (VERP, SRS) are often longer.
+/// The maximum length of a recipient's local part. RFC 5321 section 4.5.3.1.1 requires 64 bytes and
+/// recommends no limit. Return paths that encode another address (VERP, SRS) often exceed 64.
 pub(crate) const LOCAL_PART_BYTES_MAX: usize = 255;
-/// For senders, as in Postfix.
+/// The maximum length of a sender's local part, as in Postfix.
 const SENDER_LOCAL_PART_BYTES_MAX: usize = 2048;
-/// RFC 5321 section 4.5.3.1.2.
+/// The maximum length of a domain (RFC 5321 section 4.5.3.1.2).
 pub(crate) const DOMAIN_BYTES_MAX: usize = 255;
 
-/// Why a text is not an address.
+/// Why a text is not a valid email address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// No `@`, or nothing on one side of it.
+    /// The text has no `@`, or nothing on one side of it.
     #[error("write a whole address, such as jane@example.com")]
     Incomplete,
     /// The local part has a character RFC 5321 does not allow there, or a broken quoted string.
@@ -27,13 +28,13 @@ pub enum AddressError {
     /// The domain is not a host name.
     #[error("the domain is not a host name")]
     Domain,
-    /// An address literal such as `user@[192.0.2.1]`.
+    /// The domain is an address literal, as in `user@[192.0.2.1]`.
     #[error("address literals are not accepted")]
     Literal,
-    /// Longer than the limits above.
+    /// The local part or the domain exceeds its maximum length.
     #[error("the address is too long")]
     TooLong,
-    /// A character outside ASCII in a session without SMTPUTF8 (RFC 6531 section 3.5).
+    /// The address has a non-ASCII character, but SMTPUTF8 is not in use (RFC 6531 section 3.5).
     #[error("the address needs SMTPUTF8")]
     NeedsUtf8,
 }
@@ -49,8 +50,14 @@ pub struct Address {
 }
 
 impl Address {
-    /// Parse a mailbox without angle brackets. `utf8` allows characters outside ASCII, after the
+    /// Parses a mailbox without angle brackets. `utf8` allows non-ASCII characters, as after the
     /// SMTPUTF8 parameter.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the local part or the domain is missing, invalid or too long. An address literal
+    /// gives [`AddressError::Literal`], and non-ASCII text without `utf8` gives
+    /// [`AddressError::NeedsUtf8`].
     pub fn parse(text: &str, utf8: bool) -> Result<Self, AddressError> {
         if !utf8 && !text.is_ascii() {
             return Err(AddressError::NeedsUtf8);
@@ -58,12 +65,17 @@ impl Address {
         Self::parse_with(text, LOCAL_PART_BYTES_MAX, domain_to_ascii)
     }
 
-    /// Parse the address of a sender. Devices use their IP address as domain, with and without
-    /// brackets, and hostnames that are not valid in DNS. No mail is sent there unless somebody
-    /// confirms the sender.
+    /// Parses the address of a sender leniently. As their domain, devices use an IP address, with
+    /// or without brackets, or a hostname that is not valid in DNS. No mail is sent there unless
+    /// the sender is confirmed.
     ///
-    /// Some write a local part without the quotes that it needs, such as `DOM\scan`. The address
-    /// gets them here, so that the next server accepts it.
+    /// Some clients omit the quotes that a local part such as `DOM\scan` needs. The quotes are
+    /// added here, so that the next server accepts the address.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the local part or the domain is missing, too long, or invalid even by these lenient
+    /// rules.
     pub fn parse_sender(text: &str) -> Result<Self, AddressError> {
         let parse = |text: &str| {
             Self::parse_with(text, SENDER_LOCAL_PART_BYTES_MAX, |domain| {
@@ -76,7 +88,8 @@ impl Address {
         parse(text).or_else(|error| parse(&with_quotes(text).ok_or(error)?))
     }
 
-    /// A final dot, as in DNS, is dropped.
+    /// Parses an address with the given length limit and domain conversion. A trailing dot, as in
+    /// DNS, is dropped.
     fn parse_with(
         text: &str,
         local_part_bytes_max: usize,
@@ -97,18 +110,18 @@ impl Address {
         Ok(Self { text: text.into(), at, domain })
     }
 
-    /// The local part as written, including quotes.
+    /// Returns the local part as it was written, including any quotes.
     pub fn local_part(&self) -> &str {
         &self.text[..usize::from(self.at)]
     }
 
-    /// The local part with quotes and backslashes only where needed. Quoting does not change the
-    /// mailbox (RFC 5321 section 4.1.2).
+    /// Returns the local part with quotes and backslashes only where they are needed. Quoting does
+    /// not change the mailbox (RFC 5321 section 4.1.2).
     pub fn plain_local_part(&self) -> Cow<'_, str> {
         self.unquoted(is_unquoted)
     }
 
-    /// The local part without quotes if `is_plain` accepts the rest.
+    /// Returns the local part, without its quotes if `is_plain` accepts the unquoted text.
     fn unquoted(&self, is_plain: fn(&str) -> bool) -> Cow<'_, str> {
         let local = self.local_part();
         let Some(quoted) = local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
@@ -124,29 +137,30 @@ impl Address {
         Cow::Owned(quoted_string(&plain))
     }
 
-    /// The domain as lowercase A-label, as in all tables.
+    /// Returns the domain as a lowercase A-label, the form that all tables use.
     pub fn domain(&self) -> &str {
         &self.domain
     }
 
-    /// The same local part in another domain; `None` if that is no domain name.
+    /// Returns an address with the same local part in `domain`, or `None` if that address is
+    /// invalid.
     pub(crate) fn in_domain(&self, domain: &str) -> Option<Self> {
         Self::parse(&format!("{}@{domain}", self.local_part()), true).ok()
     }
 
-    /// The address as written.
+    /// Returns the address as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Whether the address can be sent to a server without SMTPUTF8.
+    /// Returns whether the address can be sent to a server without SMTPUTF8.
     pub fn is_ascii(&self) -> bool {
         self.text.is_ascii()
     }
 
-    /// The address for RCPT TO at a customer's server, with the domain as A-label and without
-    /// needless quotes. A rejection then concerns the mailbox and not an unusual spelling by the
-    /// client. Quotes around dots stay, because a strict server needs them.
+    /// Returns the address for RCPT TO at a customer's server, with the domain as an A-label and
+    /// without needless quotes. A rejection then concerns the mailbox, and not the client's unusual
+    /// spelling. Quotes around misplaced dots stay, because a strict server needs them.
     pub fn mailbox(&self) -> Cow<'_, str> {
         let domain_is_ascii = self.text[usize::from(self.at)..].is_ascii();
         match self.unquoted(is_dot_string) {
@@ -155,8 +169,8 @@ impl Address {
         }
     }
 
-    /// The canonical form of the mailbox, used in tables: the domain as lowercase A-label, the
-    /// local part in lower case if it is ASCII, and no needless quotes.
+    /// Returns the canonical form of the mailbox, which tables use: the domain as a lowercase
+    /// A-label, the local part in lowercase if it is ASCII, and no needless quotes.
     ///
     /// Any other local part keeps its case and its Unicode form. Case folding and normalization map
     /// some letters to ASCII (`ı` to `i`, `ſ` to `s`, the Kelvin sign to `k`), and the rejections
@@ -170,14 +184,14 @@ impl Address {
         local + "@" + &self.domain
     }
 
-    /// Whether both addresses have the same canonical form.
+    /// Returns whether both addresses have the same canonical form.
     pub fn is_same(&self, other: &Self) -> bool {
         let (one, two) = (self.plain_local_part(), other.plain_local_part());
         let is_same = one == two || (one.is_ascii() && one.eq_ignore_ascii_case(&two));
         is_same && self.domain == other.domain
     }
 
-    /// `postmaster`, in any case (RFC 5321 section 4.5.1).
+    /// Returns whether the local part is `postmaster`, ignoring case (RFC 5321 section 4.5.1).
     pub fn is_postmaster(&self) -> bool {
         self.plain_local_part().eq_ignore_ascii_case("postmaster")
     }
@@ -202,8 +216,13 @@ impl<'de> serde::Deserialize<'de> for Address {
     }
 }
 
-/// Convert a domain name to a lowercase A-label. Full-width letters, ideographic full stops and the
-/// like are mapped by UTS 46, so that each domain has one spelling in all tables.
+/// Converts a domain name to a lowercase A-label. Full-width letters, ideographic full stops and
+/// the like are mapped by UTS 46, so that each domain has one spelling in all tables.
+///
+/// # Errors
+///
+/// Returns [`AddressError::Literal`] for an address literal, and [`AddressError::Domain`] for any
+/// other text that is not a host name.
 pub fn domain_to_ascii(text: &str) -> Result<Box<str>, AddressError> {
     if text.starts_with('[') {
         return Err(AddressError::Literal);
@@ -216,9 +235,9 @@ pub fn domain_to_ascii(text: &str) -> Result<Box<str>, AddressError> {
     if is_plain_host_name(&ascii) { Ok(ascii.into()) } else { Err(AddressError::Domain) }
 }
 
-/// Letters, digits, hyphens and underscores in labels of 1 to 63 bytes, at most 255 in total. The
-/// last label has a letter, so `2130706433` and `127.0.0.1` are no domains. A-labels are valid in
-/// IDNA.
+/// Returns whether `text` is an ASCII host name: letters, digits, hyphens and underscores in labels
+/// of 1 to 63 bytes, at most 255 in total. The last label must have a letter, which excludes
+/// `2130706433` and `127.0.0.1`. A-labels must be valid IDNA.
 fn is_plain_host_name(text: &str) -> bool {
     let label_ok = |label: &str| {
         (1..=63).contains(&label.len())
@@ -235,7 +254,8 @@ fn is_plain_host_name(text: &str) -> bool {
         })
 }
 
-/// `[192.0.2.1]`, `[IPv6:2001:db8::1]`, or another literal of RFC 5321 section 4.1.3.
+/// Returns whether `text` is a literal such as `[192.0.2.1]` or `[IPv6:2001:db8::1]` (RFC 5321
+/// section 4.1.3).
 fn is_address_literal(text: &str) -> bool {
     let inside = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     inside.is_some_and(|inside| {
@@ -244,15 +264,16 @@ fn is_address_literal(text: &str) -> bool {
     })
 }
 
-/// A name that is not valid in DNS, such as `192.0.2.1`, `-pc.example` or `host.`.
+/// Returns whether `text` looks like a host name, even an invalid one such as `192.0.2.1` or
+/// `-pc.example`.
 fn is_loose_host_name(text: &str) -> bool {
     let ok = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_');
     text.split('.').all(|label| !label.is_empty() && label.bytes().all(ok))
 }
 
-/// The address with its local part as a quoted string. Blanks and angle brackets still need quotes
-/// from the client: a server that does not know quoted strings could take what follows them for
-/// parameters.
+/// Returns the address with its local part quoted, or `None` if that part has spaces or angle
+/// brackets. The client must quote those itself: a server that does not know quoted strings could
+/// take what follows them for parameters.
 fn with_quotes(text: &str) -> Option<String> {
     let (local, domain) = text.rsplit_once('@')?;
     let is_safe = !local.is_empty() && !local.contains([' ', '<', '>']);
@@ -263,7 +284,7 @@ fn quoted_string(plain: &str) -> String {
     format!("\"{}\"", plain.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Index of the `@` that ends the local part.
+/// Returns the index of the `@` that ends the local part.
 fn split(text: &str) -> Result<usize, AddressError> {
     if !text.starts_with('"') {
         return text.find('@').ok_or(AddressError::Incomplete);
@@ -281,8 +302,9 @@ fn split(text: &str) -> Result<usize, AddressError> {
     Err(AddressError::LocalPart)
 }
 
-/// Atoms and dots, or a quoted-string of RFC 5321 section 4.1.2; UTF-8 beyond ASCII as in RFC 6531,
-/// but no control characters, and no white space or other invisible separators.
+/// Checks that a local part consists of atoms and dots, or is a quoted string (RFC 5321 section
+/// 4.1.2). Non-ASCII characters are allowed as in RFC 6531, except controls, white space and other
+/// invisible separators.
 fn check_local_part(local: &str) -> Result<(), AddressError> {
     let ok = match local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(quoted) if local.len() >= 2 => {
@@ -294,15 +316,16 @@ fn check_local_part(local: &str) -> Result<(), AddressError> {
     if ok { Ok(()) } else { Err(AddressError::LocalPart) }
 }
 
-/// Characters that need no quotes. `a/../b` is rejected, since some servers have a file for each
-/// mailbox.
+/// Returns whether a local part is acceptable without quotes. `a/../b` is not, since some servers
+/// have a file for each mailbox.
 fn is_unquoted(local: &str) -> bool {
     !local.is_empty()
         && local.chars().all(|c| c == '.' || (is_atext(c) && !is_invisible(c)))
         && local.split('/').all(|part| part != "..")
 }
 
-/// The strict syntax of RFC 5321.
+/// Returns whether a local part is a strict `Dot-string` of RFC 5321, without leading, trailing or
+/// double dots.
 fn is_dot_string(local: &str) -> bool {
     is_unquoted(local) && local.split('.').all(|atom| !atom.is_empty())
 }
@@ -311,7 +334,7 @@ fn is_atext(c: char) -> bool {
     !c.is_ascii() || c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~".contains(c)
 }
 
-/// Invisible characters, which would make different mailboxes look the same.
+/// Returns whether `c` is invisible, and so could make different mailboxes look the same.
 fn is_invisible(c: char) -> bool {
     (!c.is_ascii() && (c.is_control() || c.is_whitespace()))
         || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}'

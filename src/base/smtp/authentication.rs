@@ -5,38 +5,38 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-/// The name of the header field.
+/// The name of the header field that reports SPF, DKIM and DMARC results.
 pub const RESULTS_FIELD: &str = "Authentication-Results";
 
-/// The results of a message.
+/// The SPF, DKIM and DMARC results of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authentication {
     /// The name of the fleet: the authserv-id of RFC 8601 section 2.2.
     pub by: String,
-    /// What the results are about.
+    /// Which identity of the message was checked, if any.
     #[serde(default, skip_serializing_if = "Checked::is_sender")]
     pub checked: Checked,
-    /// SPF for the sender's domain and the client's address (RFC 7208).
+    /// The SPF result for the sender's domain and the client's address (RFC 7208).
     pub spf: Finding,
-    /// The verified DKIM signatures (RFC 6376).
+    /// The result of each DKIM signature that was checked (RFC 6376).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dkim: Vec<Signature>,
-    /// DMARC for the domain of the From field, if it was checked.
+    /// The DMARC result for the domain of the From field, if it was checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dmarc: Option<Dmarc>,
 }
 
-/// What was checked.
+/// Which identity of a message SPF has checked, if the message was authenticated at all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Checked {
-    /// The text, and the domain of the sender.
+    /// The message text and the domain of the envelope sender were checked.
     #[default]
     Sender,
-    /// The text, and for lack of a sender this name in EHLO (RFC 7208 section 2.4). It is empty if
-    /// it is no domain.
+    /// The message has no sender, so its text and this EHLO name were checked (RFC 7208 section
+    /// 2.4). The name is empty if it is not a domain.
     Helo(String),
-    /// Nothing, because of `filter.authentication`.
+    /// Nothing was checked, because the setting `filter.authentication` is off.
     Nothing,
 }
 
@@ -49,9 +49,9 @@ impl Checked {
 /// The DMARC result of a message (RFC 9989).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dmarc {
-    /// Whether SPF or DKIM confirms the domain.
+    /// The DMARC result, which is a pass if SPF or DKIM confirms the From domain.
     pub result: Finding,
-    /// What the domain wants to happen after a failure; `None` without a record.
+    /// The domain's policy for mail that fails DMARC, or `None` if no record was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<DmarcPolicy>,
     /// The domain of the From field, as an A-label.
@@ -59,56 +59,57 @@ pub struct Dmarc {
 }
 
 impl Dmarc {
-    /// What the author's domain wants to happen to this message.
+    /// Returns the action that the author's domain requests for this message: its policy if DMARC
+    /// has failed, and otherwise none.
     pub fn disposition(&self) -> DmarcPolicy {
         let has_failed = matches!(self.result, Finding::Fail | Finding::PermError);
         self.policy.filter(|_| has_failed).unwrap_or(DmarcPolicy::None)
     }
 }
 
-/// What a domain wants to happen to mail that fails DMARC, the mildest first.
+/// What a domain requests for mail that fails DMARC, ordered from mildest to strictest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DmarcPolicy {
-    /// Nothing.
+    /// The domain requests no special treatment.
     None,
-    /// It is treated as suspicious.
+    /// Failing mail should be treated as suspicious.
     Quarantine,
-    /// It is rejected.
+    /// Failing mail should be rejected.
     Reject,
 }
 
-/// A DKIM signature.
+/// The verification result and the signing domain of one DKIM signature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
-    /// The result of its verification.
+    /// The result of verifying the DKIM signature.
     pub result: Finding,
     /// The signing domain (`d=`) in lower case; empty if unknown.
     pub domain: String,
 }
 
-/// A result of RFC 8601 section 2.7.
+/// The result of an SPF, DKIM or DMARC check, as RFC 8601 section 2.7 defines it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Finding {
-    /// No record or signature.
+    /// There is no record or signature to check.
     None,
-    /// Authentic.
+    /// The check confirms that the message is authentic.
     Pass,
-    /// Not authentic.
+    /// The check shows that the message is not authentic.
     Fail,
-    /// Probably not authentic.
+    /// The domain's SPF record states that the client is probably not authorized.
     SoftFail,
-    /// The domain makes no statement.
+    /// The domain makes no statement about the client, or a signature cannot be evaluated.
     Neutral,
-    /// A temporary error or a timeout.
+    /// The check met a temporary error or a timeout.
     TempError,
-    /// An invalid record or signature.
+    /// The record or the signature is invalid.
     PermError,
 }
 
 impl Finding {
-    /// The name in the header field and in metrics.
+    /// Returns the name of this result in `Authentication-Results` and in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -123,36 +124,37 @@ impl Finding {
 }
 
 impl Authentication {
-    /// Whether the message is proven to come from `domain` (lowercase A-label), the sender's
-    /// domain: by SPF, or by a signature of the domain or a parent domain.
+    /// Returns whether the message is proven to come from the sender's `domain` (a lowercase
+    /// A-label): by SPF, or by a signature of the domain or a parent domain.
     pub fn is_of(&self, domain: &str) -> bool {
         self.is_by_spf() || self.dkim.iter().any(|signature| signature.is_valid_for(domain))
     }
 
-    /// Whether the message is proven to come from `author`, the domain of its From field. SPF
-    /// verifies the domain of MAIL FROM, `sender`, and counts if both are the same.
+    /// Returns whether the message is proven to come from `author`, the domain of its From field.
+    /// SPF verifies `sender`, the domain of MAIL FROM, and counts only if both are the same.
     pub fn is_of_author(&self, author: &str, sender: &str) -> bool {
         let is_signed = self.dkim.iter().any(|signature| signature.is_valid_for(author));
         is_signed || (self.is_by_spf() && author == sender)
     }
 
-    /// Whether the client may send for the sender's domain. Unlike a signature, this does not hold
-    /// for a message that somebody else sends again.
+    /// Returns whether SPF allows the client to send for the sender's domain. Unlike a DKIM
+    /// signature, an SPF pass cannot be replayed by somebody who resends the message.
     pub fn is_by_spf(&self) -> bool {
         self.spf == Finding::Pass
     }
 
-    /// Whether a result is missing, because of a temporary error or because it was not needed.
+    /// Returns whether an SPF or DKIM result is missing, because of a temporary error or because
+    /// nothing was checked.
     pub fn is_incomplete(&self) -> bool {
         let mut findings = self.dkim.iter().map(|signature| signature.result).chain([self.spf]);
         self.checked == Checked::Nothing || findings.any(|finding| finding == Finding::TempError)
     }
 
-    /// The folded header field with its CRLF. `sender_domain` is the A-label of the sender's
-    /// domain.
+    /// Formats the `Authentication-Results` field, folded and ending in CRLF. `sender_domain` is
+    /// the A-label of the sender's domain.
     pub fn field(&self, sender_domain: &str) -> String {
         let identity = match &self.checked {
-            // RFC 8601 section 2.2.
+            // `none` states that no check was made (RFC 8601 section 2.2).
             Checked::Nothing => return format!("{RESULTS_FIELD}: {}; none\r\n", self.by),
             Checked::Sender if is_plain(sender_domain) => format!(" smtp.mailfrom={sender_domain}"),
             // OpenDMARC ignores `smtp.helo`. It trusts a pass only if one `smtp.mailfrom` is that
@@ -198,13 +200,13 @@ impl Signature {
     }
 }
 
-/// Whether `signer` is `domain` or a parent domain, but no top-level domain.
+/// Returns whether `signer` is `domain` or one of its parents, other than the top-level domain.
 pub fn covers(signer: &str, domain: &str) -> bool {
     let above = || domain.strip_suffix(signer).is_some_and(|rest| rest.ends_with('.'));
     signer.contains('.') && (signer == domain || above())
 }
 
-/// Whether a name can be written to the field without quotes.
+/// Returns whether a domain can be written in `Authentication-Results` without quotes.
 fn is_plain(domain: &str) -> bool {
     let ok = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
     (1..=255).contains(&domain.len()) && domain.bytes().all(ok)

@@ -2,14 +2,15 @@
 
 use std::fmt;
 
-/// A complete reply line, CRLF included.
+/// A constant SMTP reply of one line, including its CRLF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Canned {
     line: &'static str,
 }
 
 impl Canned {
-    /// A line that starts with three digits and ends in CRLF, checked at compile time.
+    /// Creates a reply from a line that must start with three digits and end in CRLF. For a
+    /// constant, this is checked at compile time.
     pub const fn new(line: &'static str) -> Self {
         let bytes = line.as_bytes();
         assert!(
@@ -21,12 +22,12 @@ impl Canned {
         Self { line }
     }
 
-    /// The line, CRLF included.
+    /// Returns the reply as it is sent, including its CRLF.
     pub const fn line(self) -> &'static str {
         self.line
     }
 
-    /// The reply code.
+    /// Returns the three-digit SMTP reply code.
     pub const fn code(self) -> u16 {
         let bytes = self.line.as_bytes();
         digit(bytes[0]) * 100 + digit(bytes[1]) * 10 + digit(bytes[2])
@@ -34,7 +35,7 @@ impl Canned {
 }
 
 impl fmt::Display for Canned {
-    /// Without its CRLF.
+    /// Writes the reply without its CRLF.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.line.trim_ascii_end())
     }
@@ -50,7 +51,7 @@ macro_rules! canned {
     };
 }
 
-// Success.
+// These replies report success.
 canned! {
     /// MAIL was accepted.
     MAIL_OK = "250 2.1.0 Ok";
@@ -58,9 +59,9 @@ canned! {
     RCPT_OK = "250 2.1.5 Ok";
     /// The reply to NOOP and RSET.
     OK = "250 2.0.0 Ok";
-    /// A chunk that is not the last.
+    /// A BDAT chunk other than the last was received.
     CHUNK_OK = "250 2.0.0 Ok, chunk received";
-    /// The client may send the text.
+    /// DATA was accepted, and the client may send the message text.
     START_DATA = "354 End data with <CR><LF>.<CR><LF>";
     /// The client may start the TLS handshake.
     START_TLS = "220 2.0.0 Ready to start TLS";
@@ -72,86 +73,86 @@ canned! {
     VRFY = "252 2.0.0 Cannot verify the user, but will accept mail and attempt delivery";
 }
 
-// Syntax errors.
+// These replies report syntax errors.
 canned! {
-    /// An unknown command.
+    /// The client sent an unknown command.
     UNKNOWN = "500 5.5.1 Unknown command";
-    /// A known command that we do not support.
+    /// The client sent a known SMTP command that we do not support.
     UNSUPPORTED = "502 5.5.1 Command not implemented";
-    /// A line beyond `command_bytes_max`.
+    /// The command line is longer than `command_bytes_max`.
     TOO_LONG = "500 5.5.2 Line too long";
-    /// A control character, such as a bare CR or NUL.
+    /// The command contains a control character, such as a bare CR or NUL.
     CONTROL = "500 5.5.2 Control character in a command";
-    /// Invalid UTF-8.
+    /// The command is not valid UTF-8.
     NOT_TEXT = "500 5.5.2 Invalid characters in a command";
-    /// An unexpected parameter.
+    /// A command that takes no parameter was sent with one.
     NO_PARAMETER = "501 5.5.4 This command takes no parameter";
-    /// EHLO or HELO without a name, or with a very long one.
+    /// The name in EHLO or HELO is missing or too long.
     HELO_NAME = "501 5.5.4 EHLO and HELO need a name of at most 255 characters";
-    /// Invalid syntax of MAIL.
+    /// The MAIL command is malformed.
     MAIL_SYNTAX = "501 5.5.4 Syntax: MAIL FROM:<address> [SP parameters]";
-    /// Invalid syntax of RCPT.
+    /// The RCPT command is malformed.
     RCPT_SYNTAX = "501 5.5.4 Syntax: RCPT TO:<address> [SP parameters]";
-    /// Invalid syntax of BDAT. The session is closed, since the end of the chunk is unknown.
+    /// The BDAT command is malformed. The session is closed, since the end of the chunk is unknown.
     BDAT_SYNTAX = "501 5.5.4 Syntax: BDAT size [LAST]; closing the connection";
 }
 
-// Addresses and parameters.
+// These replies reject addresses and parameters of MAIL and RCPT.
 canned! {
-    /// The sender is no address.
+    /// The address in MAIL FROM cannot be parsed.
     BAD_SENDER = "553 5.1.7 The sender is not a valid address";
-    /// The recipient is no address.
+    /// The address in RCPT TO cannot be parsed.
     BAD_RECIPIENT = "553 5.1.3 The recipient is not a valid address";
-    /// A recipient such as `user@[192.0.2.1]`.
+    /// The recipient's domain is an address literal, as in `user@[192.0.2.1]`.
     LITERAL = "550 5.7.1 Address literals are not relayed";
-    /// A recipient such as `@a,@b:user@c`.
+    /// The recipient has a source route, as in `@a,@b:user@c`.
     SOURCE_ROUTE = "550 5.7.1 Source routes are not relayed";
-    /// A message to a return path that is no bounce.
+    /// A message that is not a bounce was sent to one of our return paths.
     ONLY_BOUNCES = "550 5.7.1 This address accepts only bounces, from the null sender";
-    /// Characters outside ASCII without SMTPUTF8 (RFC 6531 section 3.5).
+    /// An address has non-ASCII characters without SMTPUTF8 (RFC 6531 section 3.5).
     NEEDS_UTF8 = "553 5.6.7 The address needs SMTPUTF8";
-    /// An unknown parameter.
+    /// MAIL or RCPT has an unknown parameter.
     UNKNOWN_PARAMETER = "555 5.5.4 Unknown parameter";
-    /// A repeated parameter.
+    /// MAIL or RCPT has the same parameter twice.
     TWICE = "501 5.5.4 A parameter is repeated";
-    /// An invalid SIZE.
+    /// The SIZE parameter of MAIL is invalid.
     BAD_SIZE = "501 5.5.4 SIZE must have 1 to 20 digits";
-    /// An invalid BODY.
+    /// The BODY parameter of MAIL is invalid.
     BAD_BODY = "501 5.5.4 BODY must be 7BIT or 8BITMIME";
-    /// SMTPUTF8 with a value.
+    /// The SMTPUTF8 parameter of MAIL was given a value.
     BAD_SMTPUTF8 = "501 5.5.4 SMTPUTF8 must not have a value";
-    /// An invalid RET.
+    /// The RET parameter of MAIL is invalid.
     BAD_RET = "501 5.5.4 RET must be FULL or HDRS";
-    /// An invalid NOTIFY (RFC 3461 section 4.1).
+    /// The NOTIFY parameter of RCPT is invalid (RFC 3461 section 4.1).
     BAD_NOTIFY = "501 5.5.4 NOTIFY must be NEVER, or a list of SUCCESS, FAILURE, DELAY";
 }
 
-// Wrong sequence of commands.
+// These replies reject commands that arrive in the wrong order.
 canned! {
-    /// A command that needs EHLO before it.
+    /// The client sent a command that must be preceded by EHLO.
     NEED_HELO = "503 5.5.1 EHLO first";
-    /// MAIL inside a transaction.
+    /// The client sent MAIL inside a transaction.
     NESTED_MAIL = "503 5.5.1 MAIL was given already";
-    /// RCPT outside a transaction.
+    /// The client sent RCPT outside a transaction.
     NEED_MAIL = "503 5.5.1 MAIL first";
-    /// DATA or BDAT outside a transaction.
+    /// The client sent DATA or BDAT outside a transaction.
     NEED_RCPT = "503 5.5.1 MAIL and RCPT first";
-    /// DATA or BDAT after all recipients were rejected.
+    /// The client sent DATA or BDAT after all recipients were rejected.
     NO_RECIPIENTS = "554 5.5.1 No valid recipients";
-    /// DATA after all recipients were deferred because their server is down.
+    /// The client sent DATA after all recipients were deferred because their server is down.
     RECIPIENTS_DEFERRED = "451 4.4.1 No recipient can be accepted now, try again later";
-    /// Other commands before the last chunk.
+    /// The client sent another command between the BDAT chunks of a message.
     AFTER_BDAT = "503 5.5.1 Only BDAT or RSET after BDAT";
-    /// STARTTLS inside TLS.
+    /// The client sent STARTTLS on a connection that already uses TLS.
     TLS_ALREADY = "503 5.5.1 TLS is active already";
     /// The client sent something before our banner, or after a command that must be the last of a
     /// pipelined group.
     TALKED_EARLY = "554 5.5.0 SMTP synchronization error: data sent before our reply";
-    /// An HTTP request.
+    /// The client sent an HTTP request to the SMTP port.
     FOREIGN = "554 5.5.0 This is not a web server";
 }
 
-// Limits.
+// These replies report that a limit was reached, or that the host cannot take mail.
 canned! {
     /// The message exceeds `smtp.message_size_max`.
     TOO_BIG = "552 5.3.4 Message exceeds the size limit";
@@ -187,33 +188,34 @@ canned! {
     RETIRED = "521 5.3.2 This host no longer accepts mail";
 }
 
-// ETRN (RFC 1985 section 5.1).
+// These replies answer ETRN (RFC 1985 section 5.1).
 canned! {
-    /// The same whether or not mail is waiting.
+    /// ETRN was accepted. The reply does not reveal whether any mail is waiting.
     ETRN_OK = "250 2.0.0 Ok, queuing started";
-    /// The client, or all clients together, have asked too often.
+    /// The client, or all clients together, have sent ETRN too often.
     ETRN_BUSY = "458 4.7.0 Too many requests, try again later";
-    /// The domain belongs to no customer.
+    /// The domain in ETRN belongs to no customer.
     ETRN_FOREIGN = "459 4.7.1 This relay does not serve that domain";
-    /// The parameter is no domain.
+    /// The parameter of ETRN is not a domain.
     ETRN_SYNTAX = "501 5.5.4 Syntax: ETRN domain";
-    /// ETRN after MAIL.
+    /// The client sent ETRN after MAIL.
     ETRN_IN_TRANSACTION = "503 5.5.1 No ETRN during a transaction";
 }
 
-// Load balancers. The reply reaches the client, whose mail must not bounce.
+// These replies concern load balancers. They are temporary because they reach the client, whose
+// mail must not bounce.
 canned! {
-    /// A connection from `smtp.proxies` has not begun with a valid header in time.
+    /// A connection from `smtp.proxies` did not begin with a valid PROXY header in time.
     PROXY_MISSING = "421 4.3.5 A PROXY header is required from this address";
-    /// A header from another address.
+    /// A PROXY header came from an address that is not in `smtp.proxies`.
     PROXY_UNTRUSTED = "421 4.7.0 A PROXY header is not accepted from this address";
 }
 
-// Invalid texts.
+// These replies reject a message whose header shows a mail loop.
 canned! {
-    /// More Received fields than `hops_max` (RFC 5321 section 6.3).
+    /// The message has more than `hops_max` Received fields (RFC 5321 section 6.3).
     TOO_MANY_HOPS = "554 5.4.6 Too many hops, this is a mail loop";
-    /// More Received fields of this host than `own_hops_max`.
+    /// The message has more than `own_hops_max` Received fields of this host.
     OWN_LOOP = "554 5.4.6 Mail loop: this host has already handled the message";
 }
 

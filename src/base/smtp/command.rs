@@ -10,68 +10,71 @@ use super::canned::{self, Canned};
 use super::parameters::{MailParameters, RcptParameters};
 use super::{Address, AddressError, ReversePath};
 
-/// Longest argument of EHLO.
+/// The maximum length of the name in EHLO or HELO.
 const HELO_BYTES_MAX: usize = 255;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// HELO with the client's name.
+    /// The client sent HELO with this name.
     Helo(String),
-    /// EHLO with the client's name.
+    /// The client sent EHLO with this name.
     Ehlo(String),
-    /// MAIL FROM.
     Mail(Mail),
     Rcpt(Rcpt),
     Data,
     Bdat(Chunk),
-    /// BDAT with an invalid size, so that the end of its chunk is unknown.
+    /// The client sent a malformed BDAT, so the end of its chunk is unknown.
     BdatBroken,
     Rset,
-    /// NOOP, with or without a parameter.
+    /// The client sent NOOP. Any parameter is ignored.
     Noop,
-    /// HELP, with or without a parameter.
+    /// The client sent HELP. Any parameter is ignored.
     Help,
     Vrfy,
-    /// ETRN with a domain as lowercase A-label (RFC 1985).
+    /// The client sent ETRN (RFC 1985) for this domain, given as a lowercase A-label.
     Etrn(Box<str>),
-    /// STARTTLS.
     StartTls,
     Quit,
-    /// An SMTP command that we do not support, such as EXPN or AUTH.
+    /// The client sent an SMTP command that we do not support, such as EXPN or AUTH.
     Unsupported,
-    /// An HTTP request, which a browser can be made to send to us.
+    /// The client sent an HTTP request, as a browser can be tricked into doing.
     Foreign,
 }
 
-/// MAIL FROM with its parameters.
+/// A parsed MAIL FROM command with its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mail {
-    /// The address; `None` is `<>`.
+    /// The envelope sender, or `None` for the null reverse-path `<>`.
     pub from: ReversePath,
-    /// SIZE, BODY, SMTPUTF8, RET, ENVID.
+    /// The parameters SIZE, BODY, SMTPUTF8, RET and ENVID.
     pub parameters: MailParameters,
 }
 
-/// RCPT TO with its parameters.
+/// A parsed RCPT TO command with its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rcpt {
-    /// The address; `None` is `<Postmaster>` without a domain (RFC 5321 section 4.5.1).
+    /// The recipient, or `None` for `<Postmaster>` without a domain (RFC 5321 section 4.5.1).
     pub to: Option<Address>,
-    /// NOTIFY, ORCPT.
+    /// The DSN parameters NOTIFY and ORCPT.
     pub parameters: RcptParameters,
 }
 
-/// One chunk of a message (RFC 3030).
+/// The arguments of a BDAT command, which announces one chunk of a message (RFC 3030).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Chunk {
-    /// Bytes that follow the command.
+    /// The size of the chunk that follows the BDAT command.
     pub bytes: u64,
-    /// This is the last chunk of the message.
+    /// Whether this is the last chunk of the message.
     pub last: bool,
 }
 
-/// Parse a line without its CRLF. `utf8` allows recipients with characters outside ASCII, in a
-/// transaction with SMTPUTF8.
+/// Parses a command line without its CRLF. `utf8` allows non-ASCII recipients, as in a transaction
+/// with SMTPUTF8.
+///
+/// # Errors
+///
+/// Returns the reply to send if the command is unknown, or has an invalid character, address or
+/// parameter. A malformed BDAT yields [`Command::BdatBroken`] instead.
 pub fn parse(line: &[u8], utf8: bool) -> Result<Command, Canned> {
     if line.contains(&b'\t') {
         let blank = |byte: &u8| if *byte == b'\t' { b' ' } else { *byte };
@@ -116,7 +119,7 @@ pub fn parse(line: &[u8], utf8: bool) -> Result<Command, Canned> {
     } else if is("VRFY") {
         Ok(Command::Vrfy)
     } else if is("ETRN") {
-        // As in Postfix, the marks for subdomains and for names of queues are ignored.
+        // As in Postfix, the ETRN prefixes `@` (subdomains) and `#` (a named queue) are ignored.
         let name = rest.trim_start_matches([' ', '@', '#']).trim_end_matches('.');
         let domain = Some(name)
             .filter(|name| name.len() <= DOMAIN_BYTES_MAX)
@@ -129,7 +132,7 @@ pub fn parse(line: &[u8], utf8: bool) -> Result<Command, Canned> {
     }
 }
 
-/// Commands that we do not support.
+/// Classifies a verb that we do not implement as unsupported SMTP, as HTTP, or as unknown.
 fn other(verb: &str) -> Result<Command, Canned> {
     const UNSUPPORTED: &[&str] =
         &["EXPN", "TURN", "ATRN", "AUTH", "XCLIENT", "XFORWARD", "SEND", "SOML", "SAML"];
@@ -145,9 +148,9 @@ fn other(verb: &str) -> Result<Command, Canned> {
     }
 }
 
-/// The client's name. Many hosts have names with blanks or letters outside ASCII. They are accepted
-/// as by Postfix, but such characters become `?`, because the name is written to the Received
-/// field.
+/// Sanitizes the name in EHLO or HELO. Many clients have names with spaces or non-ASCII letters. As
+/// in Postfix, such names are accepted, but those characters become `?`, because the name is
+/// written to the Received field.
 fn helo_name(name: &[u8]) -> Result<String, Canned> {
     let name = name.trim_ascii();
     if name.is_empty() || name.len() > HELO_BYTES_MAX {
@@ -169,12 +172,16 @@ fn rcpt(rest: &str, utf8: bool) -> Result<Rcpt, Canned> {
     Ok(Rcpt { to: recipient(path, utf8)?, parameters })
 }
 
-/// Parse the address of MAIL FROM; `None` is the null reverse-path. A source route is ignored (RFC
-/// 5321 appendix C), and characters outside ASCII need no SMTPUTF8.
+/// Parses the address of MAIL FROM; `None` is the null reverse-path. A source route is ignored
+/// (RFC 5321 appendix C), and non-ASCII characters need no SMTPUTF8.
 ///
-/// A name without a domain, such as `root`, also counts as null: no bounce can reach it, and the
-/// next server may reject it, or any domain that we would invent. But it accepts the null
+/// A name without a domain, such as `root`, also counts as null. No bounce can reach such a name,
+/// and the next server may reject it, with or without an invented domain, but will accept the null
 /// reverse-path.
+///
+/// # Errors
+///
+/// Returns the reply `BAD_SENDER` if the address is malformed.
 pub fn sender(path: &str) -> Result<ReversePath, Canned> {
     let is_routed = path.starts_with('@');
     let address = path.split_once(':').filter(|_| is_routed).map_or(path, |(_, rest)| rest);
@@ -184,7 +191,12 @@ pub fn sender(path: &str) -> Result<ReversePath, Canned> {
     Address::parse_sender(address).map(Some).map_err(|_| canned::BAD_SENDER)
 }
 
-/// Parse the address of RCPT TO; `None` is `postmaster` without a domain.
+/// Parses the address of RCPT TO; `None` is `postmaster` without a domain.
+///
+/// # Errors
+///
+/// Returns the reply to send if the address is malformed, has a source route or an address literal,
+/// or is not ASCII although `utf8` is false.
 pub fn recipient(path: &str, utf8: bool) -> Result<Option<Address>, Canned> {
     if path.eq_ignore_ascii_case("postmaster") {
         return Ok(None);
@@ -199,12 +211,13 @@ pub fn recipient(path: &str, utf8: bool) -> Result<Option<Address>, Canned> {
     })
 }
 
-/// The address, and the parameters after it.
+/// Splits the argument of MAIL or RCPT, which begins with `keyword`, into the address and the
+/// parameters.
 fn path<'a>(rest: &'a str, keyword: &str) -> Option<(&'a str, &'a str)> {
     let rest = rest.trim_start();
     let head = rest.get(..keyword.len()).filter(|head| head.eq_ignore_ascii_case(keyword))?;
     let rest = rest[head.len()..].trim_start();
-    // `AUTH=<>` is a parameter.
+    // A `<` after `=` belongs to a parameter such as `AUTH=<>`, and does not open the address.
     let bracket = find_unquoted(rest, b'<').filter(|at| !rest[..*at].ends_with('='));
     let Some(bracket) = bracket else {
         let end = find_unquoted(rest, b' ').unwrap_or(rest.len());
@@ -220,7 +233,7 @@ fn path<'a>(rest: &'a str, keyword: &str) -> Option<(&'a str, &'a str)> {
     Some((inside[..end].trim(), parameters))
 }
 
-/// The first `byte` outside a quoted string.
+/// Returns the index of the first `byte` outside a quoted string.
 fn find_unquoted(text: &str, byte: u8) -> Option<usize> {
     let (mut quoted, mut escaped) = (false, false);
     text.bytes().position(|found| {
@@ -246,7 +259,7 @@ fn bdat(rest: &str) -> Option<Chunk> {
     Some(Chunk { bytes, last })
 }
 
-/// Whether an invalid line was meant as RCPT.
+/// Returns whether a line, even an invalid one, was meant as an RCPT command.
 pub fn is_rcpt(line: &[u8]) -> bool {
     starts_with(line, b"RCPT")
 }
@@ -255,7 +268,7 @@ fn starts_with(line: &[u8], verb: &[u8]) -> bool {
     after(line, verb).is_some()
 }
 
-/// The rest of a line that starts with `verb`.
+/// Returns the rest of a line that starts with `verb`, ignoring case.
 fn after<'a>(line: &'a [u8], verb: &[u8]) -> Option<&'a [u8]> {
     let (head, rest) = line.split_at_checked(verb.len())?;
     head.eq_ignore_ascii_case(verb).then_some(rest)

@@ -1,14 +1,14 @@
-//! Dates in header fields.
+//! Formats dates for the header fields of messages.
 
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use jiff::tz::TimeZone;
 
-/// Format a time in microseconds since 1970 as in RFC 5322 section 3.3, in UTC.
+/// Formats a time in microseconds since the Unix epoch as a UTC date of RFC 5322 section 3.3.
 pub fn date(at_us: u64) -> String {
     let at = i64::try_from(at_us).ok().and_then(|us| Timestamp::from_microsecond(us).ok());
     let at = at.unwrap_or_default().to_zoned(TimeZone::UTC);
-    // Years beyond 9999 have no such format.
+    // Formatting fails only for a year that does not fit in four digits.
     DateTimePrinter::new().zoned_to_string(&at).unwrap_or_default()
 }
 

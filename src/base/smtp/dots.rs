@@ -9,37 +9,39 @@ use std::borrow::Cow;
 
 use memchr::memchr3;
 
-/// CRs before an LF that belong to its line end. Programs that convert line ends twice send two.
+/// The maximum number of CRs before an LF that count as part of the line end. Programs that convert
+/// line ends twice send two.
 const LINE_END_CRS_MAX: u8 = 8;
 
-/// How a client sends a text.
+/// How a client marks the end of a message text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framing {
-    /// With stuffed dots, up to a final dot.
+    /// The text follows DATA, is dot-stuffed, and ends with a final dot.
     Data,
-    /// In chunks of a known size, without dot stuffing (RFC 3030).
+    /// The text comes in BDAT chunks of known size, without dot stuffing (RFC 3030).
     Chunks,
 }
 
-/// Brings a text into the form in which it is stored and sent. The result does not depend on how
-/// the text arrives.
+/// A scanner that normalizes arriving message text to the form that is stored and sent: CRLF line
+/// ends and stuffed dots. The result does not depend on how the input is split.
 #[derive(Debug, Clone)]
 pub struct TextScanner {
     framing: Framing,
     position: Position,
-    /// CRs that are withheld until it is known whether an LF follows.
+    /// The number of CRs that are withheld until it is known whether an LF follows.
     crs: u8,
     written: u64,
     stuffed: u64,
 }
 
-/// A place in a line. `after_crlf`: the previous line has ended properly.
+/// The scanner's position in a line. `after_crlf` means that the previous line ended with CRLF, not
+/// with a bare LF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Position {
     Start {
         after_crlf: bool,
     },
-    /// After a leading dot in DATA, which is withheld.
+    /// The scanner has read a dot at the start of a line in DATA, and has not emitted it yet.
     Dot {
         after_crlf: bool,
     },
@@ -49,24 +51,24 @@ enum Position {
 /// The result of [`TextScanner::scan`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan<'a> {
-    /// What to store. It is a copy only if it differs from the input.
+    /// The normalized text to store. The input is copied only if it had to be changed.
     pub text: Cow<'a, [u8]>,
     /// The positions in `text` of the spaces that stand for a NUL.
     pub nuls: Vec<usize>,
-    /// Bytes to remove from the input: all of it, unless the end was found.
+    /// The number of input bytes that were consumed: all of them, unless the final dot was found.
     pub consumed: usize,
-    /// The final dot was found and consumed.
+    /// Whether the final dot was found and consumed.
     pub end: bool,
 }
 
 impl TextScanner {
-    /// A text of which nothing has arrived.
+    /// Creates a scanner at the start of a message text.
     pub fn new(framing: Framing) -> Self {
         let position = Position::Start { after_crlf: true };
         Self { framing, position, crs: 0, written: 0, stuffed: 0 }
     }
 
-    /// Scan the next part of the input.
+    /// Normalizes the next piece of the input, and stops after the final dot.
     pub fn scan<'a>(&mut self, input: &'a [u8]) -> Scan<'a> {
         let (mut text, mut consumed, mut end) = (Cow::Borrowed(&input[..0]), 0, false);
         let mut nuls = Vec::new();
@@ -94,17 +96,17 @@ impl TextScanner {
         Scan { text, nuls, consumed, end }
     }
 
-    /// The last chunk has ended. Returns what must be added, so that the text ends in CRLF.
+    /// Returns the bytes to append after the last BDAT chunk, so that the text ends in CRLF.
     pub fn finish(&self) -> &'static [u8] {
         if self.position == Position::Inside || self.crs > 0 { b"\r\n" } else { b"" }
     }
 
-    /// The size so far, without stuffed dots (RFC 1870 section 3).
+    /// Returns the size of the text so far, without stuffed dots (RFC 1870 section 3).
     pub fn bytes(&self) -> u64 {
         self.written - self.stuffed
     }
 
-    /// Pass over the start of `input` that is stored as it is. Returns its length.
+    /// Advances over the prefix of `input` that can be stored unchanged, and returns its length.
     fn regular_lines(&mut self, input: &[u8]) -> usize {
         let mut at = 0;
         while self.crs == 0 && at < input.len() {
@@ -131,7 +133,7 @@ impl TextScanner {
         (self.position, self.crs, byte) == (Position::Dot { after_crlf: true }, 1, b'\n')
     }
 
-    /// Handle a byte at which [`Self::regular_lines`] has stopped. Returns what to store, and
+    /// Handles a byte at which [`Self::regular_lines`] has stopped. Returns the bytes to store, and
     /// whether the byte is consumed.
     fn step(&mut self, byte: u8) -> (&'static [u8], bool) {
         let before = std::mem::replace(&mut self.position, Position::Inside);
@@ -140,7 +142,7 @@ impl TextScanner {
                 (self.position, self.crs) = (before, self.crs + 1);
                 (b"", true)
             }
-            // A dot that only resembles the final one is text.
+            // The withheld dot did not end DATA, so it is stored as part of the text.
             (Position::Dot { .. }, _) => {
                 self.stuffed += 1;
                 (if self.crs > 0 || matches!(byte, b'\n' | 0) { b".." } else { b"." }, false)
@@ -166,7 +168,7 @@ impl TextScanner {
     }
 }
 
-/// Removes dot stuffing.
+/// A streaming decoder that removes SMTP dot stuffing.
 #[derive(Debug, Clone)]
 pub struct Unstuffer {
     at_line_start: bool,
@@ -179,8 +181,8 @@ impl Default for Unstuffer {
 }
 
 impl Unstuffer {
-    /// Take the next slice of unstuffed text from `input`; `None` at its end. Each LF must follow a
-    /// CR.
+    /// Takes the next slice of unstuffed text from `input`, or returns `None` at its end. Each LF
+    /// in the input must follow a CR.
     pub fn next<'a>(&mut self, input: &mut &'a [u8]) -> Option<&'a [u8]> {
         if self.at_line_start
             && let Some(rest) = input.strip_prefix(b".")

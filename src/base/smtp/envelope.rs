@@ -1,6 +1,6 @@
 //! The envelope of a message: sender, recipients and SMTP parameters.
 //!
-//! The spool stores it as JSON, which operators can read.
+//! The spool stores each envelope as JSON, which operators can read.
 
 use std::net::IpAddr;
 
@@ -13,48 +13,52 @@ use super::generated::{Generated, GeneratedKind, OperatorMail};
 use super::insertion::{Inserter, Insertion};
 use super::recipient::{Notify, Recipient};
 
-/// The field with which this relay marks spam.
+/// The header field with which this relay marks spam.
 pub const SPAM_FLAG: &str = "X-Spam-Flag: YES\r\n";
 
-/// The envelope of a message.
+/// The sender, recipients and SMTP parameters of a message, with what this relay has recorded about
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
-    /// MAIL FROM; `None` is the null reverse-path `<>`.
+    /// The sender from MAIL FROM, or `None` for the null reverse-path `<>`.
     pub mail_from: ReversePath,
-    /// RCPT TO, in the order they were accepted; never empty.
+    /// The recipients from RCPT TO, in the order in which they were accepted. The list is never
+    /// empty.
     pub recipients: Vec<Recipient>,
-    /// BODY= of RFC 6152.
+    /// The BODY parameter of MAIL (RFC 6152).
     #[serde(default)]
     pub body: BodyType,
-    /// The SMTPUTF8 parameter was given (RFC 6531).
+    /// Whether MAIL had the SMTPUTF8 parameter (RFC 6531).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub smtputf8: bool,
-    /// RET= of RFC 3461.
+    /// The RET parameter of MAIL, which selects how much of the message a bounce returns
+    /// (RFC 3461).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ret: Option<Ret>,
-    /// ENVID= of RFC 3461, still encoded as xtext.
+    /// The ENVID parameter of MAIL (RFC 3461), still encoded as xtext.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub envid: Option<String>,
-    /// SPF and DKIM results, if they were verified on arrival.
+    /// The SPF, DKIM and DMARC results, if they were recorded on arrival.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<Authentication>,
-    /// Set on mail that the relay wrote in response to another message, such as a bounce.
+    /// The message that this one responds to, if the relay wrote this one itself, as for a bounce.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generated: Option<Generated>,
-    /// Set on notifications to customers.
+    /// Whether the message is a notification from the fleet to a customer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_notification: bool,
-    /// Set on kept mail that was queued again: the queue ID under which it failed, and the indexes
-    /// that its recipients had there.
+    /// For requeued mail, the queue ID under which it had failed, and the indexes that its
+    /// recipients had in that message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requeued_from: Option<Box<(String, Vec<u32>)>>,
-    /// Set on notifications about a migration, whose results the fleet records.
+    /// The migration that this notification announces, if any. The fleet records the delivery
+    /// results of such mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<Box<mxfleet_cluster::MigrationMail>>,
     /// Header fields with which this relay reports the results of filters, each with its CRLF.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub filter_fields: String,
-    /// Header fields that filters have added, in the order of their places.
+    /// The header fields that filters have added, ordered by their position in the header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub insertions: Vec<Insertion>,
     /// The client that sent the message.
@@ -62,29 +66,30 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// The Authentication-Results field.
+    /// Returns the `Authentication-Results` field, if the envelope has results.
     pub(crate) fn results_field(&self) -> Option<String> {
         let domain = self.mail_from.as_ref().map_or("", Address::domain);
         Some(self.authentication.as_ref()?.field(domain))
     }
 
-    /// The header fields of this relay that stand before the stored text.
+    /// Returns the header fields that this relay puts in front of the stored text.
     pub fn own_fields(&self) -> String {
         self.results_field().unwrap_or_default() + &self.filter_fields
     }
 
-    /// All header fields that are not in the stored text.
+    /// Returns all header fields that this relay and its filters add to the stored text.
     pub fn added_fields(&self) -> String {
         self.insertions.iter().fold(self.own_fields(), |all, more| all + &more.fields)
     }
 
-    /// Adds those fields to the stored text.
+    /// Returns an [`Inserter`] that adds the header fields of this relay and its filters to the
+    /// stored text.
     pub fn inserter(&self) -> Inserter {
         Inserter::new(self.own_fields(), &self.insertions)
     }
 
-    /// The first recipient with the same mailbox as the one at `index`. A client may repeat a
-    /// mailbox in several spellings, and its result counts once.
+    /// Returns the index of the first recipient with the same mailbox as the recipient at `index`.
+    /// A client may repeat a mailbox in several spellings, and its result counts only once.
     pub fn first_spelling(&self, index: u32) -> u32 {
         let Some(recipient) = self.recipients.get(index as usize) else { return index };
         let is_same = |other: &Recipient| other.address.is_same(&recipient.address);
@@ -92,8 +97,8 @@ impl Envelope {
         first.and_then(|first| u32::try_from(first).ok()).unwrap_or(index)
     }
 
-    /// The envelope of a generated message. It has no sender and causes no bounces (RFC 3461
-    /// section 6.2, RFC 5321 section 4.5.5).
+    /// Creates the envelope of a generated message, which has no sender and causes no bounces
+    /// (RFC 3461 section 6.2, RFC 5321 section 4.5.5).
     pub fn own<'a>(
         to: impl IntoIterator<Item = &'a Address>,
         host: &str,
@@ -123,8 +128,8 @@ impl Envelope {
         }
     }
 
-    /// Record whose domains the recipients of generated mail are in. If it is written for a
-    /// `customer` that has given up such a domain, it is still that customer's.
+    /// Records the owner of each recipient's domain in generated mail. If the mail is written for a
+    /// `customer` that has given up such a domain, that customer stays the owner.
     #[must_use]
     pub fn with_owners(mut self, state: &State, customer: Option<OwnerId>) -> Self {
         for Recipient { address, owner, .. } in &mut self.recipients {
@@ -137,7 +142,7 @@ impl Envelope {
         self
     }
 
-    /// The envelope of a callout, which has no message.
+    /// Creates the envelope of a callout, which verifies `recipient` without sending a message.
     pub fn question(recipient: &Address) -> Self {
         let recipient = Recipient::new(recipient.clone());
         Self {
@@ -158,8 +163,8 @@ impl Envelope {
         }
     }
 
-    /// Whether the message is not marked as spam, and something confirms its origin. Bots reach
-    /// working mailboxes too, but rarely pass SPF or DKIM.
+    /// Returns whether the message is not marked as spam, and is either authenticated or was not
+    /// checked. Bots reach working mailboxes too, but rarely pass SPF or DKIM.
     pub fn is_reputable(&self) -> bool {
         let domain = self.mail_from.as_ref().map_or("", Address::domain);
         let is_confirmed = self.authentication.as_ref().is_none_or(|found| {
@@ -170,17 +175,17 @@ impl Envelope {
         is_confirmed && !self.added_fields().contains(SPAM_FLAG)
     }
 
-    /// The client, if the message is reputable.
+    /// Returns the client's IP address, if the message is reputable.
     pub fn reputable_client(&self) -> Option<IpAddr> {
         self.origin.ip.filter(|_| self.is_reputable())
     }
 
-    /// Whether the relay wrote the message itself.
+    /// Returns whether the relay wrote the message itself.
     pub fn is_generated(&self) -> bool {
         self.generated.is_some() || self.is_notification
     }
 
-    /// What the message is, if it responds to mail to a role address.
+    /// Returns the kind of this message, if it was generated in response to mail to a role address.
     pub fn operator_mail(&self) -> Option<OperatorMail> {
         match self.generated.as_ref()?.kind {
             GeneratedKind::Role(part) => Some(part),
@@ -189,26 +194,26 @@ impl Envelope {
     }
 }
 
-/// MAIL FROM: an address, or `None` for the null reverse-path `<>`.
+/// The argument of MAIL FROM: an address, or `None` for the null reverse-path `<>`.
 pub type ReversePath = Option<Address>;
 
 /// The client that sent a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// Its address; `None` for generated mail.
+    /// The client's IP address, or `None` for generated mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip: Option<IpAddr>,
-    /// Its name in our Received field: the name in reverse DNS, if that leads back to it.
+    /// The client's forward-confirmed reverse DNS name, as it appears in our Received field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Its name in EHLO or HELO.
+    /// The name that the client gave in EHLO or HELO.
     pub helo: String,
-    /// When the end of the text arrived: microseconds since 1970, UTC.
+    /// When the end of the message arrived, in microseconds since the Unix epoch.
     pub received_at_us: u64,
-    /// The MX name that it requested as TLS server name.
+    /// The MX name that the client requested as the TLS server name (SNI).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mx_name: Option<String>,
-    /// The version of TLS that it used.
+    /// The TLS version that the client used, or `None` without TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<String>,
     /// The Message-ID field of the message, with its angle brackets.
@@ -219,31 +224,31 @@ pub struct Origin {
     pub from: Option<String>,
 }
 
-/// Fields of a header that identify the message.
+/// The header fields that identify a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HeaderFields {
     /// The first Message-ID field, with its angle brackets.
     pub message_id: Option<String>,
-    /// The first From field.
+    /// The value of the first From field in the header.
     pub from: Option<String>,
 }
 
-/// BODY= of RFC 6152.
+/// The value of the BODY parameter of MAIL (RFC 6152).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum BodyType {
-    /// `7BIT`, or no parameter.
+    /// The client declared `BODY=7BIT`, or gave no BODY parameter.
     #[default]
     SevenBit,
-    /// `8BITMIME`.
+    /// The client declared `BODY=8BITMIME`.
     EightBitMime,
 }
 
-/// RET= of RFC 3461 section 4.3.
+/// The value of the RET parameter: how much of a message its bounce returns (RFC 3461 section 4.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ret {
-    /// Return the whole message.
+    /// A bounce returns the whole message.
     Full,
-    /// Return the headers only.
+    /// A bounce returns only the header.
     Hdrs,
 }
 

@@ -4,20 +4,21 @@
 
 use super::Recipient;
 
-/// Postfix never splits these.
+/// The local parts that are never split at a delimiter, as in Postfix.
 const WHOLE: [&str; 3] = ["postmaster", "mailer-daemon", "double-bounce"];
 /// Delimiters that are also common within the name of a mailbox, as in `mary-ann`.
 const AMBIGUOUS: [char; 3] = ['-', '.', '_'];
-/// An extension that nobody has set up. A server that accepts it accepts any.
+/// An address extension that nobody has set up. A server that accepts it accepts any extension.
 const SAMPLE: &str = "mxfleet7any7extension";
 
-/// The mailbox and the delimiter of a local part with an extension. It is split at the first of
-/// any of the `delimiters`.
+/// Splits a local part at the first of any of the `delimiters`. Returns the mailbox and the
+/// delimiter, or `None` if there is no extension.
 pub fn split<'a>(local: &'a str, delimiters: &str) -> Option<(&'a str, char)> {
     let (at, delimiter) = local.char_indices().find(|(_, c)| delimiters.contains(*c))?;
     let is = |part: Option<&str>, text| part.is_some_and(|part| part.eq_ignore_ascii_case(text));
     let end = local.get(local.len().saturating_sub("-request".len())..);
-    // The addresses of mailing lists: `owner_request_special` in Postfix.
+    // The mailing list addresses `owner-*` and `*-request` are not split, as with
+    // `owner_request_special` in Postfix.
     let is_of_list = is(local.get(.."owner-".len()), "owner-") || is(end, "-request");
     let is_whole = at == 0
         || local.starts_with('"')
@@ -27,15 +28,17 @@ pub fn split<'a>(local: &'a str, delimiters: &str) -> Option<(&'a str, char)> {
 }
 
 impl Recipient {
-    /// The recipient without its extension, if it cannot exist unless that one does. `mary-ann` may
-    /// well exist without `mary`, so it has none.
+    /// Returns the recipient without its extension, such as `jane` for `jane+shop`. Returns `None`
+    /// if there is no extension or the delimiter is ambiguous: `mary-ann` may well exist without
+    /// `mary`.
     pub fn mailbox(&self, delimiters: &str) -> Option<Self> {
         let local = self.address.plain_local_part();
         let (mailbox, delimiter) = split(&local, delimiters)?;
         if AMBIGUOUS.contains(&delimiter) { None } else { self.with_local_part(mailbox) }
     }
 
-    /// The same mailbox with an extension that stands for all others, if the recipient has one.
+    /// Returns the recipient with a made-up extension, which tests whether its server accepts all
+    /// extensions. Returns `None` if the recipient has no extension.
     pub fn with_any_extension(&self, delimiters: &str) -> Option<Self> {
         let local = self.address.plain_local_part();
         let (mailbox, delimiter) = split(&local, delimiters)?;

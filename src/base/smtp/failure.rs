@@ -3,7 +3,7 @@
 //! The client creates a [`Failure`], and the verdict, the schedule, the spool, the incidents and
 //! the trace all use that same value.
 //!
-//! **Invariant:** its text is only for people. No decision may depend on it.
+//! **Invariant:** the text of a failure is only for people to read. No decision may depend on it.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Enhanced, Reply, Stage};
 
-/// What went wrong. The spool stores the numbers.
+/// The cause of a failed delivery attempt. The spool stores each cause by its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "FailureCause")]
 pub enum Cause {
-    /// The server replied, and did not accept.
+    /// The server sent a negative reply.
     Reply = 0,
     /// No connection could be opened.
     Refused = 1,
@@ -25,26 +25,26 @@ pub enum Cause {
     Timeout = 2,
     /// The connection was lost.
     Closed = 3,
-    /// The server sent something that is no reply, or that matches no command.
+    /// The server sent something that is not an SMTP reply, or a reply that matches no command.
     Garbled = 4,
-    /// A timeout or a lost connection after the text had begun, over TLS that is optional.
+    /// A connection with optional TLS timed out or was lost after the message text had begun.
     BrokenOverTls = 5,
-    /// TLS is required, and the server does not offer it, or it failed.
+    /// TLS is required, but the server does not offer it or the handshake failed.
     Tls = 6,
     /// The server lacks something that the message or the domain needs, such as SMTPUTF8.
     Unsupported = 7,
-    /// No server was found.
+    /// No server was found for the recipient's domain.
     Route = 8,
     /// The route leads back to the fleet.
     Loop = 9,
-    /// This host: its disk, its operator, or a setting.
+    /// The cause is on this host: its disk, an operator's action, or a setting.
     Local = 10,
     /// The configuration of this host rules out all addresses of the server.
     Forbidden = 11,
 }
 
 impl Cause {
-    /// The cause with this number.
+    /// Returns the cause that the spool stores as `number`.
     pub fn from_number(number: u8) -> Option<Self> {
         use Cause::*;
         [
@@ -65,7 +65,7 @@ impl Cause {
         .find(|cause| *cause as u8 == number)
     }
 
-    /// Whether the dialog broke off without a reply.
+    /// Returns whether the SMTP dialog broke off without a valid reply.
     pub fn is_broken(self) -> bool {
         match self {
             Self::Refused | Self::Timeout | Self::Closed | Self::Garbled | Self::BrokenOverTls => {
@@ -82,7 +82,8 @@ impl Cause {
     }
 }
 
-/// Where and why an attempt failed. It is stored with the recipient, for the next attempt.
+/// The stage and the cause of a failed attempt, which are stored with the recipient for the next
+/// attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailureKind {
     pub stage: Stage,
@@ -90,7 +91,8 @@ pub struct FailureKind {
 }
 
 impl FailureKind {
-    /// Whether the server received the whole message, and may have accepted it.
+    /// Returns whether the server received the whole message without a valid reply, and so may have
+    /// accepted it.
     pub fn is_unconfirmed(self) -> bool {
         self.stage == Stage::FinalDot && self.cause.is_broken()
     }
@@ -104,25 +106,26 @@ pub struct Failure {
     /// The status code (RFC 3463). Its class is 5 if the same server would fail again; the verdict
     /// decides whether the recipient fails.
     pub status: Enhanced,
-    /// Set if the cause is [`Cause::Reply`].
+    /// The server's reply, if the cause is [`Cause::Reply`].
     pub reply: Option<Reply>,
-    /// The reply in one line, or what happened instead.
+    /// The server's reply as one line, or a description of the failure if there was no reply.
     pub text: String,
 }
 
 impl Failure {
-    /// A failure without a reply.
+    /// Creates a failure for which the server sent no reply.
     pub fn new(stage: Stage, cause: Cause, status: Enhanced, text: impl Into<String>) -> Self {
         Self { stage, cause, status, reply: None, text: without_errno(text.into()) }
     }
 
-    /// A reply that does not accept.
+    /// Creates a failure from a server's negative reply.
     pub fn reply(stage: Stage, reply: Reply) -> Self {
         let (status, text) = (status_of(stage, &reply), reply.to_string());
         Self { stage, cause: Cause::Reply, status, reply: Some(reply), text }
     }
 
-    /// The dialog broke off. The status codes are from RFC 3463 sections 3.5, 3.6 and 3.8.
+    /// Creates a failure for an SMTP dialog that broke off. The status codes are from RFC 3463
+    /// sections 3.5, 3.6 and 3.8.
     pub fn broken(stage: Stage, cause: Cause, text: impl Into<String>) -> Self {
         let status = match (stage, cause) {
             (Stage::Connect, _) => Enhanced(4, 4, 1),
@@ -133,7 +136,7 @@ impl Failure {
         Self::new(stage, cause, status, text)
     }
 
-    /// This host is the cause, and no server was asked.
+    /// Creates a failure that this host has caused, without any contact with a server.
     pub fn local(status: Enhanced, text: impl Into<String>) -> Self {
         Self::new(Stage::Queue, Cause::Local, status, text)
     }
@@ -142,13 +145,14 @@ impl Failure {
         FailureKind { stage: self.stage, cause: self.cause }
     }
 
-    /// The reply in one line, if it is a permanent rejection at RCPT.
+    /// Returns the reply as one line, if it is a permanent rejection of RCPT.
     pub fn rejection_of_recipient(&self) -> Option<&str> {
         let is_permanent = self.reply.as_ref().is_some_and(Reply::is_permanent);
         (self.stage == Stage::Rcpt && is_permanent).then_some(&self.text)
     }
 
-    /// Whether the server closed the connection, announced that with `421`, or stopped replying.
+    /// Returns whether the server closed the connection, announced that with `421`, or stopped
+    /// replying.
     pub fn ends_connection(&self) -> bool {
         self.cause.is_broken() || self.reply.as_ref().is_some_and(|reply| reply.code == 421)
     }
@@ -171,8 +175,8 @@ impl fmt::Display for Failure {
     }
 }
 
-/// A text without the numbers that Rust appends to errors of the system, as in `Connection refused
-/// (os error 111)`. Customers and senders read these texts.
+/// Removes the error numbers that Rust appends to system errors, as in
+/// `Connection refused (os error 111)`. Customers and senders read these texts.
 pub fn without_errno(mut text: String) -> String {
     while let Some((before, rest)) = text.split_once(" (os error ")
         && let Some((_, after)) = rest.split_once(')')
@@ -182,8 +186,8 @@ pub fn without_errno(mut text: String) -> String {
     text
 }
 
-/// The server's enhanced code with the class of its reply code. If there is none, the code that
-/// RFC 3463 has for such a reply.
+/// Returns the enhanced status code of a reply, with the class taken from its reply code. A reply
+/// without an enhanced code gets the matching code of RFC 3463.
 pub fn status_of(stage: Stage, reply: &Reply) -> Enhanced {
     let (subject, detail) = match (reply.enhanced, reply.code, stage) {
         (Some(Enhanced(_, subject, detail)), _, _) => (subject, detail),
@@ -197,25 +201,25 @@ pub fn status_of(stage: Stage, reply: &Reply) -> Enhanced {
         (None, 553, _) => (1, 3),
         (None, _, _) => (0, 0),
     };
-    // A reply code is at most 599.
+    // The conversion cannot fail, because a reply code is at most 599.
     Enhanced(u8::try_from(reply.code / 100).unwrap_or(5), subject, detail)
 }
 
 /// How a transaction ended for one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// A positive reply to the final dot, or to RCPT if no message was to be sent.
+    /// The server sent a positive reply to the final dot, or to RCPT if no message was to be sent.
     Accepted {
         stage: Stage,
         reply: Reply,
     },
     Failed(Failure),
-    /// The server was not asked, and another transaction can follow at once.
+    /// The recipient was not offered to the server, and another transaction can follow at once.
     NotTried,
 }
 
 impl Response {
-    /// The last reply of a transaction.
+    /// Creates the response for a transaction that ended with `reply` at `stage`.
     pub fn reply(stage: Stage, reply: Reply) -> Self {
         match reply.is_positive() && matches!(stage, Stage::Rcpt | Stage::FinalDot) {
             true => Self::Accepted { stage, reply },
@@ -230,7 +234,7 @@ impl Response {
         }
     }
 
-    /// The reply, or what happened instead.
+    /// Returns the server's reply as one line, or a description of why there is none.
     pub fn text(&self) -> String {
         match self {
             Self::Accepted { reply, .. } => reply.to_string(),

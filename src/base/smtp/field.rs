@@ -6,38 +6,41 @@ use data_encoding::BASE64;
 
 use super::{date, is_unprintable};
 
-/// Lines are folded at about this many bytes (RFC 5322 section 2.1.1 asks for 78).
+/// The approximate length at which header lines are folded (RFC 5322 section 2.1.1 recommends at
+/// most 78).
 const LINE_BYTES: usize = 76;
-/// Maximum length of a quoted text.
+/// The length at which untrusted text is truncated in a field or line.
 const VALUE_BYTES_MAX: usize = 2000;
-/// A line of text: RFC 5322 allows 998; a dot may come in front.
+/// The maximum length of a body line. RFC 5322 allows 998 bytes, and dot stuffing may add one.
 const WIRE_LINE_BYTES_MAX: usize = 900;
-/// Bytes of text in one encoded word, which has 75 characters at most (RFC 2047 section 2).
+/// The bytes of text in one encoded word, which may have at most 75 characters (RFC 2047 section
+/// 2).
 const WORD_BYTES_MAX: usize = 42;
 
-/// The fields that every generated message has.
+/// The header fields that every generated message has.
 pub struct Header<'a> {
-    /// An address in angle brackets, after an optional name.
+    /// The value of From: an optional display name, and an address in angle brackets.
     pub from: &'a str,
     pub to: &'a [&'a str],
     pub subject: &'a str,
-    /// Microseconds since 1970.
+    /// The time for the Date field, in microseconds since the Unix epoch.
     pub at_us: u64,
     /// The Message-ID without angle brackets.
     pub id: &'a str,
-    /// Whether it answers another message. Either way, autoresponders do not reply to it (RFC 3834
-    /// section 5).
+    /// Whether the message answers another one, which selects the value of `Auto-Submitted`. With
+    /// either value, autoresponders do not reply (RFC 3834 section 5).
     pub is_reply: bool,
-    /// Whether characters outside ASCII are allowed.
+    /// Whether the header may contain non-ASCII characters.
     pub utf8: bool,
 }
 
 impl Header<'_> {
-    /// Append the fields. The caller adds its own, such as `Content-Type`, and the empty line.
+    /// Appends the header fields to `out`. The caller adds further fields, such as `Content-Type`,
+    /// and the empty line.
     pub fn write(&self, out: &mut String) {
         let utf8 = self.utf8;
         write(out, "From", self.from, utf8);
-        // One address in each line, so that a long list is not cut.
+        // Each address gets its own line, so that a long list is not truncated.
         let to: Vec<String> = self.to.iter().map(|to| format!("<{}>", clean(to, utf8))).collect();
         let _ = write!(out, "To: {}\r\n", to.join(",\r\n "));
         write(out, "Subject", self.subject, utf8);
@@ -49,8 +52,8 @@ impl Header<'_> {
     }
 }
 
-/// Append `name: value` as one field, folded. Control characters become `?`, so that the value
-/// cannot end the field; so do characters outside ASCII unless `utf8` allows them.
+/// Appends `name: value` as one folded header field. Control characters are replaced, so that the
+/// value cannot end the field. Non-ASCII characters become `?` unless `utf8` allows them.
 pub fn write(out: &mut String, name: &str, value: &str, utf8: bool) {
     let start = out.len();
     let _ = write!(out, "{name}:"); // writing to a String cannot fail
@@ -69,8 +72,8 @@ pub fn write(out: &mut String, name: &str, value: &str, utf8: bool) {
     out.push_str("\r\n");
 }
 
-/// Append lines of text as they go on the wire: dots stuffed, CRLF, none too long, and nothing that
-/// a terminal obeys.
+/// Appends `text` as body lines in wire format: dot-stuffed, with CRLF, wrapped if too long, and
+/// without control characters.
 pub fn write_lines(out: &mut String, text: &str) {
     for line in text.lines().flat_map(wrapped) {
         if line.starts_with('.') {
@@ -81,7 +84,7 @@ pub fn write_lines(out: &mut String, text: &str) {
     }
 }
 
-/// A line in pieces that RFC 5322 section 2.1.1 allows, cut at a space if there is one.
+/// Splits a line into pieces short enough for RFC 5322 section 2.1.1, at spaces where possible.
 fn wrapped(line: &str) -> Vec<&str> {
     let (mut pieces, mut rest) = (Vec::new(), line);
     while rest.len() > WIRE_LINE_BYTES_MAX {
@@ -95,7 +98,8 @@ fn wrapped(line: &str) -> Vec<&str> {
     pieces
 }
 
-/// A text on one line: without control characters, of bounded length.
+/// Turns untrusted text into one line of bounded length without control characters. Non-ASCII
+/// characters become `?` unless `utf8` allows them.
 pub fn clean(text: &str, utf8: bool) -> String {
     let mut cleaned = String::with_capacity(text.len().min(VALUE_BYTES_MAX));
     for c in text.chars() {
@@ -112,7 +116,7 @@ pub fn clean(text: &str, utf8: bool) -> String {
     cleaned
 }
 
-/// A word without end is cut, so that no line is too long.
+/// Splits an overlong word into pieces, so that no header line becomes too long.
 fn pieces(word: &str) -> impl Iterator<Item = &str> {
     let mut rest = word;
     std::iter::from_fn(move || {
@@ -129,7 +133,7 @@ fn pieces(word: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Text as encoded words (RFC 2047).
+/// Encodes text for a header field as base64 encoded words (RFC 2047).
 pub fn encoded_words(text: &str) -> String {
     let (mut words, mut rest) = (Vec::new(), text);
     while !rest.is_empty() {

@@ -4,21 +4,21 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a DSN reports.
+/// The event that a delivery status notification (DSN) reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DsnKind {
     /// The message could not be delivered.
     Failed,
-    /// It is not delivered yet.
+    /// The message has not been delivered yet, and attempts continue.
     Delayed,
-    /// It was sent to a server that does not support DSN, and the sender asked for a report of
-    /// successful delivery (RFC 3461 section 5.2.2).
+    /// The message was sent to a server that does not support DSN, and the sender asked for a
+    /// report of successful delivery (RFC 3461 section 5.2.2).
     Relayed,
 }
 
 impl DsnKind {
-    /// The name in metrics.
+    /// Returns the label of this kind of DSN in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Failed => "failed",
@@ -31,19 +31,19 @@ impl DsnKind {
 /// What the relay writes in response to mail to a role address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum OperatorMail {
-    /// The copy for the operators.
+    /// The message forwards a copy of the original to the operators.
     #[serde(rename = "role_copy")]
     Copy,
-    /// The alert sent to the webhook.
+    /// The message is an alert for the operators' webhook.
     #[serde(rename = "role_alert")]
     Alert,
-    /// The confirmation for the sender.
+    /// The message confirms receipt to the sender of the original.
     #[serde(rename = "role_acknowledgement")]
     Acknowledgement,
 }
 
 impl OperatorMail {
-    /// The name in metrics.
+    /// Returns the label of this kind of mail in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Copy => "copy",
@@ -57,21 +57,21 @@ impl OperatorMail {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum GeneratedKind {
-    /// A DSN to its sender.
+    /// The message is a DSN to the sender of the original.
     Dsn(DsnKind),
-    /// It was sent to a role address.
+    /// The message responds to mail that was sent to a role address.
     Role(OperatorMail),
 }
 
-/// The message and recipients that a generated message responds to. It is part of the generated
-/// message's envelope, so that after a crash the relay finds it in the queue and does not write it
-/// again.
+/// The original message and recipients that a generated message responds to. This record is in the
+/// generated message's envelope, so that after a crash the relay finds that message in the queue
+/// and does not write it again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generated {
-    /// What was generated.
+    /// Whether the generated message is a DSN, or responds to mail to a role address.
     pub kind: GeneratedKind,
     /// The queue ID of the original message.
     pub id: String,
-    /// Indexes into the original message's recipients.
+    /// The indexes of the affected recipients in the original message's envelope.
     pub recipients: Vec<u32>,
 }

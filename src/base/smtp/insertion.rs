@@ -6,39 +6,40 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Header fields, and their place in the stored text.
+/// Header fields to insert into a stored message, with their position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Insertion {
-    /// The number of stored bytes before them.
+    /// The byte offset in the stored text at which the fields are inserted.
     pub at: usize,
-    /// The fields, dot-stuffed, each with its CRLF.
+    /// The header fields to insert, dot-stuffed, each with its CRLF.
     pub fields: String,
 }
 
-/// Inserts fields into a text that is passed in pieces.
+/// A stream adapter that inserts header fields into a stored message while it is sent in pieces.
 #[derive(Debug, Clone)]
 pub struct Inserter {
-    /// What is not inserted yet, in the order of the places.
+    /// The fields that are not inserted yet, with their offsets, in ascending order.
     pending: VecDeque<(usize, Bytes)>,
-    /// Stored bytes that were returned.
+    /// The number of bytes of stored text that have been returned so far.
     at: usize,
 }
 
 impl Inserter {
-    /// Put `first` before the text, and `others` at their places, which must be in ascending order.
+    /// Creates an inserter that puts `first` before the text, and `others` at their offsets, which
+    /// must be in ascending order.
     pub fn new(first: String, others: &[Insertion]) -> Self {
         let others = others.iter().map(|other| (other.at, other.fields.clone().into()));
         let all = std::iter::once((0, Bytes::from(first))).chain(others);
         Self { pending: all.filter(|(_, fields)| !fields.is_empty()).collect(), at: 0 }
     }
 
-    /// The fields that are not inserted yet.
+    /// Returns the header fields that are not inserted yet.
     pub fn pending(&self) -> impl Iterator<Item = &Bytes> {
         self.pending.iter().map(|(_, fields)| fields)
     }
 
-    /// The next piece to send. It is inserted, or taken from `stored`. `None`: more stored text is
-    /// needed.
+    /// Returns the next piece to send: inserted fields, or text taken from `stored`. Returns `None`
+    /// when more stored text is needed.
     pub fn next(&mut self, stored: &mut Bytes) -> Option<Bytes> {
         let before = self.pending.front().map_or(usize::MAX, |(at, _)| at.saturating_sub(self.at));
         if before == 0 {
@@ -49,7 +50,7 @@ impl Inserter {
         (!piece.is_empty()).then_some(piece)
     }
 
-    /// A complete text with all fields.
+    /// Returns the complete `stored` text with all fields inserted.
     pub fn whole(mut self, mut stored: Bytes) -> Bytes {
         if self.pending.is_empty() {
             return stored;

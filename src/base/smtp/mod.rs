@@ -1,5 +1,5 @@
-//! The elements of SMTP that both directions share: addresses, commands, replies, envelopes (RFC
-//! 5321, 3461, 6531). Pure: no I/O, no clock.
+//! The SMTP types that receiving and delivery share: addresses, commands, replies and envelopes
+//! (RFC 5321, 3461, 6531). They do no I/O and read no clock.
 
 pub mod address;
 pub mod authentication;
@@ -40,5 +40,5 @@ pub use reply::{Enhanced, Reply, is_unprintable};
 pub use role::Role;
 pub use stage::Stage;
 
-/// What follows the hostname in the greeting of every host. Hosts recognize each other by it.
+/// The text after the hostname in every host's SMTP greeting, by which hosts recognize each other.
 pub const GREETING: &str = "ESMTP mxfleet";

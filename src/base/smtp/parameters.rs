@@ -1,40 +1,46 @@
 //! The parameters of MAIL and RCPT: SIZE (RFC 1870), BODY (RFC 6152), SMTPUTF8 (RFC 6531), and
 //! RET, ENVID, NOTIFY, ORCPT (RFC 3461).
 //!
-//! ENVID and ORCPT matter only for notifications, so they cause no rejection: if their xtext is
-//! invalid, it is encoded again or ignored. It stays encoded, because it is relayed. Its decoded
-//! text is checked, because it is written to DSNs.
+//! ENVID and ORCPT matter only for DSNs, so they never cause a rejection: invalid xtext is
+//! re-encoded or ignored. The values stay encoded, because they are relayed. Their decoded text is
+//! checked, because it is written to DSNs.
 
 use super::canned::{self, Canned};
 use super::{BodyType, Notify, Ret, xtext};
 
-/// RFC 3461 section 4.4.
+/// The maximum length of the ENVID parameter (RFC 3461 section 4.4).
 const ENVID_CHARACTERS_MAX: usize = 100;
-/// RFC 3461 section 4.2.
+/// The maximum length of the ORCPT parameter (RFC 3461 section 4.2).
 const ORCPT_CHARACTERS_MAX: usize = 500;
-/// RFC 1870 section 6.
+/// The maximum number of digits in the SIZE parameter (RFC 1870 section 6).
 const SIZE_DIGITS_MAX: usize = 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MailParameters {
-    /// SIZE=. A value beyond 64 bits is `u64::MAX`.
+    /// The message size that the client declared with SIZE. A value beyond 64 bits becomes
+    /// `u64::MAX`.
     pub size: Option<u64>,
     pub body: Option<BodyType>,
     pub smtputf8: bool,
     pub ret: Option<Ret>,
-    /// ENVID=, still encoded; `None` if it is invalid.
+    /// The ENVID parameter, still encoded as xtext, or `None` if it is missing or invalid.
     pub envid: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RcptParameters {
     pub notify: Option<Notify>,
-    /// ORCPT=, still encoded; `None` if it is invalid.
+    /// The ORCPT parameter, still encoded, or `None` if it is missing or invalid.
     pub orcpt: Option<String>,
 }
 
 impl MailParameters {
-    /// Parse the parameters, which are separated by spaces.
+    /// Parses the space-separated parameters of a MAIL command.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reply to send if a parameter is unknown, or if SIZE, BODY, SMTPUTF8 or RET is
+    /// invalid or repeated.
     pub fn parse(text: &str) -> Result<Self, Canned> {
         let mut found = Self::default();
         for (name, value) in split(text) {
@@ -53,7 +59,8 @@ impl MailParameters {
             } else if name.eq_ignore_ascii_case("ENVID") {
                 found.envid = envid(value);
             } else if name.eq_ignore_ascii_case("AUTH") {
-                // Who submitted the message (RFC 4954 section 5). Anybody may write it.
+                // AUTH names the submitter (RFC 4954 section 5). It is ignored, because anybody can
+                // write it.
             } else {
                 return Err(canned::UNKNOWN_PARAMETER);
             }
@@ -63,7 +70,12 @@ impl MailParameters {
 }
 
 impl RcptParameters {
-    /// Parse the parameters. `utf8`: the transaction has SMTPUTF8.
+    /// Parses the space-separated parameters of an RCPT command. `utf8` is true in a transaction
+    /// with SMTPUTF8.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reply to send if a parameter is unknown, or if NOTIFY is invalid or repeated.
     pub fn parse(text: &str, utf8: bool) -> Result<Self, Canned> {
         let mut found = Self::default();
         for (name, value) in split(text) {
@@ -79,7 +91,7 @@ impl RcptParameters {
     }
 }
 
-/// `NAME=value` or `NAME`, separated by spaces.
+/// Splits space-separated parameters of the form `NAME=value` or `NAME` into names and values.
 fn split(text: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     text.split(' ').filter(|word| !word.is_empty()).map(|word| match word.split_once('=') {
         Some((name, value)) => (name, Some(value)),
@@ -145,8 +157,8 @@ fn envid(value: Option<&str>) -> Option<String> {
     (1..=ENVID_CHARACTERS_MAX).contains(&envid.len()).then_some(envid)
 }
 
-/// `type;xtext`. The type `utf-8` (RFC 6533) has its own escapes, which are optional in a
-/// transaction with SMTPUTF8.
+/// Validates and normalizes an ORCPT value of the form `type;xtext`. The type `utf-8` (RFC 6533)
+/// has its own escapes, which are optional in a transaction with SMTPUTF8.
 fn orcpt(value: Option<&str>, utf8: bool) -> Option<String> {
     let (kind, address) = value?.split_once(';')?;
     let kind_ok = !kind.is_empty() && kind.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
@@ -161,7 +173,8 @@ fn orcpt(value: Option<&str>, utf8: bool) -> Option<String> {
     ok.then_some(orcpt)
 }
 
-/// utf-8-addr-xtext or utf-8-addr-unitext of RFC 6533 section 3, without control characters.
+/// Returns whether `text` is a `utf-8-addr-xtext` or `utf-8-addr-unitext` (RFC 6533 section 3)
+/// without control characters.
 fn is_clean_utf8_address(text: &str) -> bool {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("\\x{") {

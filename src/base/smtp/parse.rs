@@ -8,50 +8,55 @@
 use super::reply::is_unprintable;
 use super::{Enhanced, Reply};
 
-/// Bytes of one reply before the connection is closed. Only the beginning is stored.
+/// The size of one reply beyond which the connection is closed. Only the beginning of a long reply
+/// is stored.
 const TOTAL_BYTES_MAX: usize = 1024 * 1024;
-/// Characters that are stored of a line without a reply code.
+/// How many characters are kept of a line that has no reply code.
 const NOISE_CHARS_MAX: usize = 200;
 
-/// Why input is not a reply. The connection must be closed afterwards.
+/// Why a server's output is not an SMTP reply. The connection must be closed after this error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Garbage {
-    /// A line that does not start with a reply code.
+    /// The server sent this line, which does not start with a reply code.
     #[error("the server's reply is not SMTP: {0}")]
     NotAReply(String),
-    /// The reply does not end.
+    /// The reply exceeds 1 MiB.
     #[error("the server's reply is too long")]
     TooLong,
 }
 
-/// Parses replies as they arrive.
+/// An incremental parser for a server's SMTP replies.
 #[derive(Debug)]
 pub struct ReplyParser {
     bytes_max: usize,
     lines_max: usize,
-    /// Bytes of the current reply, line ends included.
+    /// The number of bytes received for the current reply, including line ends.
     size: usize,
-    /// Bytes of text that are stored of the current reply.
+    /// The number of bytes of the current reply's text that have been kept.
     stored: usize,
-    /// The beginning of an incomplete line.
+    /// The bytes of a line whose line feed has not arrived yet.
     line: Vec<u8>,
-    /// An incomplete reply.
+    /// The reply that is being assembled, until its last line arrives.
     unfinished: Option<Reply>,
     /// The first line without a reply code before the current reply.
     noise: Option<String>,
-    /// The same for the last complete reply.
+    /// The first line without a reply code before the last complete reply.
     last_noise: Option<String>,
 }
 
 impl ReplyParser {
-    /// A parser that stores at most this number of bytes and lines of each reply.
+    /// Creates a parser that keeps at most `bytes_max` bytes and `lines_max` lines of each reply.
     pub fn new(bytes_max: usize, lines_max: usize) -> Self {
         let (line, unfinished, noise, last_noise) = (Vec::new(), None, None, None);
         Self { bytes_max, lines_max, size: 0, stored: 0, line, unfinished, noise, last_noise }
     }
 
-    /// Consume input up to the end of one reply. Returns the number of consumed bytes and the
-    /// reply. Without a complete reply, all input was consumed.
+    /// Consumes input up to the end of one reply, and returns the number of consumed bytes with the
+    /// reply. If the reply is `None`, all input was consumed and more is needed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Garbage::TooLong`] if the reply exceeds 1 MiB. The connection must then be closed.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(usize, Option<Reply>), Garbage> {
         let mut taken = 0;
         while let Some(end) = memchr::memchr(b'\n', &bytes[taken..]) {
@@ -74,33 +79,33 @@ impl ReplyParser {
         Ok((bytes.len(), None))
     }
 
-    /// Whether a reply is incomplete.
+    /// Returns whether a reply has begun to arrive, and has not ended.
     pub fn is_midway(&self) -> bool {
         self.size > 0
     }
 
-    /// Whether the code of an incomplete reply is known.
+    /// Returns whether the code of an incomplete reply has already arrived.
     pub fn has_code(&self) -> bool {
         self.unfinished.is_some() || matches!(split_line(&self.line), Some((_, _, [_, ..])))
     }
 
-    /// Whether the server has announced another line of the reply, and has not begun it.
+    /// Returns whether the server has announced another line of the reply, and has not begun it.
     pub fn expects_line(&self) -> bool {
         self.unfinished.is_some() && self.line.is_empty()
     }
 
-    /// The first line without a reply code, if the server sent one instead of a reply.
+    /// Returns the first line without a reply code that the server has sent since its last reply.
     pub fn noise(&self) -> Option<&str> {
         self.noise.as_deref()
     }
 
-    /// The first line without a reply code before the last complete reply.
+    /// Returns the first line without a reply code that preceded the last complete reply.
     pub fn last_noise(&self) -> Option<&str> {
         self.last_noise.as_deref()
     }
 
-    /// The server sends no more: end the reply here if its code is known. Afterwards the parser
-    /// expects a new reply.
+    /// Ends the current reply because the server sends no more, and returns it if its code is
+    /// known. The parser then expects a new reply.
     pub fn interrupt(&mut self) -> Option<Reply> {
         let line = std::mem::take(&mut self.line);
         if !line.is_empty() {
@@ -109,7 +114,7 @@ impl ReplyParser {
         self.end_reply()
     }
 
-    /// Drop the complete lines of an incomplete reply.
+    /// Discards an incomplete reply, unless the parser is in the middle of a line.
     pub fn drop_lines(&mut self) {
         if self.line.is_empty() {
             self.end_reply();
@@ -131,11 +136,12 @@ impl ReplyParser {
         self.line.extend_from_slice(&piece[..piece.len().min(room)]);
     }
 
-    /// Add a line without its line feed. Returns whether it was the last one.
+    /// Processes a complete line, given without its line feed. Returns whether the line ends the
+    /// reply.
     fn end_line(&mut self, line: &[u8]) -> bool {
         let Some((code, more, text)) = split_line(line) else {
             match &mut self.unfinished {
-                // A line break in the text of the reply.
+                // Within a reply, a line without a code continues the reply's text.
                 Some(_) => self.store(line),
                 None if self.noise.is_none() => {
                     let text: String = clean(line).chars().take(NOISE_CHARS_MAX).collect();
@@ -143,7 +149,7 @@ impl ReplyParser {
                 }
                 None => {}
             }
-            // Empty lines between replies are not part of one.
+            // Empty lines between replies do not count toward the size of a reply.
             if self.unfinished.is_none() && self.noise.is_none() {
                 self.size = 0;
             }
@@ -158,7 +164,7 @@ impl ReplyParser {
         !more
     }
 
-    /// Store a line of text. What exceeds the limits is dropped.
+    /// Adds a line of text to the current reply. Text beyond the limits is dropped.
     fn store(&mut self, text: &[u8]) {
         let Some(reply) = &mut self.unfinished else { return };
         if reply.lines.len() >= self.lines_max {
@@ -178,13 +184,18 @@ impl ReplyParser {
     }
 }
 
-/// Parse the first reply in `bytes`.
+/// Parses the first reply in `bytes`. Returns `None` if the reply is incomplete.
+///
+/// # Errors
+///
+/// Returns [`Garbage::TooLong`] if the reply exceeds 1 MiB.
 #[cfg(any(test, feature = "testing"))]
 pub fn parse_reply(bytes: &[u8]) -> Result<Option<Reply>, Garbage> {
     ReplyParser::new(64 * 1024, 1024).push(bytes).map(|(_, reply)| reply)
 }
 
-/// The reply that a text without a reply code means, if that is clear: `2.0.0 queued` or `OK id=1`.
+/// Infers a reply from a line without a reply code, if its meaning is clear, as with `2.0.0 queued`
+/// or `OK id=1`.
 pub fn reply_without_code(text: &str) -> Option<Reply> {
     if let Some((enhanced, rest)) = Enhanced::parse_prefix(text) {
         return Some(Reply::new(u16::from(enhanced.0) * 100 + 50, enhanced, rest));
@@ -193,7 +204,8 @@ pub fn reply_without_code(text: &str) -> Option<Reply> {
     word.eq_ignore_ascii_case("ok").then(|| Reply::plain(250, text))
 }
 
-/// The code, whether more lines follow, and the text. `None` if the line has no code.
+/// Splits a reply line into its code, whether more lines follow, and its text. Returns `None` if
+/// the line has no code.
 fn split_line(line: &[u8]) -> Option<(u16, bool, &[u8])> {
     let start = line.iter().position(|b| *b > b' ')?;
     let [first @ b'2'..=b'5', second @ b'0'..=b'9', third @ b'0'..=b'9', rest @ ..] =
@@ -211,7 +223,8 @@ fn split_line(line: &[u8]) -> Option<(u16, bool, &[u8])> {
     }
 }
 
-/// A text without control characters and trailing white space, for logs and DSNs.
+/// Makes reply text safe for logs and DSNs, by replacing control characters and trimming trailing
+/// white space.
 fn clean(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     let text = text.trim_end();

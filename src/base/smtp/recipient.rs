@@ -1,4 +1,5 @@
-//! A recipient of a message: its address, its parameters, and the row that it was accepted for.
+//! A recipient of a message: its address, its parameters, and the customer domain that it was
+//! accepted for.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -8,43 +9,45 @@ use serde::{Deserialize, Serialize};
 
 use super::{Address, xtext};
 
-/// A recipient with its parameters.
+/// An envelope recipient, with its RCPT parameters and what was known about it when it was
+/// accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recipient {
     /// The address that the message is delivered to: as written by the client, unless that is in
     /// an alias domain.
     pub address: Address,
-    /// NOTIFY= of RFC 3461.
+    /// The NOTIFY parameter of RCPT, which selects the DSNs that the sender wants (RFC 3461).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notify: Option<Notify>,
-    /// The client's ORCPT= of RFC 3461 (`type;xtext`), still encoded.
+    /// The client's ORCPT parameter (RFC 3461), still encoded as `type;xtext`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orcpt: Option<String>,
     /// The address that the client gave, if it is in an alias domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original: Option<Box<Address>>,
-    /// The wildcard that matched the address. It is recorded, so that the mail stays with this row
-    /// and its customer, whichever rows are added later.
+    /// The wildcard domain that matched the address. It is recorded so that the mail stays with
+    /// this wildcard and its customer, even if a more specific domain is added later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wildcard: Option<Box<str>>,
-    /// The owner of the domain when the message was queued. No other customer receives it.
+    /// The owner of the domain when the message was queued. No other customer receives the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<OwnerId>,
-    /// The wildcard has the route `mx`, and this subdomain has other MX records than the wildcard.
+    /// Whether the address matched a wildcard with the route `mx`, and its subdomain has MX records
+    /// that differ from the wildcard's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_mx: bool,
-    /// It was accepted as an address of the fleet itself. A host that takes the message over has
-    /// another name, and could not find that out.
+    /// Whether the recipient was accepted as an address of the fleet itself. A host that takes over
+    /// the message has another name, and could not work this out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_local: bool,
-    /// When it was accepted, it was neither listed nor verified, and had not received mail. So it
-    /// may be a guess.
+    /// Whether the recipient, when it was accepted, was neither listed nor verified and had never
+    /// received mail. Such an address may be a guess.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unknown: bool,
 }
 
 impl Recipient {
-    /// A recipient without parameters, in a domain that is the name of its row or has none.
+    /// Creates a recipient without parameters, wildcard or owner.
     pub fn new(address: Address) -> Self {
         let (notify, orcpt, original, wildcard, owner) = Default::default();
         Self {
@@ -60,22 +63,25 @@ impl Recipient {
         }
     }
 
-    /// The address that the client gave. Replies name this one.
+    /// Returns the address that the client gave, before any alias domain was rewritten. Replies
+    /// name this address.
     pub fn given(&self) -> &Address {
         self.original.as_deref().unwrap_or(&self.address)
     }
 
-    /// The name of the row that its mail belongs to, if the domain is a customer's.
+    /// Returns the name of the recipient's row in the domain table: the matching wildcard, or else
+    /// its own domain.
     pub fn row(&self) -> &str {
         self.wildcard.as_deref().unwrap_or(self.address.domain())
     }
 
-    /// Its key in the blacklist and in the results of callouts.
+    /// Returns the recipient's key in the blacklist and in the results of callouts.
     pub fn key(&self) -> String {
         recipient_key(self.address.canonical(), self.row())
     }
 
-    /// Move it from an alias domain to the target, which the state has checked to be a domain name.
+    /// Rewrites the address from an alias domain to `target`, and remembers the original. The
+    /// replicated state has already checked that `target` is a domain name.
     pub fn rewrite(&mut self, target: &str) {
         if let Some(rewritten) = self.address.in_domain(target) {
             let given = std::mem::replace(&mut self.address, rewritten);
@@ -83,22 +89,24 @@ impl Recipient {
         }
     }
 
-    /// Another recipient in the same domain; `None` if the local part is not valid.
+    /// Returns another recipient in the same domain, or `None` if `local` is not a valid local
+    /// part.
     pub fn with_local_part(&self, local: &str) -> Option<Self> {
         let address = Address::parse(&format!("{local}@{}", self.address.domain()), true).ok()?;
         let (wildcard, has_own_mx) = (self.wildcard.clone(), self.has_own_mx);
         Some(Self { wildcard, has_own_mx, owner: self.owner, ..Self::new(address) })
     }
 
-    /// The ORCPT= for the next server: the client's, or else the address in an alias domain (RFC
-    /// 3461 section 5.2.7.2).
+    /// Returns the ORCPT parameter for the next server: the client's, or else the original address
+    /// if an alias domain was rewritten (RFC 3461 section 5.2.7.2).
     pub fn orcpt_to_send(&self) -> Option<Cow<'_, str>> {
         let own = || Some(Cow::Owned(as_orcpt(&self.original.as_ref()?.mailbox())));
         self.orcpt.as_deref().map(Cow::Borrowed).or_else(own)
     }
 }
 
-/// An address outside ASCII gets the form that needs no SMTPUTF8 (RFC 6533 section 3).
+/// Encodes an address as an ORCPT value. A non-ASCII address gets the form that needs no SMTPUTF8
+/// (RFC 6533 section 3).
 fn as_orcpt(address: &str) -> String {
     if address.is_ascii() {
         return format!("rfc822;{}", xtext::encode(address));
@@ -113,19 +121,20 @@ fn as_orcpt(address: &str) -> String {
     })
 }
 
-/// NOTIFY= of RFC 3461 section 4.1; all false is `NEVER`.
+/// The value of the NOTIFY parameter (RFC 3461 section 4.1). If all fields are false, it is
+/// `NEVER`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Notify {
-    /// Report successful delivery.
+    /// Whether the sender wants a DSN after a successful delivery.
     pub success: bool,
-    /// Report failed delivery.
+    /// Whether the sender wants a bounce if the delivery fails.
     pub failure: bool,
-    /// Report delayed delivery.
+    /// Whether the sender wants a warning if the delivery is delayed.
     pub delay: bool,
 }
 
 impl Notify {
-    /// `NOTIFY=NEVER`.
+    /// The value of `NOTIFY=NEVER`, which requests no DSN at all.
     pub const NEVER: Self = Self { success: false, failure: false, delay: false };
 }
 

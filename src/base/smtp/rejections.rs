@@ -1,25 +1,27 @@
-//! The rejections of a connection that concern no recipient. A policy logs those of recipients.
+//! Collects the rejections of a connection that concern no recipient, for the log. Rejected
+//! recipients are logged by the recipient policy.
 
 use super::canned::{self, Canned};
 
-/// The kind of a rejection in the log.
+/// The category under which a rejection is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RejectionKind {
     pub name: &'static str,
-    /// The command that it belongs to, as Postfix would log it; `CONNECT` stands for a whole
-    /// connection.
+    /// The SMTP command that the rejection belongs to, as Postfix would log it. `CONNECT` stands
+    /// for the whole connection.
     pub command: &'static str,
-    /// The client has made a mistake, but no message was rejected.
+    /// Whether this is only a mistake of the client, and no message was rejected.
     pub is_error: bool,
 }
 
 impl RejectionKind {
-    /// The TLS handshake after STARTTLS has failed.
+    /// The kind that is logged when the TLS handshake after STARTTLS fails.
     pub const TLS_HANDSHAKE: Self =
         Self { name: "tls_handshake", command: "CONNECT", is_error: false };
 }
 
-/// Remembers the first rejection of each kind. There are few kinds, so it stays small.
+/// The first rejection of each kind on one connection. There are few kinds, so the list stays
+/// small.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RejectionLog {
     replies: Vec<Canned>,
@@ -27,12 +29,13 @@ pub struct RejectionLog {
 }
 
 impl RejectionLog {
-    /// A recipient was rejected. The errors that this causes are not logged.
+    /// Notes that a recipient was rejected, so that follow-up errors such as "no valid recipients"
+    /// are not logged.
     pub fn recipient(&mut self) {
         self.has_recipients = true;
     }
 
-    /// Add this reply if it is a rejection.
+    /// Records `reply` if it is the first rejection of its kind.
     pub fn reply(&mut self, reply: Canned) {
         let is_known = |known: &Canned| kind(*known) == kind(reply);
         if reply.code() >= 400 && !self.replies.iter().any(is_known) {
@@ -40,7 +43,8 @@ impl RejectionLog {
         }
     }
 
-    /// The first rejection of each kind.
+    /// Returns the first rejection of each kind, except those that only follow from rejected
+    /// recipients.
     pub fn replies(&self) -> impl Iterator<Item = Canned> {
         let is_effect = |reply: &Canned| {
             matches!(
@@ -52,7 +56,7 @@ impl RejectionLog {
     }
 }
 
-/// The kind of a rejection that no policy check made.
+/// Returns the log category of a rejection that did not come from a policy check.
 pub fn kind(reply: Canned) -> RejectionKind {
     let rejected = |name, command| RejectionKind { name, command, is_error: false };
     let error = |name| RejectionKind { name, command: "CONNECT", is_error: true };

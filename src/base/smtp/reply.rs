@@ -15,10 +15,11 @@ impl fmt::Display for Enhanced {
 }
 
 impl Enhanced {
-    /// Routing loop detected (RFC 3463 section 3.5), as a temporary failure.
+    /// The temporary status code for "routing loop detected" (RFC 3463 section 3.5).
     pub const LOOP: Self = Self(4, 4, 6);
 
-    /// Parse `5.1.1` at the start of `text`. Also returns the rest.
+    /// Parses an enhanced code such as `5.1.1` at the start of `text`, and returns it with the rest
+    /// of the text.
     pub fn parse_prefix(text: &str) -> Option<(Self, &str)> {
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
         let (code, rest) = text.split_at(end);
@@ -36,47 +37,47 @@ impl Enhanced {
 /// An SMTP reply of one or more lines. `Display` shows it on one line.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reply {
-    /// 200 to 599.
+    /// The three-digit reply code, from 200 to 599.
     pub code: u16,
-    /// The enhanced code, if there is one.
+    /// The enhanced status code (RFC 3463), if the reply has one.
     pub enhanced: Option<Enhanced>,
     /// The text of each line, without codes and line ends. There is at least one line.
     pub lines: Vec<String>,
 }
 
 impl Reply {
-    /// A one-line reply with an enhanced code.
+    /// Creates a one-line reply with an enhanced status code.
     pub fn new(code: u16, enhanced: Enhanced, text: impl Into<String>) -> Self {
         Self { code, enhanced: Some(enhanced), lines: vec![text.into()] }
     }
 
-    /// A one-line reply without an enhanced code (banner, HELO, 354).
+    /// Creates a one-line reply without an enhanced status code, as for the banner, HELO and 354.
     pub fn plain(code: u16, text: impl Into<String>) -> Self {
         Self { code, enhanced: None, lines: vec![text.into()] }
     }
 
-    /// Whether the code is 2xx.
+    /// Returns whether the reply code is 2xx.
     pub fn is_positive(&self) -> bool {
         (200..300).contains(&self.code)
     }
 
-    /// Whether the code is 4xx: the client may try again later.
+    /// Returns whether the reply code is 4xx, so that the client may try again later.
     pub fn is_transient(&self) -> bool {
         (400..500).contains(&self.code)
     }
 
-    /// Whether the code is 5xx: the client must not try again.
+    /// Returns whether the reply code is 5xx, so that the client must not try again.
     pub fn is_permanent(&self) -> bool {
         (500..600).contains(&self.code)
     }
 
-    /// The text of all lines, joined by spaces.
+    /// Returns the text of all lines, joined by spaces.
     pub fn text(&self) -> String {
         self.lines.join(" ")
     }
 
-    /// Append the reply in SMTP format. Control characters become `?`, so that quoted text cannot
-    /// end the line.
+    /// Appends the reply to `out` in wire format. Control characters become `?`, so that quoted
+    /// text cannot end the line.
     pub fn write_to(&self, out: &mut Vec<u8>) {
         use std::io::Write as _;
         let last = self.lines.len().saturating_sub(1);
@@ -93,8 +94,8 @@ impl Reply {
     }
 }
 
-/// Whether a character could manipulate a terminal: control characters, and those that change the
-/// direction of text.
+/// Returns whether `c` could manipulate a terminal, because it is a control character or changes
+/// the direction of text.
 pub fn is_unprintable(c: char) -> bool {
     let turns =
         matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

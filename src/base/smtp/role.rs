@@ -3,29 +3,29 @@
 
 use super::Address;
 
-/// A role address.
+/// An address of the service itself, such as `postmaster`, whose mail goes to the operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Problems with mail.
+    /// This address receives reports of problems with mail.
     Postmaster,
-    /// Misuse.
+    /// This address receives reports of spam and other misuse.
     Abuse,
-    /// Problems with the network.
+    /// This address receives reports of network problems.
     Noc,
-    /// Vulnerabilities.
+    /// This address receives reports of vulnerabilities.
     Security,
-    /// Questions of customers.
+    /// This address receives customers' questions.
     Support,
-    /// Emergencies: mail to this address raises an alert.
+    /// This address is for emergencies: mail to it raises an alert.
     Trouble,
 }
 
 impl Role {
-    /// All roles.
+    /// Every role address that the service has.
     pub const ALL: [Self; 6] =
         [Self::Postmaster, Self::Abuse, Self::Noc, Self::Security, Self::Support, Self::Trouble];
 
-    /// The local part, also used in metrics.
+    /// Returns the local part of the role address, which is also its label in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Postmaster => "postmaster",
@@ -37,8 +37,8 @@ impl Role {
         }
     }
 
-    /// The role with this local part, in any case (RFC 2142 section 2). `support+x` is no role
-    /// address.
+    /// Returns the role that the local part of `address` names, ignoring case (RFC 2142 section 2).
+    /// `support+x` is not a role address.
     pub fn of(address: &Address) -> Option<Self> {
         let local_part = address.local_part();
         Self::ALL.into_iter().find(|role| local_part.eq_ignore_ascii_case(role.as_str()))

@@ -6,33 +6,33 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A stage of the SMTP dialog. The spool stores the numbers.
+/// A stage of the SMTP dialog with a next hop. The spool stores each stage by its number.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
-    /// No connection was attempted.
+    /// The message is in the queue, and no connection was attempted.
     Queue = 0,
-    /// The TCP connection.
+    /// The relay opens the TCP connection.
     Connect = 1,
-    /// The server's greeting.
+    /// The relay waits for the server's greeting.
     Banner = 2,
-    /// EHLO or HELO.
+    /// The relay sends EHLO or HELO.
     Helo = 3,
-    /// STARTTLS and the handshake after it.
+    /// The relay sends STARTTLS and performs the TLS handshake.
     #[serde(rename = "starttls")]
     StartTls = 4,
-    /// MAIL FROM.
+    /// The relay sends MAIL FROM.
     Mail = 5,
-    /// RCPT TO, the only stage at which a recipient is rejected as unknown.
+    /// The relay sends RCPT TO. Only at this stage can a recipient be rejected as unknown.
     Rcpt = 6,
     Data = 7,
-    /// The end of the text.
+    /// The relay has sent the whole message, and waits for the server's reply.
     FinalDot = 8,
 }
 
-/// Names in logs and on the command line.
+/// The name of each stage in logs and on the command line.
 const NAMES: [(Stage, &str); 9] = [
     (Stage::Queue, "queue"),
     (Stage::Connect, "connect"),
@@ -46,7 +46,7 @@ const NAMES: [(Stage, &str); 9] = [
 ];
 
 impl Stage {
-    /// The stage with this number.
+    /// Returns the stage that the spool stores as `number`.
     pub fn from_number(number: u8) -> Option<Self> {
         NAMES.iter().map(|(stage, _)| *stage).find(|stage| *stage as u8 == number)
     }
@@ -58,7 +58,7 @@ impl fmt::Display for Stage {
     }
 }
 
-/// The text is not the name of a stage.
+/// The error for a text that is not the name of an SMTP stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the stage must be connect, banner, helo, starttls, mail, rcpt, data or final-dot")]
 pub struct NoStage;
@@ -66,7 +66,7 @@ pub struct NoStage;
 impl FromStr for Stage {
     type Err = NoStage;
 
-    /// Parse a name in any case, or a common synonym.
+    /// Parses the name of a stage, or a common synonym, ignoring case.
     fn from_str(text: &str) -> Result<Self, NoStage> {
         let name = text.trim().to_ascii_lowercase();
         let name = match name.as_str() {

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-/// Decode xtext. Like Postfix, this accepts characters that should be encoded, and digits in lower
-/// case. `None` if the result contains anything but printable ASCII.
+/// Decodes xtext. Like Postfix, this accepts characters that should have been encoded, and
+/// lowercase hex digits. Returns `None` if the result contains anything but printable ASCII.
 pub fn decode(text: &str) -> Option<String> {
     let mut decoded = String::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -24,7 +24,7 @@ pub fn decode(text: &str) -> Option<String> {
     Some(decoded)
 }
 
-/// Encode printable ASCII.
+/// Encodes printable ASCII text as xtext.
 pub fn encode(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,7 +1,8 @@
-//! Runs the store in a child process, and replaces both if they fail.
+//! Runs the local store in a child process, and replaces the process or the store's files if they
+//! fail.
 //!
-//! Every failure looks the same from here: no answer in time. Then a new process is tried, then an
-//! empty folder, and then nothing for [`PAUSE`].
+//! To the parent, every failure looks the same: no answer in time. The parent then tries a new
+//! process, then an empty folder, and finally gives up for [`PAUSE`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,18 +17,24 @@ use tokio::time::timeout;
 use super::{Action, Outcome, Pending, Request};
 use crate::system::subprocess;
 
-/// Time for one answer, which may include opening and sweeping a full store.
+/// The time limit for one answer of the child process, which may include opening and sweeping a
+/// full store.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// The process ends after this time without a request, so that an idle node has none.
+/// The child process is stopped after this time without a request, so that an idle node has no
+/// extra process.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Requests fail at once for this time after a failure, so that not every message waits for it.
+/// How long requests fail immediately after the store has failed, so that messages do not each wait
+/// for a timeout.
 const PAUSE: Duration = Duration::from_mins(1);
-/// Memory of the process. sled believes the lengths in a damaged file.
+/// The memory limit of the child process. sled trusts the lengths in a damaged file, and would
+/// allocate that much.
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
-/// Size of sled's file, about twice that of full tables. A store that exceeds it has failed.
+/// The size limit of sled's file, about twice what full tables need. A store that exceeds it has
+/// failed.
 const FILE_BYTES_MAX: u64 = 512 << 20;
 
-/// Answer requests until the last handle of the store is dropped.
+/// Forwards requests to the child process, starting and stopping it as needed, until the last
+/// handle of the store is dropped.
 pub(super) async fn supervise(dir: PathBuf, mut pending: mpsc::Receiver<Pending>) {
     let mut running: Option<Child> = None;
     let mut failed: Option<Instant> = None;
@@ -69,7 +76,7 @@ async fn answer(dir: &Path, running: &mut Option<Child>, request: &Request) -> i
     if let Some(child) = running.take() {
         match child.ask(&line, running).await {
             Ok(outcome) => return Ok(outcome),
-            // It may only have been killed, which is no reason to delete anything.
+            // The child process may only have been killed, which is no reason to delete the store.
             Err(error) => tracing::warn!(%error, "restarting the process of the local store"),
         }
     }
@@ -106,7 +113,8 @@ impl Child {
         Ok(Self { process, requests, answers: BufReader::new(answers).lines() })
     }
 
-    /// A process that answers is put into `running`, and any other is stopped.
+    /// Sends one request to the child process. If the process answers, it is put into `running`; if
+    /// not, it is stopped.
     async fn ask(mut self, line: &str, running: &mut Option<Self>) -> io::Result<Outcome> {
         let exchange = async {
             self.requests.write_all(line.as_bytes()).await?;
@@ -122,16 +130,18 @@ impl Child {
         }
     }
 
-    /// Kill the process and wait until it has released the folder. Returns its error message.
+    /// Kills the child process and waits until it has released the folder. Returns the first line
+    /// of its standard error.
     async fn stop(mut self) -> Option<String> {
-        // This fails only if the process has already ended.
+        // The kill fails only if the process has already ended.
         _ = self.process.start_kill();
         let output = timeout(ANSWER_TIMEOUT, self.process.wait_with_output()).await.ok()?.ok()?;
         String::from_utf8_lossy(&output.stderr).lines().next().map(str::to_owned)
     }
 }
 
-/// Limit what the child process can do to its host. It calls this itself.
+/// Limits the memory and the file size of the calling process. The child process calls this at
+/// startup.
 pub(super) fn confine() -> io::Result<()> {
     subprocess::confine(&[(Resource::Data, MEMORY_BYTES_MAX), (Resource::Fsize, FILE_BYTES_MAX)])
 }

@@ -1,4 +1,4 @@
-//! The networks by which clients are limited.
+//! Groups client addresses into the networks that per-client limits apply to.
 //!
 //! A client often has more than one address: a home connection has an IPv6 /56, a server often a
 //! /48, a small company an IPv4 /24. So each limit applies at several prefix lengths, with a
@@ -8,25 +8,27 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// Prefix lengths, longest first, and the multiple of the limit for one client.
+/// The IPv4 prefix lengths at which limits apply, longest first, each with its multiple of the
+/// limit for one client.
 const IPV4: &[(u8, usize)] = &[(32, 1), (24, 2), (16, 16)];
 const IPV6: &[(u8, usize)] = &[(64, 1), (56, 2), (48, 4), (32, 16)];
 
-/// The networks of a client, smallest first, and the multiple of the limit for each. IPv4-mapped
-/// addresses count as IPv4.
+/// Returns the networks that contain a client, smallest first, each with its multiple of the
+/// per-client limit. IPv4-mapped addresses count as IPv4.
 pub(crate) fn client_networks(ip: IpAddr) -> impl Iterator<Item = (IpNet, usize)> {
     let ip = ip.to_canonical();
     let levels = if ip.is_ipv4() { IPV4 } else { IPV6 };
     levels.iter().map(move |(prefix, multiple)| (network(ip, *prefix), *multiple))
 }
 
-/// The network that usually belongs to one customer of a provider: IPv4 /24 or IPv6 /48.
+/// Returns the IPv4 /24 or IPv6 /48 of `ip`, which usually belongs to one customer of an Internet
+/// provider.
 pub fn site_network(ip: IpAddr) -> IpNet {
     let ip = ip.to_canonical();
     network(ip, if ip.is_ipv4() { 24 } else { 48 })
 }
 
-/// The network that usually belongs to one provider: IPv4 /16 or IPv6 /32.
+/// Returns the IPv4 /16 or IPv6 /32 of `ip`, which usually belongs to one Internet provider.
 pub fn provider_network(ip: IpAddr) -> IpNet {
     let ip = ip.to_canonical();
     network(ip, if ip.is_ipv4() { 16 } else { 32 })

@@ -1,11 +1,13 @@
-//! Wall time. Durations and deadlines use `Instant`, which never goes backwards.
+//! Reads and formats the wall clock. Durations and deadlines use `Instant` instead, which never
+//! goes backward.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 use mxfleet_cluster::UnixTime;
 
-/// Microseconds since 1970, UTC; 0 if the clock is before that.
+/// Returns the wall time in microseconds since the Unix epoch, or 0 if the clock is set earlier
+/// than that.
 pub fn wall_us() -> u64 {
     #[cfg(any(test, feature = "testing"))]
     if let Some(simulated_us) = super::simulated::wall_us() {
@@ -20,48 +22,50 @@ pub fn wall_us() -> u64 {
     micros(since_epoch)
 }
 
-/// The monotonic time. Unlike `Instant::now`, it follows tokio's clock, which tests can advance.
+/// Returns the monotonic time. Unlike `Instant::now`, this follows Tokio's clock, which tests can
+/// advance.
 pub fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// A duration in whole microseconds.
+/// Converts a duration to whole microseconds, saturating at `u64::MAX`.
 pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// This host's clock.
+/// Returns the current time on this host's wall clock.
 pub fn wall_time() -> UnixTime {
     UnixTime::from_us(wall_us())
 }
 
-/// Convert a time for formatting. Later times than the maximum become the maximum.
+/// Converts a time to a `Timestamp` for formatting, saturating at `Timestamp::MAX`.
 pub fn timestamp(at: UnixTime) -> Timestamp {
     let ms = i64::try_from(at.ms()).unwrap_or(i64::MAX);
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX)
 }
 
-/// The inverse of [`timestamp`]; `None` before 1970.
+/// Converts a `Timestamp` to Unix time, as the inverse of [`timestamp`]. Returns `None`
+/// before 1970.
 pub fn unix_time(at: Timestamp) -> Option<UnixTime> {
     u64::try_from(at.as_millisecond()).ok().map(UnixTime::from_ms)
 }
 
-/// The one format of a time for people, in pages, commands and notifications: `2010-04-28 14:00
-/// UTC`. Programs get RFC 3339.
+/// Formats a time as all pages, commands and notifications show it to people:
+/// `2010-04-28 14:00 UTC`. Programs get RFC 3339 instead.
 pub fn moment(at: UnixTime) -> String {
     timestamp(at).strftime(MOMENT).to_string()
 }
 
-/// The format of [`moment`], for `strftime`.
+/// The `strftime` pattern that [`moment`] uses.
 pub const MOMENT: &str = "%Y-%m-%d %H:%M UTC";
 
-/// The same where seconds matter: `2010-04-28 14:00:05 UTC`.
+/// Formats a time for people, including the seconds: `2010-04-28 14:00:05 UTC`.
 pub fn exact_moment(at: UnixTime) -> String {
     timestamp(at).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
-/// A time from an answer of the admin API, which has RFC 3339, in one of these formats. Other texts
-/// stay as they are.
+/// Reformats an RFC 3339 time from the admin API with `format`. Any other text is returned
+/// unchanged.
 pub fn reformat(text: &str, format: fn(UnixTime) -> String) -> String {
     text.parse().ok().and_then(unix_time).map_or_else(|| text.to_owned(), format)
 }

@@ -1,4 +1,4 @@
-//! The cryptography of TLS with mail servers and clients.
+//! The rustls crypto provider for TLS with mail servers and clients.
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,14 +8,17 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let mut provider = aws_lc_rs::default_provider();
-    // Processors have instructions for SHA-256, and seldom for SHA-384.
+    // Cipher suites with SHA-256 are preferred, because CPUs accelerate it and seldom accelerate
+    // SHA-384.
     provider.cipher_suites.sort_by_key(|suite| hash(suite) != HashAlgorithm::SHA256);
-    // For libraries that select no provider. It can be installed only once.
+    // The default serves libraries that select no provider. An error only means that a default is
+    // already installed.
     drop(provider.clone().install_default());
     Arc::new(provider)
 });
 
-/// The provider. Its key exchange groups are X25519MLKEM768, X25519, P-256 and P-384.
+/// Returns the shared crypto provider. Its key exchange groups are X25519MLKEM768, X25519, P-256
+/// and P-384.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }

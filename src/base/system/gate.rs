@@ -1,8 +1,8 @@
 //! Limits connections, in total and by client network.
 //!
-//! When all places are in use, a new client replaces the connection that has been idle the longest,
-//! of the site with the most connections. So one network cannot lock out other clients. Strangers
-//! from many networks cannot either: a known client replaces the oldest of them.
+//! When the limit is reached, a new client evicts the longest-idle connection of the site (IPv4 /24
+//! or IPv6 /48) with the most connections. So one network cannot lock out other clients. Nor can
+//! strangers from many networks, because a known client evicts the oldest of their connections.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -18,48 +18,51 @@ use tokio::sync::Notify;
 use super::client_network::{client_networks, site_network};
 use super::clock;
 
-/// After this time a busy connection may be replaced too, so that no client can keep a place
-/// forever.
+/// How long a busy connection is protected from eviction. The protection ends so that no client can
+/// keep a slot forever.
 const PROTECTED_US: u64 = 30_000_000;
-/// After this time a stranger's only connection may be replaced by that of another stranger.
+/// The age at which a stranger's only connection may be evicted for another stranger.
 const STRANGER_US: u64 = 10_000_000;
 
-/// The limits.
+/// The connection limits that a gate enforces.
 #[derive(Debug)]
 pub struct Rules {
-    /// Total connections.
+    /// The maximum number of connections of all clients together.
     pub places_max: usize,
-    /// Connections of one client while the gate is crowded. See [`client_networks`] for larger
-    /// networks.
+    /// The maximum number of connections of one client while the gate is crowded. See
+    /// [`client_networks`] for larger networks.
     pub per_client_max: usize,
-    /// Places that are reserved for exempt networks and for sites without a connection.
+    /// The number of connection slots that are reserved for exempt networks and for sites without a
+    /// connection.
     pub reserved: usize,
-    /// Number of connections from which on the gate is crowded.
+    /// The number of connections at which the gate counts as crowded, so that per-client limits
+    /// apply.
     pub crowded_from: usize,
-    /// Networks without a limit.
+    /// The networks that are exempt from per-client limits.
     pub exempt: Vec<IpNet>,
-    /// Idle connections may be closed at any time, as in HTTP: a new one replaces them.
+    /// Whether a new connection may evict any idle one, as in HTTP, where idle connections can be
+    /// closed at any time.
     pub replaces_idle: bool,
 }
 
-/// Why a client is refused.
+/// Why a client's connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Busy {
-    /// All places are in use, and no site has more connections than the client's.
+    /// All connection slots are in use, and no connection may be evicted for this client.
     Everywhere,
     /// The client or its network has reached its limit.
     Network,
 }
 
-/// Counts connections.
+/// A limiter that admits connections, and evicts others when slots are scarce.
 #[derive(Debug)]
 pub struct Gate {
     rules: Rules,
     epoch: Instant,
-    /// Shows the number of connections.
+    /// The metric that reports the number of connections.
     gauge: Option<IntGauge>,
     crowded: AtomicBool,
-    /// Busy connections that cannot be replaced.
+    /// The number of busy connections that are protected from eviction.
     protected: AtomicUsize,
     inside: Mutex<Inside>,
 }
@@ -67,37 +70,41 @@ pub struct Gate {
 #[derive(Debug, Default)]
 struct Inside {
     all: usize,
-    /// Connections by network at every prefix length, without exempt clients.
+    /// The number of connections of each network, at every prefix length. Exempt clients are not
+    /// counted.
     networks: HashMap<IpNet, usize>,
-    /// Replaceable connections by site.
+    /// The connections that may be evicted, by site (IPv4 /24 or IPv6 /48).
     sites: HashMap<IpNet, Vec<Arc<Seat>>>,
-    /// The same sites by their number of connections.
+    /// The keys of `sites`, ordered by their number of connections.
     sizes: BTreeSet<(usize, IpNet)>,
-    /// The connections of strangers, oldest first.
+    /// The connections of clients that are neither known senders nor exempt, by start time.
     strangers: BTreeMap<u64, Arc<Seat>>,
-    /// When the newest connection began.
+    /// When the newest connection began, in microseconds since the gate was created.
     newest_us: u64,
 }
 
-/// The state of one connection.
+/// The gate's record of one admitted connection.
 #[derive(Debug)]
 struct Seat {
     ip: IpAddr,
     is_exempt: bool,
     is_known: bool,
-    /// When it began, in microseconds since the gate was created. No two have the same time.
+    /// When the connection began, in microseconds since the gate was created. The value is unique
+    /// to this connection.
     since_us: u64,
-    /// Last activity, in microseconds since the gate was created.
+    /// When the connection was last active, in microseconds since the gate was created.
     active_us: AtomicU64,
-    /// Since when the connection is busy, plus one; 0 if it is idle.
+    /// When the connection became busy, in microseconds since the gate was created, plus one. Zero
+    /// means idle.
     busy_us: AtomicU64,
-    /// Its index in the list of its site. Changed only under the lock.
+    /// The connection's index in the list of its site. The index changes only under the gate's
+    /// lock.
     index: AtomicUsize,
     is_dismissed: AtomicBool,
     dismissal: Notify,
 }
 
-/// A place for one connection, until it is dropped.
+/// A guard that holds one connection slot until it is dropped.
 #[derive(Debug)]
 pub struct Pass {
     gate: Arc<Gate>,
@@ -105,7 +112,7 @@ pub struct Pass {
 }
 
 impl Gate {
-    /// Create a gate. `gauge` shows the number of connections.
+    /// Creates a gate without connections. `gauge`, if given, reports the number of connections.
     pub fn new(rules: Rules, gauge: Option<IntGauge>) -> Self {
         Self {
             rules,
@@ -117,12 +124,23 @@ impl Gate {
         }
     }
 
-    /// Admit the client at `ip`, possibly by replacing another connection.
+    /// Admits the client at `ip` as a stranger, possibly by evicting another connection.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Busy::Network`] if the client's network is at its limit, and [`Busy::Everywhere`]
+    /// if no slot is free and no connection may be evicted.
     pub fn enter(self: &Arc<Self>, ip: IpAddr) -> Result<Pass, Busy> {
         self.enter_as(ip, false)
     }
 
-    /// The same for a client that may be known, and then has priority over strangers.
+    /// Admits the client at `ip`, possibly by evicting another connection. A client that `is_known`
+    /// has priority over strangers.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Busy::Network`] if the client's network is at its limit, and [`Busy::Everywhere`]
+    /// if no slot is free and no connection may be evicted.
     pub fn enter_as(self: &Arc<Self>, ip: IpAddr, is_known: bool) -> Result<Pass, Busy> {
         let ip = ip.to_canonical();
         let is_exempt = self.rules.exempt.iter().any(|network| network.contains(&ip));
@@ -150,9 +168,9 @@ impl Gate {
         Ok(Pass { gate: Arc::clone(self), seat })
     }
 
-    /// Large providers send from a single network, so its limit applies only when places are
-    /// scarce. It never applies to the first connection of a site, because others may have filled
-    /// the network around it.
+    /// Enforces the per-network limits for a new connection. They apply only while slots are
+    /// scarce, because large providers send from a single network. They never apply to a site's
+    /// first connection, because others may have filled the network around that site.
     fn make_room_in_networks(&self, inside: &mut Inside, ip: IpAddr) -> Result<(), Busy> {
         if inside.all < self.rules.crowded_from || !inside.sites.contains_key(&site_network(ip)) {
             return Ok(());
@@ -184,7 +202,8 @@ impl Gate {
         if inside.all < rules.places_max.saturating_sub(reserved) {
             return Ok(());
         }
-        // Otherwise two sites of the same size would replace each other's connections forever.
+        // A site must have two more connections than the client's to lose one. Otherwise two sites
+        // would evict each other's connections forever.
         let least = if is_exempt || rules.replaces_idle { 1 } else { own + 2 };
         let larger = || inside.sizes.iter().rev().take_while(|(size, _)| *size >= least);
         // A known site keeps its connections while it is within its limit.
@@ -193,7 +212,7 @@ impl Gate {
             self.idlest(inside, *site, |seat| is_too_large || !seat.is_known)
         });
         let oldest = || match is_known {
-            // Strangers keep the reserved places.
+            // Known clients leave strangers at least the reserved number of slots.
             true if is_exempt || inside.strangers.len() > rules.reserved => self.oldest(inside, 0),
             false if own == 0 => self.oldest(inside, STRANGER_US),
             true | false => None,
@@ -205,14 +224,15 @@ impl Gate {
         Ok(())
     }
 
-    /// The oldest connection of a stranger that has at least this age and can be replaced.
+    /// Returns the oldest connection of a stranger that is at least `age_us` old and may be
+    /// evicted.
     fn oldest(&self, inside: &Inside, age_us: u64) -> Option<Arc<Seat>> {
         let now_us = self.now_us().max(inside.newest_us);
         let mut old = inside.strangers.range(..=now_us.checked_sub(age_us)?).map(|(_, seat)| seat);
         old.find(|seat| !seat.is_protected(now_us)).cloned()
     }
 
-    /// The connection of a site that has been idle the longest and can be replaced.
+    /// Returns the longest-idle connection of `site` that `qualifies` and may be evicted.
     fn idlest(
         &self,
         inside: &Inside,
@@ -230,7 +250,7 @@ impl Gate {
         seat.dismissal.notify_one();
     }
 
-    /// Whether the connection can be replaced.
+    /// Returns whether a connection can ever be evicted, and so is listed under its site.
     fn is_listed(&self, seat: &Seat) -> bool {
         !seat.is_exempt || self.rules.replaces_idle
     }
@@ -256,7 +276,7 @@ impl Gate {
         self.publish(inside);
     }
 
-    /// Remove a connection from the counts, once.
+    /// Removes a connection from the counts. A second call has no effect.
     fn remove(&self, inside: &mut Inside, seat: &Seat) {
         if seat.is_dismissed.swap(true, Ordering::Relaxed) {
             return;
@@ -311,28 +331,30 @@ impl Seat {
 }
 
 impl Pass {
-    /// The client's address.
+    /// Returns the IP address of the connection's client.
     pub fn ip(&self) -> IpAddr {
         self.seat.ip
     }
 
-    /// Record activity, so that other connections are replaced first.
+    /// Records activity on the connection, so that idler connections are evicted first.
     pub fn touch(&self) {
         self.seat.active_us.store(self.gate.now_us(), Ordering::Relaxed);
     }
 
-    /// Completes when the connection was replaced and must close.
+    /// Completes when the connection has been evicted and must close.
     pub async fn dismissed(&self) {
         self.seat.dismissal.notified().await;
     }
 
-    /// Whether places are scarce, so that idle clients should be disconnected earlier.
+    /// Returns whether connection slots are scarce, so that this client should be disconnected
+    /// sooner if it is idle.
     pub fn is_crowded(&self) -> bool {
         !self.seat.is_exempt && self.gate.crowded.load(Ordering::Relaxed)
     }
 
-    /// The connection becomes busy and is not replaced, unless most others are busy too: the
-    /// reserved places remain available for new clients.
+    /// Marks the connection as busy, which protects it from eviction for a while. There is no
+    /// protection if most other connections are busy too, so that the reserved slots stay available
+    /// for new clients.
     pub fn begin_work(&self) {
         let protected_max = self.gate.rules.places_max.saturating_sub(self.gate.rules.reserved);
         let is_new = self.seat.busy_us.load(Ordering::Relaxed) == 0;
@@ -343,7 +365,7 @@ impl Pass {
         }
     }
 
-    /// The connection becomes idle.
+    /// Marks the connection as idle, which ends its protection from eviction.
     pub fn end_work(&self) {
         if self.seat.busy_us.swap(0, Ordering::Relaxed) != 0 {
             self.gate.protected.fetch_sub(1, Ordering::Relaxed);

@@ -2,8 +2,8 @@
 //! They are served first when a host is overloaded. The history of an address predicts good mail
 //! (Twining et al., USENIX 2004), and is known before any work is spent on a connection.
 //!
-//! The table has a fixed size. All networks of a provider are in one shard, so an attacker who
-//! becomes known with many of them replaces only its own.
+//! The table of known networks has a fixed size. All networks of a provider are in one shard, so an
+//! attacker who becomes known with many networks displaces only that provider's.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -24,22 +24,22 @@ const RENEWED_AFTER: Duration = days(7);
 /// Networks in each of the 256 shards: 131,072 in all, in 4 MiB.
 const SHARD_NETWORKS_MAX: usize = 512;
 
-/// An IPv4 /24 or IPv6 /48, and when its mail was accepted.
+/// A known sender's network (IPv4 /24 or IPv6 /48), and when mail from it was accepted.
 pub type KnownNetwork = (IpNet, UnixTime);
 
-/// The table. Clones share it.
+/// The table of known senders' networks. Clones share the same table.
 #[derive(Debug, Clone, Default)]
 pub struct KnownNetworks(Arc<Mutex<Table>>);
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Each in order of network.
+    /// The entries of each shard, sorted by network.
     shards: HashMap<u8, Vec<KnownNetwork>>,
     changed: BTreeSet<u8>,
 }
 
 impl KnownNetworks {
-    /// Whether the network of a client is known.
+    /// Returns whether the network of `client` is that of a known sender.
     pub fn contains(&self, client: IpAddr, now: UnixTime) -> bool {
         let table = self.0.lock();
         table.shards.get(&shard_of(client)).is_some_and(|shard| {
@@ -48,7 +48,7 @@ impl KnownNetworks {
         })
     }
 
-    /// Record that mail of a client was accepted at this time.
+    /// Records that a customer's server accepted mail from `client` at this time.
     pub fn add(&self, client: IpAddr, at: UnixTime) {
         let (site, number, mut table) = (site_network(client), shard_of(client), self.0.lock());
         let shard = table.shards.entry(number).or_default();
@@ -63,17 +63,17 @@ impl KnownNetworks {
         table.changed.insert(number);
     }
 
-    /// Add entries of the local store or of another host.
+    /// Adds known networks from the local store or from another host.
     pub fn merge(&self, networks: impl IntoIterator<Item = KnownNetwork>, now: UnixTime) {
         networks.into_iter().for_each(|(network, at)| self.add(network.addr(), at.min(now)));
     }
 
-    /// The entries of one shard.
+    /// Returns the known networks in the shard with this `number`.
     pub fn shard(&self, number: u8) -> Vec<KnownNetwork> {
         self.0.lock().shards.get(&number).cloned().unwrap_or_default()
     }
 
-    /// The shards that have changed since the last call.
+    /// Returns the numbers of the shards that have changed since the last call.
     pub fn take_changed(&self) -> BTreeSet<u8> {
         std::mem::take(&mut self.0.lock().changed)
     }
@@ -87,7 +87,8 @@ fn shard_of(client: IpAddr) -> u8 {
     hash.to_le_bytes()[0]
 }
 
-/// Drop the expired entries, or else the oldest one of the provider that has the most.
+/// Drops a shard's expired entries. If the shard is still too large, also drops the oldest entry of
+/// the provider with the most entries.
 fn make_room(shard: &mut Vec<KnownNetwork>, now: UnixTime) {
     shard.retain(|(_, at)| now < *at + KNOWN_FOR + RENEWED_AFTER);
     let provider = |known: &KnownNetwork| provider_network(known.0.addr());

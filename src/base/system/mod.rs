@@ -1,5 +1,5 @@
-//! Interfaces to the operating system: clock, random numbers, file permissions and the supervisor.
-//! Also limits that clients share: [`gate`] and [`quota`].
+//! Interfaces to the operating system (clock, random numbers, file permissions, the supervisor),
+//! and the limits that clients share ([`gate`] and [`quota`]).
 
 pub mod client_network;
 pub mod clock;

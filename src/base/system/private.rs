@@ -9,19 +9,24 @@ use mxfleet_cluster::replace_file;
 use rustix::fs::Mode;
 use serde::Serialize;
 
-/// Permissions of a private file.
+/// The permissions of a file that only the service's user may read and write.
 pub const MODE: u32 = 0o600;
-/// Permissions of the group and others.
+/// The mask of all permission bits for the group and for others.
 const SHARED: u32 = 0o077;
 
-/// Create all files of this process without permissions for others, whatever umask it was started
-/// with.
+/// Sets the umask so that this process creates all files without permissions for the group or
+/// others.
 pub fn restrict_new_files() {
     rustix::process::umask(Mode::from_raw_mode(SHARED));
 }
 
-/// Remove the permissions of the group and others from a directory and its content, which an
-/// earlier umask or a copy may have set. Links are not followed.
+/// Recursively removes the permissions of the group and others, which an earlier umask or a copy
+/// may have set. Symbolic links are not followed.
+///
+/// # Errors
+///
+/// Returns the first error from inspecting a file or changing its mode. The other files in the same
+/// directory are still processed.
 pub fn restrict(path: &Path) -> io::Result<()> {
     let found = path.symlink_metadata()?;
     if !found.is_dir() && !found.is_file() {
@@ -33,24 +38,32 @@ pub fn restrict(path: &Path) -> io::Result<()> {
     }
     let entries = match found.is_dir().then(|| std::fs::read_dir(path)) {
         Some(Ok(entries)) => entries,
-        // A private directory of another user, such as `lost+found`.
+        // A private directory of another user, such as `lost+found`, is skipped.
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
         Some(Err(error)) => return Err(error),
         None => return Ok(()),
     };
-    // Continue with the other files after an error.
+    // Errors are collected, so that one failure does not leave the other files unrestricted.
     let faults: Vec<io::Error> =
         entries.filter_map(|entry| entry.and_then(|entry| restrict(&entry.path())).err()).collect();
     faults.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Replace a private file with JSON, atomically and durably.
+/// Replaces a private file with `content` as JSON, atomically and durably.
+///
+/// # Errors
+///
+/// Fails if `content` cannot be serialized, or the new file cannot be written, synced or renamed.
 pub fn write_json(path: &Path, content: &impl Serialize) -> io::Result<()> {
     replace_file(path, MODE, |file| file.write_all(&serde_json::to_vec(content)?))
 }
 
-/// Remove the lines of a file for which `goes` is true, and return their number. The file is
-/// replaced atomically. No other process may write to it.
+/// Removes the lines of a file for which `goes` is true, and returns their number. The file is
+/// replaced atomically, so no other process may be writing to it.
+///
+/// # Errors
+///
+/// Fails if the file is missing or unreadable, or its replacement cannot be written.
 pub fn erase_lines(path: &Path, goes: impl Fn(&[u8]) -> bool) -> io::Result<u64> {
     let lines = || File::open(path).map(|file| BufReader::new(file).split(b'\n'));
     let mut erased = 0;

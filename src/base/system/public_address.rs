@@ -4,20 +4,21 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-/// The addresses that a name in somebody else's DNS may lead this host to.
+/// The IP addresses that this host may connect to when they come from a third party's DNS records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AllowedAddresses {
-    /// Networks besides the public Internet.
+    /// The networks that are allowed in addition to the public Internet.
     pub networks: Vec<IpNet>,
-    /// Tests have their servers at loopback addresses, and at those for documentation.
+    /// Whether loopback and documentation addresses are allowed too, for the servers of tests.
     pub is_test: bool,
 }
 
 impl AllowedAddresses {
-    /// Whether this host may connect to the address.
+    /// Returns whether this host may connect to `ip`.
     pub fn contains(&self, ip: IpAddr) -> bool {
         let ip = match ip.to_canonical() {
-            // With DNS64, hosts without IPv4 reach most servers at this prefix (RFC 6052).
+            // With DNS64, hosts without IPv4 reach most servers at `64:ff9b::/96` (RFC 6052), so
+            // the embedded IPv4 address is checked.
             IpAddr::V6(v6) => match v6.octets() {
                 [0, 0x64, 0xff, 0x9b, 0, 0, 0, 0, 0, 0, 0, 0, a, b, c, d] => [a, b, c, d].into(),
                 _ => v6.into(),
@@ -30,7 +31,7 @@ impl AllowedAddresses {
     }
 }
 
-/// RFC 5737 and RFC 3849.
+/// Returns whether `ip` is reserved for documentation (RFC 5737 and RFC 3849).
 fn is_for_documentation(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(v4) => v4.is_documentation(),
@@ -38,8 +39,8 @@ fn is_for_documentation(ip: IpAddr) -> bool {
     }
 }
 
-/// Whether this is the address of one host on the public Internet. Addresses that contain another
-/// one (6to4, Teredo, NAT64) are not, because that could be private.
+/// Returns whether `ip` is a unicast address on the public Internet. 6to4, Teredo and NAT64
+/// addresses do not count, because the IPv4 address that they embed could be private.
 pub fn is_public(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(v4) => is_public_v4(v4),
@@ -50,9 +51,10 @@ pub fn is_public(ip: IpAddr) -> bool {
 fn is_public_v4(v4: Ipv4Addr) -> bool {
     let [a, b, c, _] = v4.octets();
     let special = match (a, b, c) {
-        // This network, loopback, multicast and above.
+        // These ranges are "this network", loopback, multicast and the reserved rest.
         (0 | 127 | 224.., ..) => true,
-        // Carrier-grade NAT (RFC 6598), benchmarks (RFC 2544), protocols and 6to4 relays.
+        // These ranges are for carrier-grade NAT (RFC 6598), benchmarks (RFC 2544), IETF protocol
+        // assignments and 6to4 relays.
         (100, 64..=127, _) | (198, 18..=19, _) | (192, 0, 0) | (192, 88, 99) => true,
         _ => v4.is_private() || v4.is_link_local() || v4.is_documentation(),
     };
@@ -67,7 +69,7 @@ fn is_public_v6(v6: Ipv6Addr) -> bool {
         // 2001::/23 is for protocols such as Teredo; 2001:db8::/32 and 3fff::/20 are for
         // documentation.
         (0x2001, 0..=0x1ff | 0xdb8) | (0x3fff, 0..=0xfff) => true,
-        // 6to4.
+        // 2002::/16 is for 6to4.
         (0x2002, _) => true,
         _ => false,
     };

@@ -6,8 +6,9 @@
 //! goes back. When the wall clock is ahead, it jumps forward, and remembers what it skipped: that
 //! time counts for no message. The same applies to time when the host was down.
 //!
-//! So after a wrong clock, IDs stay ahead of the date for good. They order messages and measure
-//! their age; the date of a message is in its envelope.
+//! Once the wall clock has been ahead, the times in queue IDs stay ahead of the real date
+//! permanently. IDs only order messages and measure their age; the date of a message is in its
+//! envelope.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,13 +23,16 @@ use serde::{Deserialize, Serialize};
 use super::clock::{self, micros, wall_us};
 use super::private;
 
-/// Up to this difference, the wall clock is followed without a jump, so that a restart counts.
+/// The largest difference at which the queue clock follows the wall clock without recording a jump.
+/// A short restart therefore counts toward the age of messages.
 pub const DIFFERENCE_MAX: Duration = Duration::from_mins(1);
-/// A wall clock that is further behind than all jumps explain, plus this time, has not been set.
+/// How far the wall clock may lag behind the queue clock, beyond what all jumps explain. A wall
+/// clock that lags further is assumed not to have been set.
 const BEHIND_MAX: Duration = days(30);
-/// The clocks of hosts may differ by some minutes, which is nothing in the lifetime of a message.
+/// How far another host's queue clock must be ahead before this host adopts its time. A few minutes
+/// are negligible in the lifetime of a message.
 const FOLLOWED_FROM: Duration = Duration::from_mins(10);
-/// Number of jumps that are remembered. Beyond that, the time between the oldest two is skipped.
+/// The number of clock jumps that are remembered. Beyond this number, the oldest two are merged.
 const JUMPS_MAX: usize = 100;
 
 /// A time on the [`QueueClock`], such as that in a queue ID. Only a [`Timeline`] knows how long
@@ -39,10 +43,12 @@ pub struct QueueTime {
     pub us: u64,
 }
 
-/// The time that passed while this host was running, and the jumps in between.
+/// The state of the queue clock: its current time, and the forward jumps that do not count toward
+/// the age of messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
-    /// Microseconds since 1970. May be ahead of the wall clock, but not behind.
+    /// The queue time in microseconds since 1970. It may be ahead of the wall clock, but not
+    /// behind.
     now_us: u64,
     /// The beginning and end of each jump, in order.
     jumps: Vec<(u64, u64)>,
@@ -59,7 +65,8 @@ impl Timeline {
         }
     }
 
-    /// Continue at this time, unless it is past.
+    /// Moves the timeline forward to `later_us`, never backward. A large step is recorded as a
+    /// jump.
     fn skip_to(&mut self, later_us: u64) {
         if self.now_us > 0 && later_us > self.now_us.saturating_add(micros(DIFFERENCE_MAX)) {
             self.jumps.push((self.now_us, later_us));
@@ -71,7 +78,8 @@ impl Timeline {
         self.now_us = self.now_us.max(later_us);
     }
 
-    /// How far this timeline is ahead of the date, in whole seconds; zero within a minute.
+    /// Returns how far this timeline is ahead of the wall clock, in whole seconds. The result is
+    /// zero if the difference is at most a minute, or implausibly large.
     fn lead(&self, wall_us: u64) -> Duration {
         let skipped: u64 = self.jumps.iter().map(|(begin, end)| end - begin).sum();
         let lead = Duration::from_micros(self.now_us.saturating_sub(wall_us));
@@ -82,14 +90,14 @@ impl Timeline {
         }
     }
 
-    /// The age of a message that was accepted at this time of the timeline.
+    /// Returns the age of a message that was accepted at the given time, not counting clock jumps.
     pub fn age(&self, QueueTime { us: accepted_us }: QueueTime) -> Duration {
         let later = self.jumps.iter().filter(|(_, end)| *end > accepted_us);
         let skipped: u64 = later.map(|(begin, end)| end - begin.max(&accepted_us)).sum();
         Duration::from_micros(self.now_us.saturating_sub(accepted_us).saturating_sub(skipped))
     }
 
-    /// Messages that were accepted until this time have at least this age.
+    /// Returns the latest time at which a message can have been accepted to be at least `age` old.
     pub fn before(&self, age: Duration) -> QueueTime {
         let (mut end_us, mut left_us) = (self.now_us, micros(age));
         for (begin, end) in self.jumps.iter().rev() {
@@ -103,16 +111,17 @@ impl Timeline {
     }
 }
 
-/// The clock of a node's queue.
+/// The clock that measures the age of queued messages. Unlike the wall clock, it never goes back.
 pub struct QueueClock {
     path: PathBuf,
-    /// Corrects the wall clock.
+    /// The source of the fleet's time, which replaces a wrong wall clock.
     cluster: Cluster,
     state: Mutex<(Timeline, Instant)>,
 }
 
 impl QueueClock {
-    /// Continue from the file at `path`. `newest` is the time in the newest queue ID.
+    /// Restores the clock from the file at `path`, if that is readable. The clock starts no earlier
+    /// than `newest`, the time in the newest queue ID.
     pub fn open(path: &Path, newest: QueueTime, cluster: Cluster) -> Arc<Self> {
         let saved = std::fs::read(path).ok();
         let saved = saved.and_then(|json| serde_json::from_slice::<Timeline>(&json).ok());
@@ -123,32 +132,32 @@ impl QueueClock {
         Arc::new(Self { path: path.to_owned(), cluster, state })
     }
 
-    /// The date of a time of this clock: microseconds since 1970, UTC. Different times have
-    /// different dates.
+    /// Converts a queue time to wall-clock time, in microseconds since 1970, UTC. Different queue
+    /// times give different results.
     pub fn date_us(&self, time: QueueTime) -> u64 {
         let lead = self.advanced().0.lead(corrected_us(&self.cluster));
         time.us.saturating_sub(micros(lead))
     }
 
-    /// The current time. Call this at least every few seconds, so that a change of the wall clock
-    /// is noticed.
+    /// Returns the current queue time. Call this at least every few seconds, so that a change of
+    /// the wall clock is noticed.
     pub fn now(&self) -> QueueTime {
         QueueTime { us: self.advanced().0.now_us }
     }
 
-    /// The age of a message, by the time in its ID.
+    /// Returns the age of a message, given the time in its queue ID.
     pub fn age(&self, accepted: QueueTime) -> Duration {
         self.advanced().0.age(accepted)
     }
 
-    /// Continue at this time, unless it is past. Other hosts' messages must not be in the future,
-    /// where they would not get older.
+    /// Moves the clock forward to `later`, never backward. Messages from other hosts must not be
+    /// dated in the future, because they would not age.
     pub fn skip_to(&self, later: QueueTime) {
         self.advanced().0.skip_to(later.us);
     }
 
-    /// Continue at the time of another host, if that is far ahead. Otherwise this host's messages
-    /// would seem old there, and expire early after a transfer.
+    /// Adopts the queue time of another host if it is far ahead. Without this, this host's messages
+    /// would seem old on that host, and expire early after a transfer.
     pub fn follow(&self, other: QueueTime) {
         let timeline = &mut self.advanced().0;
         if other.us > timeline.now_us.saturating_add(micros(FOLLOWED_FROM)) {
@@ -156,17 +165,23 @@ impl QueueClock {
         }
     }
 
-    /// Continue at the fleet's time, unless it is past: the wall clock may be years behind.
+    /// Moves the clock forward to the fleet's agreed time, because the wall clock may be years
+    /// behind.
     pub fn catch_up(&self, agreed: AgreedTime) {
         self.skip_to(QueueTime { us: agreed.time().us() });
     }
 
-    /// A copy to calculate with.
+    /// Returns a snapshot of the clock, which computes ages without locking.
     pub fn timeline(&self) -> Timeline {
         self.advanced().0.clone()
     }
 
-    /// Save the time. What passes until the next call does not count after a crash.
+    /// Writes the clock to its file. After a crash, the time since the last save may not count
+    /// toward the age of messages.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written, as on a full disk. The clock keeps running in memory.
     pub fn save(&self) -> io::Result<()> {
         private::write_json(&self.path, &self.timeline())
     }
@@ -181,7 +196,8 @@ impl QueueClock {
     }
 }
 
-/// The wall clock, unless other hosts agree that it is wrong. A jump could not be taken back.
+/// Returns the wall-clock time, corrected if other hosts agree that it is wrong. A jump of the
+/// queue clock to a wrong time could not be undone.
 fn corrected_us(cluster: &Cluster) -> u64 {
     let wall_us = wall_us();
     let wall = UnixTime::from_us(wall_us);

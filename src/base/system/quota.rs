@@ -8,12 +8,12 @@ use ipnet::IpNet;
 
 use super::client_network::client_networks;
 
-/// Counts uses within a period.
+/// A sliding-window rate limiter, which stores the times of recent uses.
 #[derive(Debug, Clone, Default)]
 pub struct Window(VecDeque<Instant>);
 
 impl Window {
-    /// Count one use. `false`, and not counted, if there were `most` within `period`.
+    /// Counts one use and returns `true`, unless there already were `most` uses within `period`.
     pub fn take(&mut self, most: usize, period: Duration, now: Instant) -> bool {
         let is_free = self.has_room(most, period, now);
         if is_free {
@@ -22,12 +22,12 @@ impl Window {
         is_free
     }
 
-    /// Revert the last use.
+    /// Removes the most recent use from the window.
     pub fn undo(&mut self) {
         self.0.pop_back();
     }
 
-    /// Whether there was a use within `period`.
+    /// Returns whether a use was counted within the last `period`.
     pub fn is_used(&self, period: Duration, now: Instant) -> bool {
         self.0.back().is_some_and(|at| now.saturating_duration_since(*at) < period)
     }
@@ -40,8 +40,8 @@ impl Window {
     }
 }
 
-/// Counts uses within a period by client network. When there are too many networks, those without a
-/// recent use are forgotten first.
+/// A rate limiter with one sliding window for each client network. When there are too many
+/// networks, the least recently used are evicted.
 #[derive(Debug)]
 pub struct Quota {
     uses_max: usize,
@@ -51,13 +51,14 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Allow `uses_max` uses of one client within `period`, and remember `networks_max` networks.
+    /// Creates a quota that allows each client `uses_max` uses within `period`, and tracks up to
+    /// `networks_max` networks.
     pub fn new(uses_max: usize, period: Duration, networks_max: usize) -> Self {
         Self { uses_max, period, networks_max, uses: HashMap::new() }
     }
 
-    /// Count one use by the client at `ip`. `false`, and not counted, if the client or its network
-    /// has used up its quota.
+    /// Counts one use by the client at `ip`. Returns `false` and counts nothing if the client or
+    /// its network has exhausted its quota.
     pub fn take(&mut self, ip: IpAddr, now: Instant) -> bool {
         for (network, multiple) in client_networks(ip) {
             if let Some(uses) = self.uses.get_mut(&network)
@@ -73,8 +74,8 @@ impl Quota {
         true
     }
 
-    /// Forget a quarter at a time, so that a flood from many networks does not cause a search for
-    /// each use.
+    /// Evicts the least recently used quarter of the networks if the table is full. Evicting in
+    /// bulk avoids a scan for each use during a flood from many networks.
     fn make_room(&mut self, network: IpNet) {
         if self.uses.len() < self.networks_max || self.uses.contains_key(&network) {
             return;

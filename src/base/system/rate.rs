@@ -1,5 +1,5 @@
-//! Limits how often each of some known users may do something: a token bucket, stored as the time
-//! at which it is full again.
+//! A rate limiter for known users. Each user has a token bucket, stored as the time at which the
+//! bucket is full again.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Allows a number of uses at once, and the same number again in each period, evenly spread.
+/// A token bucket for each key. A bucket allows a burst of uses, and refills evenly over one
+/// period.
 #[derive(Debug)]
 pub struct Rate<K> {
     period: Duration,
-    /// The time after which one use is given back.
+    /// The time in which a bucket regains one token.
     interval: Duration,
     buckets: Mutex<Buckets<K>>,
 }
@@ -19,18 +20,23 @@ pub struct Rate<K> {
 #[derive(Debug)]
 struct Buckets<K> {
     full_at: HashMap<K, Instant>,
-    /// When those that were full again were forgotten.
+    /// When full buckets were last removed from `full_at`.
     swept: Option<Instant>,
 }
 
 impl<K: Eq + Hash> Rate<K> {
-    /// Allow each user `uses` within `period`.
+    /// Creates a rate limiter that allows each user `uses` uses per `period`.
     pub fn new(uses: u32, period: Duration) -> Self {
         let buckets = Mutex::new(Buckets { full_at: HashMap::new(), swept: None });
         Self { period, interval: period / uses.max(1), buckets }
     }
 
-    /// Count one use. An `Err` has the time until one is possible, and nothing is counted.
+    /// Takes one token from the bucket of `user`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the time until the next token is available if the bucket is empty. The refused use
+    /// is not counted.
     pub fn take(&self, user: K, now: Instant) -> Result<(), Duration> {
         let mut buckets = self.buckets.lock();
         if buckets.swept.is_none_or(|at| now.saturating_duration_since(at) >= self.period) {

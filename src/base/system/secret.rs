@@ -8,32 +8,32 @@ use ring::digest::{SHA256, digest};
 
 use super::random;
 
-/// 160 bits cannot be guessed.
+/// The length of a secret: 160 bits, which cannot be guessed.
 const BYTES: usize = 20;
 
 /// A secret in a link or a token. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret([u8; BYTES]);
 
-/// A text that is no secret.
+/// The error of parsing a secret from a text that is not 40 lowercase hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("that is not a secret")]
 pub struct InvalidSecret;
 
 impl Secret {
-    /// A new secret. `None` if the system provides no random bytes.
+    /// Generates a secret. Returns `None` if the operating system provides no random bytes.
     pub fn new() -> Option<Self> {
         random::secret()?.first_chunk().copied().map(Self)
     }
 
-    /// Its SHA-256 hash, by which the replicated state identifies it.
+    /// Returns the SHA-256 hash by which the replicated state identifies the secret.
     pub fn hash(&self) -> [u8; 32] {
         let mut hash = [0; 32];
         hash.copy_from_slice(digest(&SHA256, &self.0).as_ref());
         hash
     }
 
-    /// The secret itself, for its owner.
+    /// Returns the secret in hexadecimal, to be shown only to its owner.
     pub fn reveal(&self) -> String {
         HEXLOWER.encode(&self.0)
     }

@@ -1,8 +1,9 @@
 //! The address that connections to mail servers come from (`mxfleet host set --outbound`).
 //!
-//! The kernel chooses if the operator has set no address of that family, or none of this machine,
-//! as behind NAT. It also does if replies might not reach the address: a public one is not used for
-//! a private server, nor a private one for the Internet or on another interface.
+//! The kernel chooses the source address if the operator has set none of the server's address
+//! family, or none that belongs to this machine, as behind NAT. The kernel also chooses if replies
+//! might not reach the configured address: a public address is not used for a private server, nor a
+//! private address for the Internet or on another interface.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -12,7 +13,7 @@ use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::{SockaddrStorage, setsockopt, sockopt};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// How far an address is valid.
+/// The part of the network in which an IP address is routable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scope {
     Machine,
@@ -20,7 +21,8 @@ enum Scope {
     Internet,
 }
 
-/// The address from which this host connects to a server; `None` leaves it to the kernel.
+/// Returns the configured source address for a connection to `to`, or `None` to let the kernel
+/// choose.
 pub fn source_for(cluster: &Cluster, to: SocketAddr) -> Option<IpAddr> {
     let view = cluster.view();
     let configured = view.hosts().get(cluster.node_id()?)?.outbound.configured();
@@ -33,24 +35,30 @@ pub fn source_for(cluster: &Cluster, to: SocketAddr) -> Option<IpAddr> {
     configured.iter().copied().find(fits)
 }
 
-/// The source address that a connection would have; `None` if `from` is not an address of this
-/// machine, or there is no route. Nothing is sent.
+/// Returns the source address that a connection to `to` would have, without sending a packet.
+/// Returns `None` if `from` is not an address of this machine, or there is no route.
 pub fn routed_from(from: Option<IpAddr>, to: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((from.unwrap_or(any(to.ip())), 0)).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// The unspecified address of the same family.
+/// Returns the unspecified address (`0.0.0.0` or `::`) of the same family as `like`.
 pub fn any(like: IpAddr) -> IpAddr {
     if like.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
-/// Open a connection from this address, or from the one that the kernel chooses.
+/// Opens a TCP connection with the source address `from`; with `None`, the kernel chooses.
+///
+/// # Errors
+///
+/// Fails if a socket cannot be created or bound to `from`, or if the server is unreachable or
+/// refuses the connection.
 pub async fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     let Some(from) = from else { return TcpStream::connect(to).await };
     let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // Otherwise the connections to all servers would share one range of ports.
+    // Without this option, `bind` would pick the port, and the connections to all servers would
+    // share one range of ports.
     setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
     socket.bind((from, 0).into())?;
     socket.connect(to).await
@@ -68,7 +76,8 @@ fn scope(ip: IpAddr) -> Scope {
     }
 }
 
-/// Whether `from` belongs to the same interface as the address that the kernel would choose.
+/// Returns whether `from` belongs to the same interface as the source address that the kernel would
+/// choose for `to`.
 fn is_on_the_way(from: IpAddr, to: SocketAddr) -> bool {
     let ip_of = |address: &SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
@@ -77,7 +86,7 @@ fn is_on_the_way(from: IpAddr, to: SocketAddr) -> bool {
     let all: Vec<_> = getifaddrs().into_iter().flatten().collect();
     let interface = |ip: IpAddr| {
         let found = all.iter().find(|one| one.address.as_ref().and_then(ip_of) == Some(ip))?;
-        // A further address may have a label such as `eth0:1`.
+        // A secondary address of an interface may have a label such as `eth0:1`.
         found.interface_name.split(':').next()
     };
     interface(from).is_some_and(|own| routed_from(None, to).and_then(interface) == Some(own))

@@ -9,12 +9,17 @@ use std::time::Duration;
 use listenfd::ListenFd;
 use sd_notify::NotifyState;
 
-/// Sockets that the supervisor has opened, by their addresses.
+/// The listening sockets that the supervisor has passed to this process, by local address.
 #[derive(Debug, Default)]
 pub struct Inherited(BTreeMap<std::net::SocketAddr, TcpListener>);
 
 impl Inherited {
-    /// Take the sockets. Must be called once, before there are other threads.
+    /// Takes ownership of the sockets that the supervisor has passed. Call this once, before other
+    /// threads exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a passed file descriptor is not a TCP socket, or its address cannot be read.
     pub fn take() -> io::Result<Self> {
         let (mut fds, mut sockets) = (ListenFd::from_env(), BTreeMap::new());
         for at in 0..fds.len() {
@@ -25,12 +30,12 @@ impl Inherited {
         Ok(Self(sockets))
     }
 
-    /// The socket with this address.
+    /// Removes and returns the inherited socket that listens on `address`.
     pub fn remove(&mut self, address: std::net::SocketAddr) -> Option<TcpListener> {
         self.0.remove(&address)
     }
 
-    /// The addresses of the remaining sockets.
+    /// Returns the addresses of the inherited sockets that have not been removed.
     pub fn addresses(&self) -> impl Iterator<Item = std::net::SocketAddr> {
         self.0.keys().copied()
     }

@@ -3,21 +3,31 @@
 use std::io;
 use std::path::Path;
 
-/// The encoding of a text.
+/// The character encoding that was detected in a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// UTF-8, with or without a byte order mark.
+    /// The file is in UTF-8, with or without a byte order mark.
     Utf8,
-    /// UTF-16, which PowerShell writes.
+    /// The file is in UTF-16, which PowerShell writes.
     Utf16,
 }
 
-/// Read a file. The error names the encoding if it is unknown.
+/// Reads a text file in UTF-8 or UTF-16.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, or with `InvalidData` if it is not valid in the detected
+/// encoding.
 pub fn read(path: &Path) -> io::Result<String> {
     decode(&std::fs::read(path)?).map(|(text, _)| text)
 }
 
-/// The text without its byte order mark.
+/// Detects the encoding of `bytes`, and returns the decoded text without its byte order mark.
+///
+/// # Errors
+///
+/// Returns `InvalidData` if the bytes are not valid in the detected encoding. For UTF-8, the
+/// message names the first invalid line.
 pub fn decode(bytes: &[u8]) -> io::Result<(String, Encoding)> {
     let units = |parse: fn([u8; 2]) -> u16| {
         let pairs = bytes.chunks_exact(2).map(|pair| parse([pair[0], pair[1]]));
@@ -25,7 +35,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<(String, Encoding)> {
             .ok()
             .filter(|_| bytes.len().is_multiple_of(2))
     };
-    // Without a mark, the zero byte of the first letter shows the order.
+    // Without a byte order mark, the zero byte of the first character shows the UTF-16 byte order.
     let (text, encoding) = match bytes {
         [0xff, 0xfe, ..] | [_, 0, ..] => (units(u16::from_le_bytes), Encoding::Utf16),
         [0xfe, 0xff, ..] | [0, ..] => (units(u16::from_be_bytes), Encoding::Utf16),

@@ -1,4 +1,4 @@
-//! Counts attempts by outcome, reason and mail provider. All labels come from closed sets.
+//! Counts delivery attempts by outcome, reason and mail provider. All labels have fixed values.
 
 use std::sync::LazyLock;
 
@@ -8,7 +8,7 @@ use super::delivery_log::Delays;
 use super::metrics::METRICS;
 use crate::smtp::Enhanced;
 
-/// Large mail providers, whose faults affect many customers, by the ends of their servers' names.
+/// Large mail providers, whose faults affect many customers, with their hostname suffixes.
 const PROVIDERS: &[(&str, &[&str])] = &[
     ("google", &["google.com", "googlemail.com"]),
     ("microsoft", &["outlook.com", "office365.us", "hotmail.com"]),
@@ -23,12 +23,12 @@ const PROVIDERS: &[(&str, &[&str])] = &[
     ("ovh", &["ovh.net"]),
     ("ionos", &["kundenserver.de", "1and1.com"]),
 ];
-/// Any other server.
+/// The provider label of a server that is not in `PROVIDERS`.
 const OTHER: &str = "other";
-/// No server was reached.
+/// The provider label of an attempt that reached no server.
 const NONE: &str = "none";
 
-/// Count a delivery to one recipient by `relay`, which is `name[ip]:port`.
+/// Counts a delivery to one recipient. `relay` is the next hop, as `name[ip]:port`.
 pub fn count_delivered(relay: Option<&str>, delays: &Delays) {
     match relay.map_or(NONE, provider) {
         OTHER => COUNTERS.delivered.inc(),
@@ -37,22 +37,22 @@ pub fn count_delivered(relay: Option<&str>, delays: &Delays) {
     COUNTERS.delays(delays);
 }
 
-/// Count a deferral of one recipient.
+/// Counts a deferral of one recipient, with a reason label derived from `dsn`.
 pub fn count_deferred(relay: Option<&str>, dsn: Enhanced) {
     attempts("deferred", deferral(dsn), relay.map_or(NONE, provider)).inc();
 }
 
-/// Count a recipient whose server received the message and did not confirm it.
+/// Counts a recipient whose server received the message and did not confirm it.
 pub fn count_unconfirmed(relay: Option<&str>) {
     attempts("deferred", "unconfirmed", relay.map_or(NONE, provider)).inc();
 }
 
-/// Count a failure of one recipient. `reason` is a label from a closed set.
+/// Counts a permanent failure of one recipient. `reason` must come from a fixed set of labels.
 pub fn count_failed(relay: Option<&str>, reason: &'static str) {
     attempts("failed", reason, relay.map_or(NONE, provider)).inc();
 }
 
-/// Create each series before the first attempt.
+/// Creates the common time series, so that they are exported as zero before the first attempt.
 pub fn create_series() {
     LazyLock::force(&COUNTERS);
     for reason in ["unknown_user", "other_permanent"] {
@@ -79,7 +79,7 @@ fn provider(relay: &str) -> &'static str {
     found.map_or(OTHER, |(provider, _)| provider)
 }
 
-/// The subject of a temporary failure (RFC 3463 section 3).
+/// Returns the reason label for the status code of a temporary failure (RFC 3463 section 3).
 fn deferral(Enhanced(_, subject, detail): Enhanced) -> &'static str {
     match (subject, detail) {
         (1, _) => "address",
@@ -96,7 +96,8 @@ fn deferral(Enhanced(_, subject, detail): Enhanced) -> &'static str {
     }
 }
 
-/// The counters of most attempts. Looking them up by label would cost more than counting.
+/// Cached handles of the metrics that most attempts update. A lookup by label would cost more than
+/// the update.
 struct Counters {
     delivered: IntCounter,
     stages: [Histogram; 4],

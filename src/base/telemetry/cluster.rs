@@ -1,4 +1,4 @@
-//! Metrics of the events in this node's part of the cluster.
+//! Turns the Raft events of this node into metrics.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,7 @@ use prometheus::IntCounter;
 
 use super::metrics::METRICS;
 
-/// Count one event.
+/// Updates the Raft metrics for one event of the cluster.
 pub fn observe(event: Event) {
     match event {
         Event::LogSynced(took) => {
@@ -32,12 +32,13 @@ pub fn observe(event: Event) {
     }
 }
 
-/// Make each series exist before the first proposal.
+/// Creates the proposal counters, so that they are exported as zero before the first proposal.
 pub fn begin() {
     LazyLock::force(&PROPOSALS);
 }
 
-/// Cached, because a lookup by label needs a hash and a lock.
+/// The counters of Raft proposals by result, cached because a lookup by label needs a hash and a
+/// lock.
 static PROPOSALS: LazyLock<[IntCounter; 4]> = LazyLock::new(|| {
     ["done", "refused", "no_quorum", "unknown"]
         .map(|result| METRICS.raft_proposals_total.with_label_values(&[result]))

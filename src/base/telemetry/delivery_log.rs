@@ -7,10 +7,10 @@
 //!   (250 2.0.0 ok)
 //! ```
 //!
-//! The four delays are: until the message was due, until the attempt, for the connection, and for
-//! the transaction. A thread writes the lines. If it is slower than the mail, lines are dropped and
-//! counted, those about rejections first. A delivery or a shutdown never waits for it. Junk is
-//! only counted beyond a budget (`budget.rs`).
+//! The four delays are the times until the message was due, until the attempt began, for the
+//! connection, and for the transaction. A separate thread writes the lines, so that deliveries and
+//! shutdown do not depend on a slow log. If the thread falls behind, lines are dropped and counted,
+//! rejections first. Rejections beyond a budget are counted but not logged (`budget.rs`).
 
 mod budget;
 mod json;
@@ -37,16 +37,16 @@ use crate::config::Limits;
 use crate::smtp::{Address, Enhanced, Envelope, FailureKind, RejectionKind, is_unprintable};
 use crate::system::clock::wall_us;
 
-/// Maximum length of a server's reply.
+/// The length at which SMTP replies are truncated in the log.
 const REPLY_BYTES_MAX: usize = 400;
 
-/// The format of the lines.
+/// The output format of the delivery log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
-    /// The format of Postfix.
+    /// Lines look like those that Postfix writes to syslog.
     #[default]
     Text,
-    /// One JSON object per line.
+    /// Each line is one JSON object.
     Json,
 }
 
@@ -56,17 +56,17 @@ pub enum Format {
 pub enum Status {
     /// The server accepted the message.
     Sent,
-    /// There will be another attempt.
+    /// Delivery failed temporarily and will be retried.
     Deferred,
-    /// It failed permanently, and the sender gets a bounce.
+    /// Delivery failed permanently, and the sender gets a bounce.
     Bounced,
-    /// It failed permanently, and the sender gets no bounce. The reply contains the reason.
+    /// Delivery failed permanently, and the sender gets no bounce. The reply contains the reason.
     Failed,
-    /// An operator removed it.
+    /// An operator removed the message from the queue.
     Removed,
-    /// It was kept after `Failed`, and is queued again under another ID.
+    /// The message was kept after `Failed`, and is queued again under a new queue ID.
     Requeued,
-    /// It was kept after `Failed`, and an operator deleted it.
+    /// The message was kept after `Failed`, and an operator deleted it.
     Discarded,
 }
 
@@ -75,7 +75,8 @@ impl Status {
         match self {
             Self::Sent => "sent",
             Self::Deferred => "deferred",
-            // Tools count both as failures. The reply of the second ends with the reason.
+            // Postfix log analyzers count only `bounced` as a failure. For `Failed`, the logged
+            // reply ends with the reason why no bounce was sent.
             Self::Bounced | Self::Failed => "bounced",
             Self::Removed => "removed",
             Self::Requeued => "requeued",
@@ -84,7 +85,7 @@ impl Status {
     }
 }
 
-/// Why a recipient may receive a message twice. The trace stores the numbers.
+/// The reason why a recipient may receive a message twice. The trace stores the numeric values.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, strum::FromRepr,
 )]
@@ -94,88 +95,87 @@ pub enum DuplicateCause {
     Unconfirmed = 1,
     /// The node ended before it had recorded the result of a delivery.
     Interrupted = 2,
-    /// The disk has lost results.
+    /// The host's disk has lost delivery results that had been recorded.
     DiskRollback = 3,
     /// Other hosts may have taken the message over, and cannot be asked.
     HostUnreachable = 4,
-    /// A lost host may have delivered it before this one took it over.
+    /// A lost host may have delivered the message before this host took it over.
     Takeover = 5,
 }
 
 /// The delays of an attempt, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Delays {
-    /// From the acceptance of the message until it was due.
+    /// The time from the acceptance of the message until it was due for this attempt.
     pub due_us: u64,
-    /// Until the attempt began.
+    /// The time from when the message was due until the attempt began.
     pub queued_us: u64,
-    /// DNS, connection, greeting and TLS.
+    /// The time for DNS lookups, connecting, the greeting and the TLS handshake.
     pub connect_us: u64,
-    /// The transaction.
+    /// The duration of the SMTP transaction.
     pub transmit_us: u64,
 }
 
 impl Delays {
-    /// The total delay.
+    /// Returns the sum of the four delays.
     pub fn total_us(&self) -> u64 {
         let Self { due_us, queued_us, connect_us, transmit_us } = self;
         due_us.saturating_add(*queued_us).saturating_add(*connect_us).saturating_add(*transmit_us)
     }
 }
 
-/// An attempt for one recipient.
+/// The log entry for one delivery attempt to one recipient.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempt<'a> {
-    /// The queue ID.
+    /// The queue ID of the message.
     pub id: &'a str,
-    /// The envelope of the message.
     pub envelope: &'a Arc<Envelope>,
     /// The position of the recipient in the envelope.
     pub recipient: u32,
-    /// `host[ip]:port`; `None` if no server was reached.
+    /// The next hop as `host[ip]:port`, or `None` if no server was reached.
     pub relay: Option<&'a str>,
     pub delays: Delays,
-    /// The status code.
+    /// The enhanced status code (RFC 3463) of the result.
     pub dsn: Enhanced,
-    /// The result.
     pub status: Status,
     /// The reply of the server, or a description of the failure.
     pub reply: &'a str,
-    /// Where and why it failed; `None` if it succeeded, or if this is no attempt.
+    /// The stage and cause of the failure; `None` if delivery succeeded or was not attempted.
     pub failure: Option<FailureKind>,
-    /// The server has rejected the recipient because the mailbox does not exist.
+    /// Whether the server rejected the recipient because the mailbox does not exist.
     pub is_unknown_user: bool,
-    /// Set if the next delivery may be a duplicate. Without a `failure`, that is all it reports.
+    /// Why the next delivery may be a duplicate. If `failure` is `None`, the entry reports only
+    /// this possible duplicate.
     pub duplicate: Option<DuplicateCause>,
 }
 
 impl Attempt<'_> {
-    /// The recipient's address.
+    /// Returns the address of the recipient of this attempt.
     pub fn to(&self) -> &str {
         let recipient = self.envelope.recipients.get(self.recipient as usize);
         recipient.map_or("", |recipient| recipient.address.as_str())
     }
 
-    /// The address that the client gave, if it is in an alias domain.
+    /// Returns the address that the client gave in RCPT, if that address is in an alias domain.
     pub fn orig_to(&self) -> Option<&str> {
         let recipient = self.envelope.recipients.get(self.recipient as usize)?;
         recipient.original.as_deref().map(Address::as_str)
     }
 }
 
-/// A message that was accepted.
+/// The log entry for a message that was accepted into the queue.
 #[derive(Debug, Clone, Copy)]
 pub struct Acceptance<'a> {
-    /// The queue ID.
+    /// The queue ID that the message was given.
     pub id: &'a str,
     /// The envelope, with the client that sent the message.
     pub envelope: &'a Arc<Envelope>,
-    /// Size of the text.
+    /// The size of the message's header and body.
     pub bytes: u64,
 }
 
 impl Acceptance<'_> {
-    /// The sender's address; empty for a bounce.
+    /// Returns the envelope sender, which is empty for a bounce.
     pub fn from(&self) -> &str {
         self.envelope.mail_from.as_ref().map_or("", Address::as_str)
     }
@@ -186,11 +186,10 @@ impl Acceptance<'_> {
 pub struct EarlierResult<'a> {
     /// The position of the recipient in the envelope.
     pub recipient: u32,
-    /// When it was reached: microseconds since 1970, UTC.
+    /// The time of the result, in microseconds since 1970, UTC.
     pub at_us: u64,
-    /// The status code.
+    /// The enhanced status code (RFC 3463) of the result.
     pub dsn: Enhanced,
-    /// The result.
     pub status: Status,
     /// The reply of the server, or a description of the failure.
     pub reply: &'a str,
@@ -199,42 +198,44 @@ pub struct EarlierResult<'a> {
 /// A rejected recipient, message or connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Rejection<'a> {
-    /// The queue ID, if a message was received. Filters log it, too.
+    /// The queue ID, if a message was received. The same ID appears in the logs of filters.
     pub id: Option<&'a str>,
-    /// The client's address.
+    /// The IP address of the SMTP client.
     pub client: IpAddr,
-    /// Its last name in EHLO or HELO.
+    /// The name that the client gave in its last EHLO or HELO command.
     pub helo: Option<&'a str>,
-    /// Whether it used TLS.
+    /// Whether the client used TLS.
     pub tls: bool,
     /// What was rejected, and the name of the check.
     pub kind: RejectionKind,
-    /// Sender and recipient, if a recipient was rejected.
+    /// The sender and the recipient, if the rejection concerns a recipient.
     pub addresses: Option<(&'a str, &'a str)>,
-    /// The name of the row that the recipient belongs to, and its owner.
+    /// The configured domain or wildcard that the recipient matches, and the domain's owner.
     pub domain: Option<(&'a str, OwnerId)>,
-    /// Our reply.
+    /// The SMTP reply that was sent to the client.
     pub reply: &'a str,
 }
 
-/// Receives the same events as the log. It must return quickly, because mail waits for it.
+/// A subscriber to the events of the delivery log. Its methods must return quickly, because mail
+/// waits for them.
 pub trait Observer: Send + Sync {
-    /// A message was accepted.
+    /// Handles the acceptance of a message into the queue.
     fn accepted(&self, acceptance: &Acceptance<'_>);
-    /// A message came from another host, which may have finished some recipients.
+    /// Handles a message transferred from another host, which may have finished some recipients.
     fn transferred(&self, acceptance: &Acceptance<'_>, results: &[EarlierResult<'_>]);
-    /// An attempt has a result.
+    /// Handles the result of a delivery attempt for one recipient.
     fn attempted(&self, attempt: &Attempt<'_>);
-    /// A recipient, message or connection was rejected.
+    /// Handles the rejection of a recipient, message or connection.
     fn rejected(&self, rejection: &Rejection<'_>);
-    /// The same, but its domain has had too many to keep the details.
+    /// Counts a rejection without keeping its details, because its domain has exceeded the budget
+    /// of logged rejections.
     fn counted(&self, rejection: &Rejection<'_>);
 }
 
-/// Writes the log. Clones share their target.
+/// A handle for writing to the delivery log. All clones write to the same target.
 #[derive(Clone)]
 pub struct DeliveryLog {
-    /// `None` writes JSON.
+    /// The formatter of Postfix-style lines, or `None` if the log is in JSON.
     postfix: Option<Arc<PostfixFormat>>,
     writer: Arc<LineWriter>,
     budget: Arc<Mutex<Budget>>,
@@ -242,7 +243,12 @@ pub struct DeliveryLog {
 }
 
 impl DeliveryLog {
-    /// Start the log of `host` with room for `lines_max` lines that wait for a slow target.
+    /// Starts the delivery log of `host`, with a buffer of `lines_max` lines for a slow target.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the writer thread cannot be spawned. A file that cannot be opened is retried later
+    /// instead.
     pub fn start(format: Format, host: &str, target: Target, lines_max: usize) -> io::Result<Self> {
         let too_slow = || tracing::error!("the delivery log is too slow, so lines are dropped");
         let writer = LineWriter::start("the delivery log", target, lines_max, too_slow)?;
@@ -254,21 +260,26 @@ impl DeliveryLog {
         Ok(Self { postfix, writer: Arc::new(writer), budget, observers: Vec::new() })
     }
 
-    /// Limit the lines about rejections, and leave room on the disk that has the folder `spool`.
+    /// Limits the number of logged rejections, and keeps the log from filling the disk of the
+    /// folder `spool`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the folder `spool` is missing or inaccessible.
     pub fn with_limits(self, limits: &Limits, spool: &Path) -> io::Result<Self> {
         *self.budget.lock() = Budget::new(limits.rejections_logged_max, Instant::now());
         self.writer.reserve(spool, limits.disk_reserve_bytes)?;
         Ok(self)
     }
 
-    /// Also report the events to an observer.
+    /// Adds an observer that receives acceptances, transfers, attempts and rejections.
     #[must_use]
     pub fn with_observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observers.push(observer);
         self
     }
 
-    /// Log that a message was accepted, and for one that is queued again, under which ID it failed.
+    /// Logs that a message was accepted. For a requeued message, also logs its earlier queue ID.
     pub fn accepted(&self, acceptance: &Acceptance<'_>) {
         for observer in &self.observers {
             observer.accepted(acceptance);
@@ -298,14 +309,15 @@ impl DeliveryLog {
         }
     }
 
-    /// Report a message that came from another host. Its acceptance is in the log of that host.
+    /// Reports a message from another host to the observers. No line is written, because that host
+    /// has logged the acceptance.
     pub fn transferred(&self, acceptance: &Acceptance<'_>, results: &[EarlierResult<'_>]) {
         for observer in &self.observers {
             observer.transferred(acceptance, results);
         }
     }
 
-    /// Log an attempt.
+    /// Logs a delivery attempt for one recipient, and reports it to the observers.
     pub fn attempt(&self, attempt: &Attempt<'_>) {
         for observer in &self.observers {
             observer.attempted(attempt);
@@ -317,7 +329,7 @@ impl DeliveryLog {
         });
     }
 
-    /// Log that a message has left the queue, because all its recipients have an outcome.
+    /// Logs that a message has left the queue because all its recipients have an outcome.
     pub fn removed(&self, id: &str) {
         let time = Time(wall_us());
         self.writer.send(match &self.postfix {
@@ -326,7 +338,8 @@ impl DeliveryLog {
         });
     }
 
-    /// Log an operation on a message, or on several without an ID, and who requested it.
+    /// Logs the queue operation `what` of the operator `by`. `id` is `None` if the operation
+    /// concerns several messages.
     pub fn operated(&self, id: Option<&str>, what: &str, by: &str) {
         let time = Time(wall_us());
         self.writer.send(match &self.postfix {
@@ -335,7 +348,7 @@ impl DeliveryLog {
         });
     }
 
-    /// Log a rejection.
+    /// Logs a rejection, or only counts it if the budget of its check and domain is exhausted.
     pub fn rejected(&self, rejection: &Rejection<'_>) {
         let (check, domain) = (rejection.kind.name, rejection.domain.map_or("", |row| row.0));
         let (mut budget, now) = (self.budget.lock(), Instant::now());
@@ -368,12 +381,12 @@ impl DeliveryLog {
         });
     }
 
-    /// Write to another target from now on.
+    /// Switches the log to `target`, for example after log rotation.
     pub fn replace(&self, target: Target) {
         self.writer.replace(target);
     }
 
-    /// Wait until all lines are written. After the timeout the rest is dropped and counted. Blocks.
+    /// Blocks until all lines are written. Lines that remain after `within` are counted as dropped.
     pub fn flush(&self, within: Duration) {
         self.budget.lock().renew(Instant::now()).iter().for_each(|omitted| self.omitted(omitted));
         let lost = self.writer.flush(within);
@@ -384,12 +397,13 @@ impl DeliveryLog {
     }
 }
 
-/// Cut at [`REPLY_BYTES_MAX`] bytes, between characters.
+/// Truncates `text` to at most [`REPLY_BYTES_MAX`] bytes, at a character boundary.
 fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(REPLY_BYTES_MAX)]
 }
 
-/// Foreign text with control characters escaped, so that it cannot forge lines.
+/// Untrusted text that is displayed with control characters escaped, so that it cannot forge log
+/// lines.
 struct Clean<'a>(&'a str);
 
 impl fmt::Display for Clean<'_> {
@@ -403,7 +417,7 @@ impl fmt::Display for Clean<'_> {
     }
 }
 
-/// Seconds with two significant digits, rounded like Postfix does.
+/// A delay in microseconds that is displayed in seconds, rounded as in Postfix's `delay=` field.
 struct Seconds(u64);
 
 impl fmt::Display for Seconds {
@@ -420,7 +434,7 @@ impl fmt::Display for Seconds {
     }
 }
 
-/// Microseconds since 1970 as RFC 3339.
+/// A time in microseconds since 1970 that is displayed in the format of RFC 3339.
 #[derive(Clone, Copy)]
 struct Time(u64);
 

@@ -1,5 +1,5 @@
-//! Writes the lines of a log in a thread. If the target is slow or fails, lines are dropped and
-//! counted. Nobody waits for it, and its errors reach nobody else.
+//! Writes the lines of a log in a separate thread, so that callers neither block nor see I/O
+//! errors. If the target is slow or fails, lines are dropped and counted.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
@@ -17,34 +17,36 @@ use parking_lot::{Condvar, Mutex};
 
 use super::metrics::METRICS;
 
-/// The file names senders and recipients, so only the node's user and group may read it.
+/// The permissions of a new log file. Only the node's user and group may read the file, because it
+/// names senders and recipients.
 const MODE: u32 = 0o640;
-/// Time to wait for more lines, so that a busy node wakes the thread less often.
+/// How long the writer thread waits for more lines, so that a busy node wakes it less often.
 const GATHER: Duration = Duration::from_millis(20);
-/// Maximum number of lines between two checks for a new target.
+/// The maximum number of lines that the writer thread handles before it checks for a new target.
 const BATCH_LINES_MAX: usize = 4096;
-/// Maximum size of one write, apart from a longer line.
+/// The maximum size of one write to the log, unless a single line is longer.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
-/// Pause between two attempts to open a file.
+/// The minimum time between two attempts to reopen the log file.
 const OPEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// The target of the lines.
+/// The file or stream that a log is written to.
 pub enum Target {
-    /// A file. It is opened again if it was deleted or could not be opened.
+    /// Lines are appended to this file, which is reopened if it was deleted or could not be opened.
     File(PathBuf),
-    /// Anything else.
+    /// Lines are written to a stream, such as standard error.
     Stream(Box<dyn Write + Send>),
 }
 
-/// Sends lines to the thread. The thread ends when this is dropped and all lines are written.
-/// Nobody waits for it, because its target may hang.
+/// The handle that sends lines to the writer thread. The thread exits once the handle is dropped
+/// and all lines are written. It is never joined, because its target may hang.
 #[derive(Debug)]
 pub(super) struct LineWriter {
     items: SyncSender<Item>,
     shared: Arc<Shared>,
-    /// Maximum number of waiting lines about rejections. The rest of the room is for messages.
+    /// The maximum number of buffered lines about rejections. The rest of the buffer is reserved
+    /// for other lines.
     rejections_max: u64,
-    /// Called for the first of several dropped lines.
+    /// The callback for a full buffer, which runs for the first of a series of dropped lines.
     too_slow: fn(),
 }
 
@@ -52,23 +54,23 @@ pub(super) struct LineWriter {
 enum Item {
     Line(String),
     Rejection(String),
-    /// There is a new target.
+    /// The writer thread must switch to the new target in `Shared::next`.
     Wake,
 }
 
 #[derive(Default)]
 struct Shared {
-    /// Lines that were sent to the thread.
+    /// The number of lines that were sent to the writer thread.
     sent: AtomicU64,
-    /// Lines that were written or failed.
+    /// The number of lines that the writer thread has written or dropped.
     done: Mutex<u64>,
     done_changed: Condvar,
-    /// Lines that were dropped since the last successful write.
+    /// The number of lines that were dropped since the last successful write.
     lost: AtomicU64,
-    /// Waiting lines about rejections.
+    /// The number of buffered lines about rejections.
     rejections: AtomicU64,
     next: Mutex<Option<Target>>,
-    /// The device of the spool, and the free bytes below which it accepts no mail.
+    /// The device ID of the spool's disk, and the free bytes below which the spool accepts no mail.
     reserve: OnceLock<(u64, u64)>,
 }
 
@@ -79,7 +81,8 @@ impl std::fmt::Debug for Shared {
 }
 
 impl LineWriter {
-    /// Start the thread, with room for `lines_max` lines. `name` is the log's name in messages.
+    /// Starts the writer thread with a buffer of `lines_max` lines. `name` identifies the log in
+    /// error messages.
     pub(super) fn start(
         name: &'static str,
         target: Target,
@@ -98,7 +101,7 @@ impl LineWriter {
         Ok(writer)
     }
 
-    /// Write a line, or drop it if too many are waiting.
+    /// Queues a line for writing, or drops it if the buffer is full.
     pub(super) fn send(&self, line: String) {
         if self.items.try_send(Item::Line(line)).is_ok() {
             self.shared.sent.fetch_add(1, Ordering::Relaxed);
@@ -107,8 +110,8 @@ impl LineWriter {
         }
     }
 
-    /// Write a line about a rejection. Clients can cause any number of them, so they may use only
-    /// half of the room. `line` is called only if there is some.
+    /// Queues a line about a rejection. Clients can cause any number of rejections, so these lines
+    /// may fill only half of the buffer. Beyond that, `line` is not called.
     pub(super) fn send_rejection(&self, line: impl FnOnce() -> String) {
         let rejections = &self.shared.rejections;
         if rejections.fetch_add(1, Ordering::Relaxed) < self.rejections_max
@@ -127,21 +130,21 @@ impl LineWriter {
         }
     }
 
-    /// Leave the disk of the folder `spool` more than `bytes` of free space.
+    /// Makes the log leave more than `bytes` free if it shares a disk with the folder `spool`.
     pub(super) fn reserve(&self, spool: &Path, bytes: u64) -> io::Result<()> {
         let device = spool.metadata()?.dev();
         self.shared.reserve.get_or_init(|| (device, bytes));
         Ok(())
     }
 
-    /// Go on at another target, behind what is being written.
+    /// Switches to `target` after the lines that are being written.
     pub(super) fn replace(&self, target: Target) {
         *self.shared.next.lock() = Some(target);
         // If the channel is full, the thread is awake and will check for a new target.
         let _ = self.items.try_send(Item::Wake);
     }
 
-    /// Wait until all lines are written. Returns the number of unwritten lines after the timeout.
+    /// Waits up to `within` for all queued lines to be written, and returns how many remain.
     pub(super) fn flush(&self, within: Duration) -> u64 {
         let sent = self.shared.sent.load(Ordering::Relaxed);
         let mut done = self.shared.done.lock();
@@ -151,7 +154,7 @@ impl LineWriter {
 }
 
 impl Shared {
-    /// Count dropped lines. Returns how many there were before.
+    /// Adds `lines` to the count of dropped lines, and returns the previous count.
     fn lose(&self, lines: u64) -> u64 {
         METRICS.log_lines_dropped_total.inc_by(lines);
         self.lost.fetch_add(lines, Ordering::Relaxed)
@@ -180,12 +183,12 @@ fn write_lines(items: &Receiver<Item>, shared: &Shared, output: &mut Output<'_>)
         output.write();
         *shared.done.lock() += lines;
         shared.done_changed.notify_all();
-        // The wake-up may have found a full channel.
+        // Check for a new target here too, because `Item::Wake` is lost if the channel was full.
         output.follow();
     }
 }
 
-/// Which lines fit on a disk that has the spool.
+/// The kinds of log lines for which the spool's disk still has enough free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Room {
     None,
@@ -203,11 +206,12 @@ impl Room {
     }
 }
 
-/// The current target. Errors are logged once, and once more when it works again.
+/// The writer thread's current target and write buffer. A failure of the target is logged once, and
+/// so is its recovery.
 struct Output<'a> {
     name: &'static str,
     shared: &'a Shared,
-    /// `None` if the file could not be opened.
+    /// The open file or stream; `None` if the file could not be opened.
     sink: Option<Sink>,
     /// The file that [`Output::open`] opens.
     path: Option<PathBuf>,
@@ -216,7 +220,7 @@ struct Output<'a> {
     write_failed: bool,
     /// Complete lines to be written.
     lines: Vec<u8>,
-    /// The last write ended within a line.
+    /// Whether the last write ended in the middle of a line.
     is_torn: bool,
     room: Room,
 }
@@ -242,7 +246,8 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Which lines may be written now. A disk that cannot be asked fails at the write.
+    /// Returns which lines the free disk space allows. If the space cannot be measured, all lines
+    /// are allowed, and a broken disk shows when the write fails.
     fn room(&mut self) -> Room {
         let measured = || {
             let (Sink::File(file), (device, reserve)) =
@@ -269,7 +274,7 @@ impl<'a> Output<'a> {
         self.lines.extend_from_slice(line.as_bytes());
     }
 
-    /// Switch to the next target, if there is one.
+    /// Switches to the new target, if one has been set.
     fn follow(&mut self) {
         let next = self.shared.next.lock().take();
         if let Some(next) = next {
@@ -294,7 +299,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Open the file. If this fails, the old target remains in use.
+    /// Opens the log file. If that fails, the old target remains in use.
     fn open(&mut self) {
         let Some(path) = &self.path else { return };
         self.opened_at = Some(Instant::now());
@@ -311,8 +316,8 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Open the file again if this has failed, or if somebody has deleted it. A renamed file stays
-    /// in use, because log rotation ends with a signal.
+    /// Reopens the log file if it could not be opened or has been deleted. A renamed file stays in
+    /// use until log rotation sends its signal.
     fn reopen_if_lost(&mut self) {
         let is_deleted = match &self.sink {
             Some(Sink::File(file)) => file.metadata().is_ok_and(|found| found.nlink() == 0),
@@ -363,7 +368,7 @@ impl<'a> Output<'a> {
     }
 }
 
-/// Write as much as possible. Returns how many bytes that were.
+/// Writes `bytes` until an error occurs. Returns the number of bytes written, even on failure.
 fn write_most(sink: &mut Sink, bytes: &[u8]) -> (usize, io::Result<()>) {
     let target: &mut dyn Write = match sink {
         Sink::File(file) => file,
@@ -381,7 +386,7 @@ fn write_most(sink: &mut Sink, bytes: &[u8]) -> (usize, io::Result<()>) {
     (written, target.flush())
 }
 
-/// Open a log file for appending.
+/// Opens a log file for appending.
 ///
 /// A FIFO is opened for reading and writing, because opening it only for writing waits for a
 /// reader.
@@ -390,7 +395,8 @@ fn open(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.append(true).read(is_fifo).mode(MODE);
     match options.clone().create_new(true).open(path) {
-        // The umask has removed the permissions of the group.
+        // A new file needs its mode set explicitly, because the umask removes the group's
+        // permissions.
         Ok(new) => {
             new.set_permissions(Permissions::from_mode(MODE))?;
             Ok(new)

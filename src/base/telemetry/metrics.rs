@@ -1,4 +1,4 @@
-//! Every metric, declared once.
+//! Declares all Prometheus metrics of a node.
 //!
 //! **Invariant:** labels have few possible values: no addresses, IPs or IDs. `peer` is a host of
 //! the fleet. The metrics that name customers and domains, so that operators know whom to call,
@@ -17,7 +17,7 @@ use prometheus::{
 /// The metrics of this process.
 pub static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::new);
 
-/// The type of a metric by its kind.
+/// Maps the kind of a metric in `declare!` to its Prometheus type.
 macro_rules! kind {
     (counter) => {
         IntCounter
@@ -79,7 +79,7 @@ macro_rules! declare {
     };
 }
 
-/// The revision that this program was built from.
+/// The source revision that this program was built from.
 const REVISION: &str = match option_env!("MXFLEET_REVISION") {
     Some(revision) => revision,
     None => "unknown",
@@ -295,26 +295,26 @@ declare! {
     runtime_busy_seconds_total: seconds_counters(&["runtime"]), "Busy time of the worker threads";
 }
 
-/// 0.1 ms to 4 s.
+/// The histogram buckets for disk syncs: 0.1 ms to 4 s.
 const SYNC_SECONDS: &[f64] =
     &[0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 4.0];
-/// 1 ms to 5 s, the timeout of a proposal.
+/// The histogram buckets for Raft proposals: 1 ms to 5 s, the timeout of a proposal.
 const PROPOSAL_SECONDS: &[f64] =
     &[0.001, 0.0025, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0];
-/// 5 ms to 2 minutes.
+/// The histogram buckets for writing a Raft snapshot: 5 ms to 2 minutes.
 const SNAPSHOT_SECONDS: &[f64] = &[0.005, 0.02, 0.1, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0, 120.0];
-/// 0.1 ms (from the cache) to 10 s.
+/// The histogram buckets for DNS lookups: 0.1 ms (from the cache) to 10 s.
 const LOOKUP_SECONDS: &[f64] =
     &[0.0001, 0.001, 0.005, 0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// 0.5 ms to 300 s.
+/// The histogram buckets for inbound SMTP transactions: 0.5 ms to 300 s.
 const TRANSACTION_SECONDS: &[f64] =
     &[0.0005, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0];
-/// 5 ms to 5 days.
+/// The histogram buckets for delivery delays: 5 ms to 5 days.
 const DELAY_SECONDS: &[f64] = &[
     0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 43_200.0,
     86_400.0, 259_200.0, 432_000.0,
 ];
-/// 1 KiB to 64 MiB.
+/// The histogram buckets for message sizes: 1 KiB to 64 MiB.
 const SIZE_BYTES: &[f64] = &[
     1024.0,
     4096.0,
@@ -327,7 +327,8 @@ const SIZE_BYTES: &[f64] = &[
     67_108_864.0,
 ];
 
-/// The values of a counter by one of its labels. `only`: another label and its value, or nothing.
+/// Returns the sum of `counter` for each value of `label`. If `only` is set, just the series with
+/// that label name and value are included.
 pub fn counts(
     counter: &IntCounterVec,
     label: &str,
@@ -348,12 +349,17 @@ pub fn counts(
 }
 
 impl Metrics {
-    /// Time since the first metric was used, which is shortly after the process started.
+    /// Returns the time since the first metric was used, which is shortly after the process
+    /// started.
     pub fn process_age(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// All metrics in the text format of Prometheus.
+    /// Renders all metrics in the text format of Prometheus.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Prometheus encoder finds a metric family malformed, which would be a bug.
     pub fn render(&self) -> Result<String, prometheus::Error> {
         let mut families = self.registry.gather();
         families.extend(prometheus::gather());

@@ -1,7 +1,7 @@
 //! The log of the node: one line per event on standard error, as text or JSON.
 //!
-//! A thread writes it. If nobody reads it, or its disk is full, lines are dropped and counted, and
-//! the node continues.
+//! A separate thread writes the log. If standard error is not read, or its disk is full, lines are
+//! dropped and counted, and the node continues.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use super::line_writer::{LineWriter, Target};
 use super::metrics::METRICS;
 use crate::config::LogFormat;
 
-/// The filter, unless `MXFLEET_LOG` sets another.
+/// The log filter that applies unless `MXFLEET_LOG` is set.
 ///
 /// Openraft logs an error for each call that a host does not answer, even if the host is only
 /// restarting. Alerts report hosts that stay down. If Raft stops, the node logs why.
 const DEFAULT_FILTER: &str = "warn,mxfleet=info,openraft=off";
-/// How long a process that ends waits for its last lines to be written.
+/// How long an exiting process waits for its last log lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The running log.
+/// A handle for writing to the node's log on standard error.
 #[derive(Debug, Clone)]
 pub struct NodeLog {
     writer: Arc<LineWriter>,
@@ -33,8 +33,12 @@ pub struct NodeLog {
     level: Level,
 }
 
-/// Start logging. `lines_max` lines may wait for a slow reader. From now on, a panic is logged, and
-/// ends the process unless it is contained.
+/// Starts logging, with a buffer of `lines_max` lines for a slow reader. Installs a hook that logs
+/// each panic, and aborts the process unless the panic is contained.
+///
+/// # Errors
+///
+/// Fails if the writer thread cannot be spawned.
 pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
     let target = Target::Stream(Box::new(io::stderr()));
     // Nothing can report that this log is too slow, except the log itself when it works again.
@@ -44,7 +48,7 @@ pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
         EnvFilter::try_from_env("MXFLEET_LOG").unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // It would write errors to standard error, and panic if that fails.
+        // The subscriber would print its own errors to standard error, and panic if that fails.
         .log_internal_errors(false)
         .with_writer(log.clone());
     let started = match format {
@@ -68,7 +72,7 @@ pub fn start(format: LogFormat, lines_max: usize) -> io::Result<NodeLog> {
 }
 
 impl NodeLog {
-    /// Write an error without time and level.
+    /// Writes the error message `text` to the log without a timestamp or level.
     pub fn line(&self, text: &str) {
         self.send(format!("{text}\n"));
     }
@@ -77,21 +81,21 @@ impl NodeLog {
         self.writer.send(if self.is_journal { with_priority(self.level, &lines) } else { lines });
     }
 
-    /// Wait until the last lines are written, unless nobody reads them.
+    /// Waits up to `FLUSH_TIMEOUT` for all buffered lines to be written.
     pub fn flush(&self) {
         self.writer.flush(FLUSH_TIMEOUT);
     }
 }
 
-/// Whether standard error leads to the journal (`systemd.exec(5)`). Child processes inherit the
-/// variable, so the file must be compared.
+/// Returns whether standard error is connected to the journal (`systemd.exec(5)`). Child processes
+/// inherit `JOURNAL_STREAM`, so its device and inode must be compared.
 fn is_journal() -> bool {
     let own =
         rustix::fs::fstat(io::stderr()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
     own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
 }
 
-/// Lines with the prefixes of `sd-daemon(3)`.
+/// Prefixes each line with the syslog priority of `level`, as `sd-daemon(3)` defines.
 fn with_priority(level: Level, lines: &str) -> String {
     let priority = match level {
         Level::ERROR => 3,
@@ -114,7 +118,7 @@ impl MakeWriter<'_> for NodeLog {
     }
 }
 
-/// Each write is a whole event.
+/// Each call of `write` must pass one complete log event.
 impl Write for NodeLog {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         self.send(String::from_utf8_lossy(event).into_owned());

@@ -1,23 +1,23 @@
-//! The hash of a body in canonical form (RFC 6376 sections 3.4.3 and 3.4.4). Pure.
+//! Hashes a message body in its canonical form for DKIM (RFC 6376 sections 3.4.3 and 3.4.4).
 
 use mail_auth::dkim::Canonicalization;
 use mail_auth::dkim::canonicalize::BodyHasher;
 use ring::digest::{Context, Digest, SHA256};
 
-/// The hash of the body so far.
+/// The running hash of the part of a message body that has arrived.
 pub(super) struct BodyHash {
     pub(super) form: Canonicalization,
     hasher: BodyHasher<Context>,
-    /// In the relaxed form, lines of blanks at the end do not count, but mail-auth 0.13 hashes
-    /// them. So white space is held back until something follows: its line ends, and whether there
-    /// are blanks after the last one.
+    /// The number of line ends that are not hashed yet. Relaxed canonicalization ignores trailing
+    /// lines of white space, but `mail-auth` 0.13 hashes them, so white space is held back until
+    /// content follows. `has_blank` records white space after the last line end.
     line_ends: u64,
     has_blank: bool,
 }
 
 impl BodyHash {
-    /// With `l=`, anybody can add text below the signed part. So the hash is always that of the
-    /// whole body.
+    /// Starts a hash of the whole body. The length tag `l=` is ignored, because it would let
+    /// anybody add text below the signed part.
     pub(super) fn new(form: Canonicalization) -> Self {
         let hasher = BodyHasher::new(Context::new(&SHA256), form, 0);
         Self { form, hasher, line_ends: 0, has_blank: false }

@@ -1,7 +1,7 @@
 //! Verifies the DKIM signatures of a message (RFC 6376), in time that is linear in its length.
 //!
-//! mail-auth parses signatures and keys, makes the canonical forms and does the cryptography.
-//! Third-party signatures (RFC 6541) and reports (RFC 6651) are not supported.
+//! The `mail-auth` crate parses signatures and keys, canonicalizes the message and does the
+//! cryptography. Third-party signatures (RFC 6541) and reports (RFC 6651) are not supported.
 
 mod body;
 mod signature;
@@ -20,24 +20,24 @@ use crate::system::clock::wall_time;
 use body::BodyHash;
 use signature::{Claim, Index, Key, NAME};
 
-/// Signatures from the top among which those to verify are chosen.
+/// How many DKIM signatures, counted from the top of the header, are considered for verification.
 const CANDIDATES_MAX: usize = 100;
 
-/// The signatures of a message whose body arrives.
+/// A streaming verifier for the DKIM signatures of one message.
 #[derive(Debug)]
 pub(super) struct Signed {
-    /// Empty if no signature needs it.
+    /// The header of the message, or nothing if no signature remains to be verified.
     header: Vec<u8>,
-    /// For each signature, what is left to verify, or its result.
+    /// The signatures: `Ok` if one must still be verified, `Err` if its result is already known.
     claims: Vec<Result<Claim, Signature>>,
     hashes: Vec<BodyHash>,
-    /// By the name of their record.
+    /// The public keys, or the results of failed lookups, by the DNS name of the key record.
     keys: HashMap<String, Result<Key, Finding>>,
 }
 
 impl Signed {
-    /// If there are more than `signatures_max`, those that can confirm the author's domain come
-    /// first, and then those of the sender's domain.
+    /// Creates a verifier for up to `signatures_max` signatures in `header`. Signatures that can
+    /// confirm the author's domain are preferred, and then those of the sender's domain.
     pub(super) fn new(header: Vec<u8>, [author, sender]: [&str; 2], signatures_max: usize) -> Self {
         let found = fields(&header).filter(|field| field.is(NAME)).take(CANDIDATES_MAX);
         let parse = |(place, value)| Claim::parse(value, place, wall_time().secs());
@@ -63,7 +63,8 @@ impl Signed {
         }
     }
 
-    /// A message whose header is too long to be examined.
+    /// Creates a verifier that reports `neutral`, for a message whose header is too long to be
+    /// examined.
     pub(super) fn unreadable() -> Self {
         let unknown = Signature { result: Finding::Neutral, domain: String::new() };
         Self {
@@ -74,15 +75,17 @@ impl Signed {
         }
     }
 
-    /// Add the next piece of the body.
+    /// Adds the next piece of the body to the running hashes.
     pub(super) fn see(&mut self, text: &[u8]) {
         self.hashes.iter_mut().for_each(|hash| hash.write(text));
     }
 
-    /// Look up the keys. A key that is not found by `until` concerns only its own signature.
+    /// Looks up the public keys in DNS. A key that is not found by `until` affects only its own
+    /// signature.
     ///
-    /// The keys are looked up at the same time if `spare` has a permit for each further one, and
-    /// otherwise in turn. So the sockets are limited, and no message waits for another.
+    /// The keys are looked up in parallel if `spare` has a permit for each key after the first, and
+    /// sequentially otherwise. This bounds the number of sockets without making one message wait
+    /// for another.
     pub(super) async fn look_up(&mut self, dns: &Dns, until: Instant, spare: &Semaphore) {
         let mut lookups = Vec::new();
         for Claim { key_name: name, .. } in self.claims.iter().flatten() {
@@ -98,14 +101,15 @@ impl Signed {
         }
     }
 
-    /// The results if each key has this record, for the fuzz targets.
+    /// Verifies the signatures as if DNS had returned `record` for every key. The fuzz targets use
+    /// this.
     pub(super) fn verify_with(mut self, record: &str) -> Vec<Signature> {
         let key = || Key::among(&[record.to_owned()]).ok_or(Finding::PermError);
         self.keys = self.claims.iter().flatten().map(|it| (it.key_name.clone(), key())).collect();
         self.verify()
     }
 
-    /// Signatures of another body fail whatever their key is.
+    /// Fails each signature whose body hash does not match the body, whatever its key is.
     fn compare_body(&mut self) {
         for hash in self.hashes.drain(..) {
             let (form, hash) = (hash.form, hash.finish());
@@ -120,7 +124,8 @@ impl Signed {
         }
     }
 
-    /// The result of each signature, after the body is complete and the keys were looked up.
+    /// Returns the result of each signature. The body must be complete, and the keys must have been
+    /// looked up.
     pub(super) fn verify(mut self) -> Vec<Signature> {
         self.compare_body();
         let index = Index::of(&self.header);
@@ -136,7 +141,8 @@ impl Signed {
     }
 }
 
-/// The key at this name, or the result of its signature (section 6.1.2).
+/// Fetches the DKIM key at `name` from DNS. An error is the result of the signature that needs the
+/// key (RFC 6376 section 6.1.2).
 async fn key(dns: &Dns, name: &str, until: Instant) -> Result<Key, Finding> {
     match timeout_at(until, dns.texts(name)).await {
         Ok(Ok(records)) => Key::among(&records).ok_or(Finding::PermError),

@@ -1,4 +1,4 @@
-//! One signature and its key (RFC 6376 section 6.1). Pure.
+//! Parses one DKIM signature and verifies it against its key (RFC 6376 section 6.1).
 
 use std::collections::HashMap;
 
@@ -12,27 +12,27 @@ use crate::authentication::header::{Field, fields};
 use crate::authentication::tags::Tags;
 use crate::smtp::authentication::{Finding, Signature};
 
-/// The name of the field.
+/// The name of the header field that carries a DKIM signature.
 pub(super) const NAME: &str = "DKIM-Signature";
 
-/// A signature that is valid as far as its own field shows.
+/// A well-formed DKIM signature that has not yet been verified against the message and the key.
 #[derive(Debug)]
 pub(super) struct Claim {
-    /// As an A-label.
+    /// The signing domain (`d=`), as an A-label.
     pub(super) domain: String,
     pub(super) key_name: String,
     pub(super) body_form: Canonicalization,
     pub(super) body_hash: Vec<u8>,
-    /// The number of signatures above it.
+    /// The index of this signature among the `DKIM-Signature` fields, counted from the top.
     place: usize,
-    /// Whether `i=` names a subdomain.
+    /// Whether the identity tag `i=` names a subdomain of the signing domain.
     is_for_subdomain: bool,
     header_form: Canonicalization,
     algorithm: Algorithm,
     bytes: Vec<u8>,
 }
 
-/// A key that may be used for mail.
+/// A DKIM public key whose record allows its use for email.
 pub(super) struct Key {
     public: DomainKey,
     allows_subdomains: bool,
@@ -44,12 +44,14 @@ impl std::fmt::Debug for Key {
     }
 }
 
-/// The fields of a header by their names in lower case. Without it, a long `h=` and many fields
-/// would take quadratic time.
+/// The fields of a header, by lowercase name. Without this index, a long `h=` and many fields would
+/// take quadratic time.
 pub(super) struct Index<'a>(HashMap<Vec<u8>, Vec<Field<'a>>>);
 
 impl Claim {
-    /// Read the value of a field (section 6.1.1), or return its result. `now` is in seconds.
+    /// Parses the value of a `DKIM-Signature` field (RFC 6376 section 6.1.1). `Err` is the final
+    /// result of a signature that is malformed, unusable or expired. `now` is in seconds since the
+    /// Unix epoch.
     pub(super) fn parse(value: &[u8], place: usize, now: u64) -> Result<Self, Signature> {
         let malformed = || Signature { result: Finding::Neutral, domain: String::new() };
         let tags = Tags::parse_unique(value).ok_or_else(malformed)?;
@@ -61,7 +63,7 @@ impl Claim {
         };
         let labels = agent.as_ref().and_then(|agent| agent.strip_suffix(&domain));
         let labels = labels.filter(|labels| labels.is_empty() || labels.ends_with('.'));
-        // SHA-1 does not count (RFC 8301 section 3.1).
+        // Signatures that use SHA-1 are not accepted (RFC 8301 section 3.1).
         let is_usable = found.v == 1 && found.a != Algorithm::RsaSha1 && tags.has("h", "from");
         let Some(labels) = labels.filter(|_| is_usable) else {
             return Err(Signature { result: Finding::PermError, domain });
@@ -83,11 +85,13 @@ impl Claim {
         })
     }
 
-    /// Whether the key has signed the fields (section 6.1.3).
+    /// Returns whether this signature of the header fields verifies with `key` (RFC 6376 section
+    /// 6.1.3).
     pub(super) fn is_signed_by(&self, key: &Key, index: &Index<'_>) -> bool {
         let Some(own) = index.named(NAME.as_bytes()).get(self.place) else { return false };
         let Some(tags) = Tags::parse(own.value) else { return false };
-        // A name that occurs again means the next field from the bottom (section 5.4.2).
+        // A name that is repeated in `h=` selects the next such field from the bottom (RFC 6376
+        // section 5.4.2).
         let mut unused = HashMap::new();
         let signed = tags.items("h").filter_map(|name| {
             let (name, all) = index.0.get_key_value(&name.to_ascii_lowercase())?;
@@ -105,7 +109,8 @@ impl Claim {
     }
 }
 
-/// The value of the field as it was signed: with an empty `b=`, and without CRLF (section 3.7).
+/// Returns the value of a `DKIM-Signature` field as it was signed: with an empty `b=`, and without
+/// the final CRLF (RFC 6376 section 3.7).
 fn without_signature(value: &[u8]) -> Vec<u8> {
     let mut unsigned = Vec::with_capacity(value.len());
     for tag in value.strip_suffix(b"\r\n").unwrap_or(value).split(|byte| *byte == b';') {
@@ -119,7 +124,7 @@ fn without_signature(value: &[u8]) -> Vec<u8> {
 }
 
 impl Key {
-    /// The first usable key in these records (section 3.6.1).
+    /// Returns the first usable key in these TXT records (RFC 6376 section 3.6.1).
     pub(super) fn among(records: &[String]) -> Option<Self> {
         records.iter().find_map(|record| {
             let tags = Tags::parse_unique(record.as_bytes())?;

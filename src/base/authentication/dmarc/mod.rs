@@ -15,10 +15,11 @@ use crate::resolver::{Dns, LookupError};
 use crate::smtp::authentication::{Dmarc, DmarcPolicy, Finding, Signature};
 use record::Record;
 
-/// Labels of the longest parent domain that is looked up (section 4.10).
+/// The number of labels in the longest parent domain that the DNS tree walk looks up (RFC 9989
+/// section 4.10).
 const PARENT_LABELS_MAX: usize = 7;
 
-/// The results of a message from `sender` (the domain that SPF has checked).
+/// The SPF and DKIM results that DMARC evaluates. `sender` is the domain that SPF has checked.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Identity<'a> {
     pub(super) sender: &'a str,
@@ -26,13 +27,13 @@ pub(super) struct Identity<'a> {
     pub(super) dkim: &'a [Signature],
 }
 
-/// The records that were looked up for one message, by domain.
+/// The DMARC records that were looked up for one message, by domain.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Records(HashMap<String, Result<Option<Record>, LookupError>>);
 
 impl Records {
-    /// Look up the policy of `author`, which depends neither on SPF nor on DKIM.
-    /// If it is not found by `until`, [`check`] does not wait for it again.
+    /// Prefetches the DMARC policy of `author`, which depends on neither SPF nor DKIM. If the
+    /// policy is not found by `until`, [`check`] does not wait for it again.
     pub(super) async fn look_up(&mut self, dns: &Dns, author: &str, until: Instant) {
         if timeout_at(until, Check { dns, author, known: self }.policy()).await.is_err() {
             let (name, why) = (format!("_dmarc.{author}"), "no answer in time".to_owned());
@@ -42,7 +43,7 @@ impl Records {
     }
 }
 
-/// Check a message whose From field is in the domain `author`.
+/// Evaluates DMARC for a message whose From field is in the domain `author`.
 pub(super) async fn check(
     dns: &Dns,
     author: &str,
@@ -56,7 +57,7 @@ pub(super) async fn check(
         Ok(Some((record, policy))) => match (check.result(record, identity).await, policy) {
             (Finding::Pass, policy) => (Finding::Pass, policy),
             (Finding::Fail, Some(policy)) => (Finding::Fail, Some(policy)),
-            // No policy may be applied (section 5.3.6).
+            // After a temporary error, no policy may be applied (RFC 9989 section 5.3.6).
             _ => (Finding::TempError, None),
         },
     };
@@ -66,13 +67,14 @@ pub(super) async fn check(
 struct Check<'a> {
     dns: &'a Dns,
     author: &'a str,
-    /// Each name is looked up once, whatever its TTL is.
+    /// The records that were already fetched. Each name is looked up only once, whatever its TTL.
     known: &'a mut Records,
 }
 
 impl<'a> Check<'a> {
-    /// The record that applies, and its policy for the author unless a lookup for that has failed
-    /// (section 4.10.1).
+    /// Returns the DMARC record that applies, with its policy for the author's domain (RFC 9989
+    /// section 4.10.1). The policy is `None` if it depends on whether the domain exists, and that
+    /// lookup has failed.
     async fn policy(&mut self) -> Result<Option<(Record, Option<DmarcPolicy>)>, LookupError> {
         if let Some(own) = self.record(self.author).await? {
             return Ok(Some((own, Some(own.own))));
@@ -88,14 +90,15 @@ impl<'a> Check<'a> {
         Ok(Some((record, policy)))
     }
 
-    /// `pass`, `fail` or `temperror` (sections 5.3.5 and 5.3.6).
+    /// Returns the DMARC result under `record`: `pass`, `fail` or `temperror` (RFC 9989 sections
+    /// 5.3.5 and 5.3.6).
     async fn result(&mut self, record: Record, identity: Identity<'a>) -> Finding {
         let mut identifiers = vec![(identity.sender, identity.spf, record.is_spf_strict)];
         for signature in identity.dkim {
             identifiers.push((&signature.domain, signature.result, record.is_dkim_strict));
         }
         identifiers.retain(|(_, found, _)| matches!(found, Finding::Pass | Finding::TempError));
-        // What decides without lookups comes first.
+        // Identifiers that can decide the result without DNS lookups are tried first.
         identifiers
             .sort_by_key(|(domain, found, _)| (*found != Finding::Pass, *domain != self.author));
         let mut result = Finding::Fail;
@@ -109,7 +112,7 @@ impl<'a> Check<'a> {
         result
     }
 
-    /// Section 4.10.2.
+    /// Returns whether `domain` is aligned with the author's domain (RFC 9989 section 4.10.2).
     async fn is_aligned(&mut self, domain: &'a str, is_strict: bool) -> Result<bool, LookupError> {
         let is_related = domain.rsplit('.').next() == self.author.rsplit('.').next();
         if domain == self.author || is_strict || !is_related {
@@ -121,7 +124,8 @@ impl<'a> Check<'a> {
         Ok(is_inside && self.walk(domain).await?.0 == organization)
     }
 
-    /// The organization's domain, and the record of its public suffix if there is one.
+    /// Walks the DNS tree to find the organizational domain of `domain`. Also returns the record of
+    /// its public suffix, if there is one.
     async fn walk(&mut self, domain: &'a str) -> Result<(&'a str, Option<Record>), LookupError> {
         let mut highest = domain;
         for name in names(domain) {
@@ -146,7 +150,7 @@ impl<'a> Check<'a> {
     }
 }
 
-/// The names to look up, from the domain to its last label.
+/// Returns the names that the DNS tree walk looks up, from `domain` to its top-level domain.
 fn names(domain: &str) -> Vec<&str> {
     let parents = domain.rmatch_indices('.').map(|(at, _)| &domain[at + 1..]);
     let mut names: Vec<&str> = parents.take(PARENT_LABELS_MAX).chain([domain]).collect();
@@ -154,7 +158,7 @@ fn names(domain: &str) -> Vec<&str> {
     names
 }
 
-/// The part of `domain` that has one label more than `parent`.
+/// Returns the suffix of `domain` that has one label more than `parent`.
 fn one_below<'a>(parent: &str, domain: &'a str) -> &'a str {
     let labels = &domain[..domain.len() - parent.len() - ".".len()];
     &domain[labels.rfind('.').map_or(0, |dot| dot + 1)..]

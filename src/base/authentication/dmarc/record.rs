@@ -1,30 +1,32 @@
-//! Parses DMARC records (RFC 9989 sections 4.7 and 4.8). Pure.
+//! Parses DMARC records (RFC 9989 sections 4.7 and 4.8).
 
 use crate::authentication::tags::Tags;
 use crate::smtp::authentication::DmarcPolicy;
 
-/// A valid record. Its policies are one level lower if the domain is testing them: with `t=y`, or
-/// with a `pct` below 100, the older form (RFC 7489 section 6.6.4). No message is chosen at random.
+/// A valid DMARC record. Its policies are one level less strict if the domain is testing them: with
+/// `t=y`, or with the older form, a `pct` below 100 (RFC 7489 section 6.6.4). Messages are never
+/// sampled at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::authentication) struct Record {
-    /// The policy for the domain itself.
+    /// The policy for the domain itself (`p`).
     pub(super) own: DmarcPolicy,
-    /// For subdomains that exist.
+    /// The policy for subdomains that exist (`sp`).
     pub(super) existing: DmarcPolicy,
-    /// For subdomains that do not.
+    /// The policy for subdomains that do not exist (`np`).
     pub(super) missing: DmarcPolicy,
     pub(super) is_spf_strict: bool,
     pub(super) is_dkim_strict: bool,
-    /// `psd`: whether the domain is one under which the public registers others.
+    /// Whether the domain is a public suffix, under which others register domains. `None` if the
+    /// `psd` tag does not state it.
     pub(super) is_public_suffix: Option<bool>,
 }
 
-/// The record among these texts. Several records are the same as none.
+/// Parses the DMARC record among a name's TXT records. Several DMARC records count as none.
 pub(in crate::authentication) fn parse(texts: &[String]) -> Option<Record> {
     let mut records = texts.iter().filter(|text| is_dmarc(text));
     let (Some(text), None) = (records.next(), records.next()) else { return None };
     let tags = Tags::parse(text.as_bytes())?;
-    // With an invalid policy, a record counts only if it requests reports (section 4.10.1).
+    // A record with an invalid policy counts only if it requests reports (RFC 9989 section 4.10.1).
     let has_reports = tags.value("rua").is_some_and(|uris| uris.contains(&b':'));
     let [own, existing, missing] =
         policies(&tags).or(has_reports.then_some([DmarcPolicy::None; 3]))?;
@@ -39,13 +41,13 @@ pub(in crate::authentication) fn parse(texts: &[String]) -> Option<Record> {
     })
 }
 
-/// The version comes first, and its value is in capitals.
+/// Returns whether a TXT record begins with the tag `v=DMARC1`, whose value is case-sensitive.
 fn is_dmarc(text: &str) -> bool {
     let first = text.split(';').next().and_then(|tag| tag.split_once('='));
     first.is_some_and(|(name, value)| matches!(name.trim(), "v" | "V") && value.trim() == "DMARC1")
 }
 
-/// `p`, `sp` and `np`, each of which is the default of the next.
+/// Returns the policies in the tags `p`, `sp` and `np`. Each is the default for the next.
 fn policies(tags: &Tags<'_>) -> Option<[DmarcPolicy; 3]> {
     let percent = tags.value("pct").and_then(|value| str::from_utf8(value).ok()?.parse().ok());
     let is_test = tags.has("t", "y") || percent.is_some_and(|percent: u32| percent < 100);

@@ -1,13 +1,13 @@
-//! Texts of SPF records in which `%{i}` and the like are replaced (RFC 7208 section 7). Pure.
+//! Parses and expands SPF macros such as `%{i}` (RFC 7208 section 7).
 
 use std::net::IpAddr;
 
-/// A domain name is cut to this length.
+/// The maximum length of an expanded domain name. Longer names lose labels on the left.
 const DOMAIN_BYTES_MAX: usize = 253;
 const DELIMITERS: &str = ".-+,/_=";
 
-/// A valid text that may contain macros. Its pieces would take fifty times the memory while a
-/// lookup waits, so it is parsed again when it is expanded.
+/// A validated string from an SPF record that may contain macros. It is parsed again when it is
+/// expanded, because the parsed form would take fifty times the memory while a lookup waits.
 #[derive(Debug)]
 pub(super) struct Spec(Box<str>);
 
@@ -17,21 +17,21 @@ enum Piece {
     Macro { letter: char, escapes: bool, parts: usize, reverses: bool, delimiters: String },
 }
 
-/// What the letters stand for.
+/// The values that SPF macros expand to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Values<'a> {
     pub(super) ip: IpAddr,
     pub(super) helo: &'a str,
     pub(super) local_part: &'a str,
     pub(super) sender_domain: &'a str,
-    /// The domain whose record is evaluated.
+    /// The domain whose SPF record is being evaluated.
     pub(super) domain: &'a str,
-    /// The name of the client, if it is confirmed.
+    /// The client's confirmed reverse DNS name, or `unknown`.
     pub(super) client_name: &'a str,
 }
 
 impl Spec {
-    /// The name of a domain. It ends in a macro or in a top-level domain.
+    /// Parses a `domain-spec`, which must end in a macro or in a top-level domain.
     pub(super) fn domain(text: &str) -> Option<Self> {
         let (_, end) = Self::parse(text)?;
         let is_domain = match end.strip_suffix('.').unwrap_or(end).rsplit_once('.') {
@@ -41,12 +41,13 @@ impl Spec {
         is_domain.then(|| Self(text.into()))
     }
 
-    /// Any text.
+    /// Parses a `macro-string`, which need not be a domain name.
     pub(super) fn text(text: &str) -> Option<Self> {
         Self::parse(text).map(|_| Self(text.into()))
     }
 
-    /// Also returns what follows the last macro.
+    /// Splits `text` into literals and macros. Returns these pieces, and the text after the last
+    /// macro.
     fn parse(text: &str) -> Option<(Vec<Piece>, &str)> {
         let (mut pieces, mut rest) = (Vec::new(), text);
         if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -76,14 +77,15 @@ impl Spec {
         Self::parse(&self.0).unwrap_or_default().0
     }
 
-    /// Whether it contains the client's name, which needs lookups.
+    /// Returns whether the string uses `%{p}`, the client's name, which needs DNS lookups.
     pub(super) fn has_client_name(&self) -> bool {
         self.pieces().iter().any(|piece| matches!(piece, Piece::Macro { letter: 'p', .. }))
     }
 
-    /// The domain name for these values, without leading labels if it is too long.
+    /// Expands the macros into a domain name, and drops leading labels if the name is too long.
     pub(super) fn expand(&self, values: Values<'_>) -> String {
-        // Only the right end is kept (section 7.3), so the rest is not expanded.
+        // Only the right end of a long name is kept (RFC 7208 section 7.3), so expansion runs from
+        // the right and stops early.
         let mut expanded = String::new();
         for piece in self.pieces().iter().rev() {
             if expanded.len() > DOMAIN_BYTES_MAX + ".".len() {
@@ -100,7 +102,8 @@ impl Spec {
     }
 }
 
-/// Letters, digits and hyphens, but not only digits.
+/// Returns whether `label` can be a top-level domain: letters, digits and inner hyphens, but not
+/// only digits.
 fn is_top_level(label: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     label.bytes().all(is_allowed)
@@ -110,7 +113,8 @@ fn is_top_level(label: &str) -> bool {
 }
 
 impl Piece {
-    /// Parse what is between the braces: a letter, a number of parts, `r` and delimiters.
+    /// Parses the text between the braces of a macro: a letter, then optionally a number of parts,
+    /// `r` and delimiters.
     fn parse(text: &str) -> Option<Self> {
         let letter = text.chars().next().filter(|c| "slodiphv".contains(c.to_ascii_lowercase()))?;
         let rest = &text[1..];
@@ -151,7 +155,7 @@ impl Piece {
             'h' => values.helo.to_owned(),
             _ => if values.ip.is_ipv4() { "in-addr" } else { "ip6" }.to_owned(),
         };
-        // Parts that are not wanted are not searched for, so the work is that of the result.
+        // The value is split lazily, so the work is proportional to the length of the result.
         let split = value.split(|c| delimiters.contains(c));
         let mut wanted: Vec<&str> = if *reverses {
             split.take(*parts).collect()
@@ -164,7 +168,7 @@ impl Piece {
     }
 }
 
-/// An IPv6 address has a label for each digit.
+/// Formats an address for the macro `%{i}`. An IPv6 address gets one label for each hex digit.
 fn address(ip: IpAddr) -> String {
     match ip {
         IpAddr::V4(ip) => ip.to_string(),
@@ -175,7 +179,7 @@ fn address(ip: IpAddr) -> String {
     }
 }
 
-/// Percent-encode as in a URL (RFC 3986 section 2.3).
+/// Percent-encodes `text` as in a URL (RFC 3986 section 2.3).
 fn escape(text: &str) -> String {
     let encode = |byte: u8| match byte {
         b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),

@@ -18,28 +18,29 @@ use crate::smtp::authentication::Finding;
 use macros::{Spec, Values};
 use record::{Mechanism, Prefixes, Record};
 
-/// Terms that need lookups, in all records together (section 4.6.4).
+/// The maximum number of terms that need DNS lookups, in all records of one check (RFC 7208 section
+/// 4.6.4).
 const LOOKUP_TERMS_MAX: u32 = 10;
-/// Lookups without an answer (section 4.6.4).
+/// The maximum number of lookups that may return no records (RFC 7208 section 4.6.4).
 const VOID_LOOKUPS_MAX: u32 = 2;
-/// Mail servers of one `mx` term, and names of a client.
+/// The maximum number of mail servers in one `mx` term, and of reverse DNS names of a client.
 const NAMES_MAX: usize = 10;
-/// Time for the names of a client. The client controls their name servers, and must not be able to
-/// turn another domain's "fail" into a timeout of the whole check.
+/// The time limit for resolving a client's reverse DNS names. The client controls their name
+/// servers, and must not be able to turn another domain's "fail" into a timeout of the whole check.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The client, and whom it sends for.
+/// The input of an SPF check: the client, and the sender address that it uses.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Subject<'a> {
     pub(super) ip: IpAddr,
     pub(super) helo: &'a str,
     pub(super) local_part: &'a str,
-    /// As an A-label.
+    /// The sender's domain, as an A-label.
     pub(super) domain: &'a str,
 }
 
-/// The result of the sender's domain. It is a permanent error if more than `queries_max` DNS
-/// queries are necessary.
+/// Evaluates the SPF record of the sender's domain. The result is `permerror` if that takes more
+/// than `queries_max` DNS queries.
 pub(super) async fn check(dns: &Dns, subject: Subject<'_>, queries_max: usize) -> Finding {
     let ip = subject.ip.to_canonical();
     let subject = Subject { ip, ..subject };
@@ -48,7 +49,7 @@ pub(super) async fn check(dns: &Dns, subject: Subject<'_>, queries_max: usize) -
     check.host(subject.domain.to_owned()).await.unwrap_or_else(|error| error)
 }
 
-/// The names that the terms of a record stand for, without lookups; for the fuzz targets.
+/// Expands the domain names in an SPF record without any DNS lookup, for the fuzz targets.
 pub(super) fn names_in(text: &str, subject: Subject<'_>) -> Vec<String> {
     let Some(record) = record::parse(text) else { return Vec::new() };
     let specs = record.directives.iter().filter_map(|(_, mechanism)| match mechanism {
@@ -68,15 +69,15 @@ struct Check<'a> {
     queries_left: usize,
     terms: u32,
     voids: u32,
-    /// The client's names after they were looked up.
+    /// The client's confirmed reverse DNS names, or `None` until they are looked up.
     names: Option<Vec<String>>,
 }
 
-/// An error ends the whole check with that result.
+/// The result of one step of an SPF check. `Err` ends the whole check with that finding.
 type Checked<T> = Result<T, Finding>;
 
 impl Check<'_> {
-    /// The function `check_host` of section 4.
+    /// Fetches and evaluates the SPF record of `domain`, like `check_host()` in RFC 7208 section 4.
     fn host(&mut self, domain: String) -> BoxFuture<'_, Checked<Finding>> {
         Box::pin(async move {
             if !is_domain(&domain) {
@@ -86,7 +87,7 @@ impl Check<'_> {
             let texts = self.dns.texts(&domain).await.map_err(|_| Finding::TempError)?;
             let mut records = texts.iter().filter(|text| record::is_spf(text));
             let Some(text) = records.next() else { return Ok(Finding::None) };
-            // Section 4.5: with two records it is unknown which one the domain means.
+            // A domain with more than one SPF record is ambiguous (RFC 7208 section 4.5).
             let None = records.next() else { return Err(Finding::PermError) };
             let Some(record) = record::parse(text) else { return Err(Finding::PermError) };
             drop(texts);
@@ -118,7 +119,8 @@ impl Check<'_> {
             Mechanism::Ip(network, bits) => Ok(self.is_in([*network], Prefixes(*bits, *bits))),
             Mechanism::Include(spec) => {
                 let included = self.expand(spec, domain).await;
-                // Section 5.2: only "pass" matches, whatever the qualifiers are.
+                // An `include` matches only if the included record gives "pass" (RFC 7208 section
+                // 5.2).
                 match self.host(included).await? {
                     Finding::Pass => Ok(true),
                     Finding::None => Err(Finding::PermError),
@@ -168,7 +170,8 @@ impl Check<'_> {
         Ok(false)
     }
 
-    /// The client's names that lead back to its address (section 5.5). Errors count as no name.
+    /// Returns the client's reverse DNS names that resolve back to its address (RFC 7208 section
+    /// 5.5). A failed lookup counts as no name.
     async fn names(&mut self) -> Vec<String> {
         if let Some(names) = &self.names {
             return names.clone();
@@ -219,7 +222,8 @@ impl Check<'_> {
 
     async fn expand(&mut self, spec: &Spec, domain: &str) -> String {
         let names = if spec.has_client_name() { self.names().await } else { Vec::new() };
-        // Section 7.3: the domain itself is preferred, then a name in it.
+        // For the macro `%{p}`, the domain itself is preferred, and then a subdomain (RFC 7208
+        // section 7.3).
         let best = names.iter().min_by_key(|name| (*name != domain, !is_below(name, domain)));
         let Subject { ip, helo, local_part, domain: sender_domain } = self.subject;
         let client_name = best.map_or("unknown", String::as_str);
@@ -242,13 +246,13 @@ impl Check<'_> {
     }
 }
 
-/// Whether a name can have records: labels of 1 to 63 bytes, and more than one (section 4.3).
+/// Returns whether `name` has at least two labels, each of 1 to 63 bytes (RFC 7208 section 4.3).
 fn is_domain(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     name.contains('.') && name.split('.').all(|label| (1..=63).contains(&label.len()))
 }
 
-/// Whether a name is the domain or in it.
+/// Returns whether `name` is `domain` or one of its subdomains.
 fn is_below(name: &str, domain: &str) -> bool {
     let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
     name.strip_suffix(&domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))

@@ -1,4 +1,4 @@
-//! Parses SPF records (RFC 7208 section 12). Pure.
+//! Parses SPF records (RFC 7208 section 12).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,16 +6,16 @@ use super::LOOKUP_TERMS_MAX;
 use super::macros::Spec;
 use crate::smtp::authentication::Finding;
 
-/// A valid record.
+/// A parsed and valid SPF record.
 #[derive(Debug, Default)]
 pub(super) struct Record {
-    /// What to try, in order, with the result if it matches.
+    /// The mechanisms to try, in order, each with the result that a match gives.
     pub(super) directives: Vec<(Finding, Mechanism)>,
-    /// The domain whose record decides if nothing matches.
+    /// The domain whose SPF record decides if no mechanism matches.
     pub(super) redirect: Option<Spec>,
 }
 
-/// What a client may match. Without a domain, the record's own is meant.
+/// An SPF mechanism, which a client may match. A domain of `None` means the record's own domain.
 #[derive(Debug)]
 pub(super) enum Mechanism {
     All,
@@ -27,22 +27,22 @@ pub(super) enum Mechanism {
     Exists(Spec),
 }
 
-/// Prefix lengths for IPv4 and IPv6.
+/// The CIDR prefix lengths of a mechanism, for IPv4 and for IPv6.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Prefixes(pub(super) u8, pub(super) u8);
 
-/// The longest record. Section 3.4 recommends 450 bytes.
+/// The maximum length of an SPF record. RFC 7208 section 3.4 recommends at most 450 bytes.
 const BYTES_MAX: usize = 4096;
 const WHOLE: Prefixes = Prefixes(32, 128);
 
-/// Whether a TXT record is an SPF record.
+/// Returns whether a TXT record begins with the SPF version, `v=spf1`.
 pub(super) fn is_spf(text: &str) -> bool {
     let version = text.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("v=spf1"));
     version && matches!(text.as_bytes().get(6), None | Some(b' '))
 }
 
-/// Parse a record for which [`is_spf`] holds. `None` if any part of it is invalid, even if an
-/// earlier part would match, or if it is too long.
+/// Parses a record for which [`is_spf`] is true. Returns `None` if the record is too long or any
+/// part of it is invalid, even if an earlier part would match.
 pub(super) fn parse(text: &str) -> Option<Record> {
     if text.len() > BYTES_MAX {
         return None;
@@ -51,7 +51,7 @@ pub(super) fn parse(text: &str) -> Option<Record> {
     for term in text.split(' ').skip(1).filter(|term| !term.is_empty()) {
         let Some((name, value)) = modifier(term) else {
             let directive = directive(term)?;
-            // Later ones cannot be reached, so they need no memory.
+            // Directives beyond the lookup limit can never be reached, so they are not stored.
             if others <= LOOKUP_TERMS_MAX {
                 others += u32::from(!matches!(directive.1, Mechanism::Ip(..)));
                 record.directives.push(directive);
@@ -60,7 +60,8 @@ pub(super) fn parse(text: &str) -> Option<Record> {
         };
         match &*name.to_ascii_lowercase() {
             "redirect" if record.redirect.is_none() => record.redirect = Some(Spec::domain(value)?),
-            // The explanation is for the sender of a rejected message; we reject none.
+            // `exp` is validated but not used: it explains an SPF rejection to the sender, and we
+            // make none.
             "exp" if !has_exp => has_exp = Spec::domain(value).map(|_| true)?,
             "redirect" | "exp" => return None,
             _ => drop(Spec::text(value)?),
@@ -69,7 +70,7 @@ pub(super) fn parse(text: &str) -> Option<Record> {
     Some(record)
 }
 
-/// The name and value of a modifier such as `redirect=acme.test`.
+/// Splits a modifier such as `redirect=acme.test` into its name and value.
 fn modifier(term: &str) -> Option<(&str, &str)> {
     let (name, value) = term.split_once('=')?;
     let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -109,9 +110,10 @@ fn directive(term: &str) -> Option<(Finding, Mechanism)> {
     Some((finding, mechanism))
 }
 
-/// What follows `a` and `mx`: a domain, prefix lengths, or both.
+/// Parses the optional domain and prefix lengths that follow the mechanisms `a` and `mx`.
 fn host(rest: &str) -> Option<(Option<Spec>, Prefixes)> {
-    // A domain may contain slashes, too (section 7.1), so the lengths are taken from the end.
+    // A domain may contain slashes too (RFC 7208 section 7.1), so the prefix lengths are taken from
+    // the end.
     let (rest, v6) = without_length(rest, "//", WHOLE.1)?;
     let (domain, v4) = without_length(rest, "/", WHOLE.0)?;
     let spec = match domain {
@@ -121,7 +123,7 @@ fn host(rest: &str) -> Option<(Option<Spec>, Prefixes)> {
     Some((spec, Prefixes(v4, v6)))
 }
 
-/// A text without the prefix length at its end, and this length, which is `max` by default.
+/// Splits the prefix length off the end of `text`. The length is `max` if the text has none.
 fn without_length<'a>(text: &'a str, slashes: &str, max: u8) -> Option<(&'a str, u8)> {
     match text.rsplit_once(slashes) {
         Some((rest, bits)) if bits.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -138,7 +140,7 @@ fn network(text: &str, max: u8) -> Option<(&str, u8)> {
     }
 }
 
-/// A prefix length without leading zeros.
+/// Parses a prefix length of at most `max`. Leading zeros are invalid.
 fn length(text: &str, max: u8) -> Option<u8> {
     let is_plain = text == "0" || (!text.starts_with(['0', '+']));
     text.parse().ok().filter(|bits| is_plain && *bits <= max)

@@ -1,40 +1,40 @@
-//! Limits the rejections that get a line in the log and a record in the trace. Pure.
+//! Limits how many rejections get a line in the delivery log and a record in the trace.
 //!
 //! Each domain has a budget for each check, so that junk displaces only junk of the same kind and
-//! domain. The others are counted.
+//! domain. Rejections beyond the budget are only counted. This module does no I/O.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// All budgets begin again after this time.
+/// The interval at which all budgets of logged rejections are reset.
 const PERIOD: Duration = Duration::from_mins(10);
 
-/// The rejections of the current period.
+/// The counts of rejections in the current period, and the number that may be logged.
 #[derive(Debug)]
 pub(super) struct Budget {
     records_max: u64,
     since: Instant,
-    /// By check, and by the name of a row, which is empty for all other rejections. So no client
-    /// can add keys.
+    /// The number of rejections by check and configured domain. All other rejections share the
+    /// empty domain, so a client cannot make the map grow.
     counts: HashMap<&'static str, HashMap<String, u64>>,
 }
 
-/// What becomes of a rejection.
+/// Whether a rejection is logged in full or only counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Recorded,
-    /// It is the first one that is only counted.
+    /// The rejection is the first beyond the budget in this period, which causes a warning.
     FirstCounted,
     Counted,
 }
 
-/// Rejections that were only counted.
+/// A summary of the rejections of one check and domain that were counted but not logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Omitted {
     pub(super) check: &'static str,
-    /// Empty if they concern no customer's domain.
+    /// The domain of the rejections; empty if they concern no customer's domain.
     pub(super) domain: String,
-    /// `None` if they have just begun.
+    /// The number of omitted rejections, or `None` in the warning that omission has begun.
     pub(super) count: Option<u64>,
 }
 
@@ -61,7 +61,7 @@ impl Budget {
         now - self.since >= PERIOD
     }
 
-    /// Begin a new period. Returns what was omitted in the last one.
+    /// Starts a new period, and returns summaries of the rejections omitted in the previous period.
     pub(super) fn renew(&mut self, now: Instant) -> Vec<Omitted> {
         let Self { records_max, counts, .. } =
             std::mem::replace(self, Self::new(self.records_max, now));

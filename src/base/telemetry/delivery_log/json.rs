@@ -1,4 +1,4 @@
-//! One JSON object per line.
+//! Formats the delivery log as one JSON object per line.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The lines as Postfix writes them to syslog, so that its tools can read them, for example
-//! `pflogsumm` and `fail2ban`.
+//! Formats the delivery log like Postfix's syslog lines, so that tools such as `pflogsumm` and
+//! `fail2ban` can read it.
 
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
@@ -7,10 +7,11 @@ use std::net::IpAddr;
 use super::{Acceptance, Attempt, Clean, Omitted, Rejection, Seconds, Time, cut};
 use crate::smtp::RejectionKind;
 
-/// Writes lines of this host. Writing to a String cannot fail.
+/// The formatter of Postfix-style log lines. Its methods ignore the results of `write!`, because
+/// writing to a `String` cannot fail.
 #[derive(Debug)]
 pub(super) struct PostfixFormat {
-    /// Stands after the time.
+    /// The hostname that follows the timestamp in each line.
     host: Box<str>,
     process_id: u32,
 }
@@ -20,14 +21,14 @@ impl PostfixFormat {
         Self { host: host.into(), process_id: std::process::id() }
     }
 
-    /// Begin a line of the Postfix program that would write it.
+    /// Appends the syslog prefix of a line from the Postfix daemon `program`.
     fn begin(&self, lines: &mut String, time: Time, program: &str) {
         let Self { host, process_id } = self;
         let _ = write!(lines, "{time} {host} postfix/{program}[{process_id}]: ");
     }
 
-    /// A message of a client has two lines: `pflogsumm` counts the first one, and reads sender and
-    /// size from the second.
+    /// Formats an accepted message. Mail from an SMTP client gets two lines: `pflogsumm` counts the
+    /// first, and reads the sender and size from the second.
     pub(super) fn accepted(&self, acceptance: &Acceptance<'_>, time: Time) -> String {
         let Acceptance { id, envelope, bytes } = acceptance;
         let (origin, recipients) = (&envelope.origin, envelope.recipients.len());
@@ -59,7 +60,7 @@ impl PostfixFormat {
     pub(super) fn attempt(&self, attempt: &Attempt<'_>, time: Time) -> String {
         let Attempt { id, relay, delays, dsn, status, reply, .. } = attempt;
         let mut line = String::with_capacity(320);
-        // `error` reports results without a server.
+        // In Postfix, the `error` delivery agent logs results for which no server was reached.
         self.begin(&mut line, time, if relay.is_some() { "smtp" } else { "error" });
         let _ = write!(line, "{id}: to=<{}>, ", Clean(attempt.to()));
         if let Some(original) = attempt.orig_to() {
@@ -125,7 +126,8 @@ impl PostfixFormat {
     }
 }
 
-/// Postfix writes the client's name in reverse DNS, which we do not look up.
+/// A client address, displayed as `unknown[IP]`. Postfix would put the reverse DNS name first,
+/// which mxfleet does not look up.
 struct Client(IpAddr);
 
 impl fmt::Display for Client {

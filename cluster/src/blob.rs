@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A byte string; clones share it.
+/// A byte string that serde encodes as a whole. Clones share the same buffer.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Blob(pub(crate) Bytes);
 

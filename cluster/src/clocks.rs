@@ -18,8 +18,8 @@ use crate::json_time::Rfc3339;
 
 /// A point in time: milliseconds since 1970, UTC. In JSON, it is a text as in RFC 3339.
 ///
-/// Its arithmetic saturates, because times come from other hosts, and no value may stop the state
-/// machine. The difference to a later time is zero, as that of two `Instant`s is.
+/// Arithmetic on a `UnixTime` saturates, because times come from other hosts, and no value may stop
+/// the state machine. Subtracting a later time yields zero, as it does for `Instant`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
 #[schemars(inline, description = "")]
 pub struct UnixTime(#[schemars(with = "Rfc3339")] u64);
@@ -45,55 +45,57 @@ impl<'de> Deserialize<'de> for UnixTime {
 impl UnixTime {
     /// The beginning of 1970, which is before every event.
     pub const EPOCH: Self = Self(0);
-    /// A time that never comes.
+    /// The latest possible time, which stands for "never".
     pub const MAX: Self = Self(u64::MAX);
 
-    /// From seconds since 1970.
+    /// Creates a time from seconds since 1970.
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1000))
     }
 
-    /// From milliseconds since 1970.
+    /// Creates a time from milliseconds since 1970.
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms)
     }
 
-    /// From microseconds since 1970, rounded down.
+    /// Creates a time from microseconds since 1970, rounded down to a millisecond.
     pub const fn from_us(us: u64) -> Self {
         Self(us / 1000)
     }
 
-    /// Whole seconds since 1970.
+    /// Returns the whole seconds since 1970.
     pub const fn secs(self) -> u64 {
         self.0 / 1000
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the milliseconds since 1970.
     pub const fn ms(self) -> u64 {
         self.0
     }
 
-    /// Microseconds since 1970.
+    /// Returns the microseconds since 1970.
     pub const fn us(self) -> u64 {
         self.0.saturating_mul(1000)
     }
 
-    /// The distance to an earlier or a later time.
+    /// Returns the duration between this time and `other`, whichever is earlier.
     pub const fn abs_diff(self, other: Self) -> Duration {
         Duration::from_millis(self.0.abs_diff(other.0))
     }
 
-    /// The number of whole periods since 1970. A period is at least a millisecond.
+    /// Returns the number of whole periods since 1970. A `period` below a millisecond counts as one
+    /// millisecond.
     pub fn periods(self, period: Duration) -> u64 {
         self.0 / millis(period).max(1)
     }
 
-    /// The beginning of the period with this number: the inverse of [`Self::periods`].
+    /// Returns the beginning of the period with this number. This is the inverse of
+    /// [`Self::periods`].
     pub fn from_periods(number: u64, period: Duration) -> Self {
         Self(number.saturating_mul(millis(period)))
     }
 
-    /// The beginning of the period that contains this time, such as that of its day.
+    /// Rounds this time down to a multiple of `period`, for example to the start of its day.
     pub fn truncate(self, period: Duration) -> Self {
         Self::from_periods(self.periods(period), period)
     }
@@ -129,17 +131,18 @@ impl Sub for UnixTime {
     }
 }
 
-/// The time that the fleet agrees on. Until clocks are compared, it may be late but not early.
+/// The time that the fleet agrees on. Until the hosts have compared their clocks, it may be behind
+/// the true time, but not ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AgreedTime(UnixTime);
 
 impl AgreedTime {
-    /// Declare that the fleet agrees on this time.
+    /// Marks `time` as agreed by the fleet, without checking it.
     pub const fn new(time: UnixTime) -> Self {
         Self(time)
     }
 
-    /// The time, for comparisons with those in the tables.
+    /// Returns the plain timestamp, for comparison with the timestamps in the replicated tables.
     pub const fn time(self) -> UnixTime {
         self.0
     }
@@ -151,12 +154,12 @@ impl AgreedTime {
 pub(crate) struct StateTime(pub(crate) UnixTime);
 
 impl StateTime {
-    /// The time at which the state would apply a command now.
+    /// Returns the time that the state would assign to a command applied now.
     pub(crate) fn next_time(self, now: AgreedTime) -> UnixTime {
         self.0.max(now.0)
     }
 
-    /// How long ago the last command was applied.
+    /// Returns how long ago the last command was applied.
     pub(crate) fn age(self, now: AgreedTime) -> Duration {
         now.0 - self.0
     }
@@ -175,12 +178,13 @@ impl FleetClock {
         self.agreed
     }
 
-    /// A time that has certainly passed: for what must not expire early.
+    /// Returns the earlier of the two readings, a time that has certainly passed. Use it for
+    /// anything that must not expire early.
     pub fn earliest(self) -> UnixTime {
         self.wall_time.min(self.agreed.0)
     }
 
-    /// A time that is not behind: for what must not last too long.
+    /// Returns the later of the two readings. Use it for anything that must not last too long.
     pub fn latest(self) -> UnixTime {
         self.wall_time.max(self.agreed.0)
     }

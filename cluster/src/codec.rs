@@ -1,4 +1,5 @@
-//! The envelope of everything that is stored or sent, with a checksum over its content.
+//! The binary envelope of everything that this crate stores or sends, with a checksum over its
+//! content.
 //!
 //! ```text
 //! magic "mxfl" | format u8 | kind u8 | version u16 | length u32 | crc-32 u32 | body
@@ -19,13 +20,15 @@ use serde::de::DeserializeOwned;
 use crate::blob::Blob;
 use crate::since::{CLUSTER_VERSION, in_oldest_layout, with_layout};
 
-/// The size of everything before the body.
+/// The size of an envelope's header, which precedes the body.
 pub(crate) const HEAD_BYTES: usize = 16;
-/// The maximum size of a body. The largest are appends of many log entries.
+/// The maximum size of an envelope's body. The largest bodies are appends of many log entries.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
-/// The same for a part of a snapshot. Parts are cut far below it, but a row is never cut.
+/// The maximum body size of a snapshot part. Tables are split into far smaller parts, but a single
+/// row is never split.
 const PART_BYTES_MAX: usize = 128 << 20;
-/// bincode's limit counts decoded bytes, and one byte may be decoded to a `u128`.
+/// The largest factor by which data grows when it is decoded. bincode's limit counts decoded bytes,
+/// and one byte may be decoded to a `u128`.
 const EXPANSION_MAX: usize = size_of::<u128>();
 
 const MAGIC: [u8; 4] = *b"mxfl";
@@ -34,30 +37,30 @@ const CRC_AT: usize = 12;
 
 const CONFIG: Configuration = bincode::config::standard();
 
-/// What an envelope holds. The numbers are the format: never reuse one.
+/// The type of an envelope's body. The numbers are part of the stored format, so never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// A Raft log entry.
+    /// The body is a Raft log entry.
     Entry = 1,
-    /// A vote, a log position, or the owner of a log.
+    /// The body is metadata of the Raft log: a vote, a log position, or the owner of the log.
     Meta = 2,
-    /// Requests that share one log entry.
+    /// The body is a batch of requests that share one log entry.
     Batch = 3,
-    /// A call to another node.
+    /// The body is a call to another node.
     Call = 4,
     Answer = 5,
-    /// The start of a snapshot.
+    /// The body is the first record of a snapshot.
     SnapshotHead = 6,
-    /// Rows of one table.
+    /// The body is a part of a snapshot, with rows of one table.
     SnapshotPart = 7,
-    /// The end of a snapshot, with the number and digest of its parts.
+    /// The body is the last record of a snapshot, with the number and digest of its parts.
     SnapshotTail = 8,
-    /// A request to join, without its token.
+    /// The body is a request to join the fleet, without its token.
     Join = 9,
-    /// A compressed batch.
+    /// The body is a compressed batch of requests.
     PackedBatch = 10,
-    /// The greeting at the start of a connection.
+    /// The body is the greeting at the start of a connection.
     Hello = 11,
 }
 
@@ -85,7 +88,7 @@ impl Kind {
     }
 }
 
-/// Why bytes cannot be decoded.
+/// The reason why an envelope cannot be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CodecError {
     #[error("it is cut short")]
@@ -111,7 +114,7 @@ pub(crate) enum CodecError {
 }
 
 impl CodecError {
-    /// Whether the data is intact, but was written by a newer version.
+    /// Returns whether the data is intact, but was written by a newer version.
     pub(crate) fn is_newer(&self) -> bool {
         match self {
             Self::Format(format) => *format > FORMAT,
@@ -120,7 +123,7 @@ impl CodecError {
         }
     }
 
-    /// The error with the place of the bytes.
+    /// Converts this error to an I/O error whose message names `place`, the location of the bytes.
     pub(crate) fn at(self, place: impl Into<String>) -> std::io::Error {
         let placed = Placed { place: place.into(), error: self };
         std::io::Error::new(std::io::ErrorKind::InvalidData, placed)
@@ -140,14 +143,14 @@ impl From<CodecError> for std::io::Error {
     }
 }
 
-/// Whether data could not be read because a newer version wrote it.
+/// Returns whether `error` means that a newer version wrote the data.
 pub(crate) fn is_newer(error: &std::io::Error) -> bool {
     let Some(inner) = error.get_ref() else { return false };
     let placed = inner.downcast_ref::<Placed>().map(|placed| &placed.error);
     placed.or_else(|| inner.downcast_ref::<CodecError>()).is_some_and(CodecError::is_newer)
 }
 
-/// `value` in an envelope.
+/// Serializes `value` and wraps it in an envelope of type `kind`.
 pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, CodecError> {
     let (bytes, version) = in_oldest_layout(|| {
         let mut bytes = Vec::with_capacity(256);
@@ -169,13 +172,14 @@ pub(crate) fn encode<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, Cod
     Ok(bytes)
 }
 
-/// Compress an envelope once, before all nodes store and read it. Large ones have much repeated
-/// text.
+/// Compresses an envelope with LZ4 and wraps it in another of type `kind`. Large envelopes have
+/// much repeated text, and all nodes store and read them.
 pub(crate) fn pack(kind: Kind, envelope: &[u8]) -> Result<Vec<u8>, CodecError> {
     encode(kind, &Blob(lz4_flex::block::compress_prepend_size(envelope).into()))
 }
 
-/// The envelope that [`pack`] compressed. Memory is bounded by the maximum size of an envelope.
+/// Returns the envelope that [`pack`] compressed. Memory use is bounded by the maximum size of an
+/// envelope.
 pub(crate) fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     let Blob(packed) = decode(kind, bytes)?;
     let body = |error: lz4_flex::block::DecompressError| CodecError::Body(error.to_string());
@@ -186,17 +190,18 @@ pub(crate) fn unpack(kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     lz4_flex::block::decompress(packed, size).map_err(body)
 }
 
-/// Whether an envelope claims to be of this kind; [`decode`] verifies that.
+/// Returns whether the header of an envelope names `kind`. Only [`decode`] verifies the header.
 pub(crate) fn is_of(kind: Kind, bytes: &[u8]) -> bool {
     bytes.get(5) == Some(&kind.number())
 }
 
-/// The size of the result of [`encode`].
+/// Returns the number of bytes that [`encode`] would produce for `value`.
 pub(crate) fn size<T: Serialize>(value: &T) -> Result<usize, CodecError> {
     measure(value).0.map(|size| HEAD_BYTES + size)
 }
 
-/// The cluster version that the fields and variants in `value` need; 0 if none of them is new.
+/// Returns the cluster version that the fields and variants in `value` need, or 0 if none of them
+/// is new.
 pub(crate) fn version_needed<T: Serialize>(value: &T) -> u16 {
     measure(value).1
 }
@@ -208,7 +213,7 @@ fn measure<T: Serialize>(value: &T) -> (Result<usize, CodecError>, u16) {
     })
 }
 
-/// An envelope around any body, cut to the maximum size.
+/// Wraps arbitrary bytes in a valid envelope, truncating them to the maximum size of a body.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn seal(kind: Kind, body: &[u8]) -> Vec<u8> {
     sealed(FORMAT, kind, body)
@@ -225,12 +230,12 @@ fn sealed(format: u8, kind: Kind, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The value in an envelope, which must be all of `bytes`.
+/// Verifies and decodes the envelope in `bytes`, which must contain nothing else.
 pub(crate) fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecError> {
     decode_within::<T, { BODY_BYTES_MAX * EXPANSION_MAX }>(kind, bytes)
 }
 
-/// [`decode`] for a part of a snapshot.
+/// Decodes a part of a snapshot, like [`decode`] but with a higher size limit.
 pub(crate) fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_within::<T, { PART_BYTES_MAX * EXPANSION_MAX }>(Kind::SnapshotPart, bytes)
 }
@@ -265,7 +270,8 @@ fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
     Ok(value)
 }
 
-/// The kind and body length in a head, for readers of streams. [`decode`] verifies the checksum.
+/// Parses the kind and the body length from a header, for readers of streams. [`decode`] verifies
+/// the checksum.
 pub(crate) fn read_head(head: &[u8; HEAD_BYTES]) -> Result<(Kind, usize), CodecError> {
     let length = read_length(head)?;
     if head[4] != FORMAT {

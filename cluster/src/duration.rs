@@ -8,21 +8,22 @@ pub const MINUTE: Duration = Duration::from_mins(1);
 pub const HOUR: Duration = Duration::from_hours(1);
 pub const DAY: Duration = days(1);
 
-/// Days of 24 hours, as long as `Duration::from_days` is unstable.
+/// Returns the duration of `count` days of 24 hours. This stands in for `Duration::from_days`,
+/// which is unstable.
 pub const fn days(count: u64) -> Duration {
     Duration::from_secs(count.saturating_mul(86_400))
 }
 
-/// Length, symbol and word.
+/// A unit of time: its length, its symbol and its English name.
 type Unit = (Duration, &'static str, &'static str);
 
 const SECONDS: Unit = (SECOND, "s", "second");
 const MILLISECONDS: Unit = (MILLISECOND, "ms", "millisecond");
-/// The largest first.
+/// The units in which durations are written, from largest to smallest.
 const UNITS: [Unit; 5] =
     [(DAY, "d", "day"), (HOUR, "h", "hour"), (MINUTE, "m", "minute"), SECONDS, MILLISECONDS];
 
-/// Reads `250ms`, `90s`, `4h` or `5d`. Only `0` needs no unit.
+/// Parses a duration such as `250ms`, `90s`, `4h` or `5d`. Only `0` needs no unit.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
@@ -32,25 +33,27 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     number.parse::<u64>().ok()?.checked_mul(millis(unit)).map(Duration::from_millis)
 }
 
-/// The shortest exact text that [`parse_duration`] reads: `90s`.
+/// Formats a duration as the shortest exact text that [`parse_duration`] reads, such as `90s`.
 pub fn render_duration(duration: Duration) -> String {
     let (unit, symbol, _) = exact_unit(duration);
     format!("{}{symbol}", whole(duration, unit))
 }
 
-/// Exact, in words: `90 seconds`.
+/// Formats a duration exactly and in words, such as `90 seconds`.
 pub fn spell_duration(duration: Duration) -> String {
     let (unit, _, word) = exact_unit(duration);
     counted(whole(duration, unit), word)
 }
 
-/// Rounded to the largest unit that fits, in words: `2 hours`. `None` below a minute.
+/// Formats a duration in words, rounded to the largest unit that fits, such as `2 hours`. Returns
+/// `None` below a minute.
 pub fn round_duration(duration: Duration) -> Option<String> {
     let (unit, _, word) = UNITS.into_iter().find(|unit| (MINUTE..=duration).contains(&unit.0))?;
     Some(counted(whole(duration.saturating_add(unit / 2), unit), word))
 }
 
-/// For a column of a table, rounded down to the largest unit that fits twice: `90s`, `5m`, `47h`.
+/// Formats seconds for a table column, rounded down to the largest unit that fits twice: `90s`,
+/// `5m`, `47h`.
 pub fn abbreviate_seconds(seconds: u64) -> String {
     let duration = Duration::from_secs(seconds);
     let unit = UNITS.into_iter().find(|unit| (SECOND..=duration / 2).contains(&unit.0));
@@ -64,7 +67,7 @@ fn exact_unit(duration: Duration) -> Unit {
     UNITS.into_iter().find(fits).unwrap_or(MILLISECONDS)
 }
 
-/// How many whole units a duration has.
+/// Returns how many times `unit` fits into `duration`.
 fn whole(duration: Duration, unit: Duration) -> u64 {
     millis(duration) / millis(unit)
 }
@@ -73,7 +76,7 @@ fn counted(count: u64, word: &str) -> String {
     format!("{count} {word}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Whole milliseconds.
+/// Returns the whole milliseconds in `duration`, saturating at `u64::MAX`.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,16 +1,16 @@
-//! What a node reports to its operators as it happens.
+//! The events that a node reports as they happen, for metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Something that an operator may want to count.
+/// An event in the replication of the state that an operator may want to count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// An append to the Raft log became durable, after this time.
+    /// An append to the Raft log became durable, which took this long.
     LogSynced(Duration),
-    /// A snapshot was written.
+    /// A snapshot was written, which took this long.
     SnapshotSaved(Duration),
-    /// A command was proposed on this node, with this result.
+    /// A command was proposed on this node, with this result and latency.
     Proposed(Proposed, Duration),
     /// Another node became the leader.
     LeaderChanged,
@@ -29,5 +29,6 @@ pub enum Proposed {
     Unknown,
 }
 
-/// Called for each event, on the thread where it happens; it must be quick.
+/// A callback that receives each event on the thread where the event happens. It must return
+/// quickly.
 pub type Observer = Arc<dyn Fn(Event) + Send + Sync>;

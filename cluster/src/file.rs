@@ -5,9 +5,15 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// Create or replace a file atomically and durably. It has the permissions `mode` from its first
-/// byte. Calls for the same path must not overlap: they share a temporary file, so that crashes
-/// cannot leave more than one.
+/// Creates or replaces a file atomically and durably. The file has the permissions `mode` from its
+/// first byte. Calls for the same path must not overlap: they share a temporary file, so that
+/// crashes cannot leave more than one.
+///
+/// # Errors
+///
+/// Fails if `write` fails, or if the temporary file cannot be created, synced or renamed; `path` is
+/// then unchanged. If only the final sync of the folder fails, the new content is in place but may
+/// not survive a crash.
 pub fn replace_file(
     path: &Path,
     mode: u32,

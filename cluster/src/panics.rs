@@ -14,22 +14,33 @@ thread_local! {
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Work has ended with a panic. The panic hook has logged its message, which may quote secrets.
+/// The error for contained work that has panicked. It omits the panic's message, which may quote
+/// secrets; the panic hook has logged that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an internal error occurred (a panic); the log of the node has the details")]
 pub struct Panic;
 
-/// Whether a panic of this thread would be caught now.
+/// Returns whether `contain` would catch a panic of this thread now.
 pub fn is_contained() -> bool {
     IS_CONTAINED.get()
 }
 
-/// Run `work`, and catch its panic. The caller must then discard what `work` was changing.
+/// Runs `work` so that a panic in it does not end the node.
+///
+/// # Errors
+///
+/// Returns [`Panic`] if `work` panics. The caller must then discard what `work` was changing.
 pub fn contain<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
     with(true, || catch_unwind(AssertUnwindSafe(work))).map_err(|_| Panic)
 }
 
-/// [`contain`] for a future. It is borrowed, so that a large one is not stored twice.
+/// Awaits a future and catches its panic, like [`contain`]. The future is borrowed, so that a large
+/// one is not stored twice.
+///
+/// # Errors
+///
+/// Returns [`Panic`] if `work` panics. The caller must then drop the future and discard what it was
+/// changing.
 pub async fn contain_future<F: Future>(mut work: Pin<&mut F>) -> Result<F::Output, Panic> {
     poll_fn(|context| match contain(|| work.as_mut().poll(context)) {
         Ok(polled) => polled.map(Ok),
@@ -38,7 +49,7 @@ pub async fn contain_future<F: Future>(mut work: Pin<&mut F>) -> Result<F::Outpu
     .await
 }
 
-/// Run a part of contained work that must not be abandoned, so that its panic ends the node.
+/// Runs a part of contained work that must not be abandoned, so that its panic ends the node.
 pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
     with(false, work)
 }
@@ -50,8 +61,8 @@ fn with<T>(is_contained: bool, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Panic if the variable `MXFLEET_FAILPOINT` is `NAME=TEXT`, and `subject` contains the text. This
-/// does nothing in a release build.
+/// Panics if the environment variable `MXFLEET_FAILPOINT` is `NAME=TEXT` for this `name`, and
+/// `subject` contains the text. This does nothing in a release build.
 pub fn failpoint(name: &str, subject: impl FnOnce() -> String) {
     if cfg!(debug_assertions)
         && let Ok(wanted) = std::env::var("MXFLEET_FAILPOINT")

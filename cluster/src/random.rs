@@ -2,7 +2,7 @@
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-/// A request ID, or any other ID that must be unique.
+/// Returns a random 128-bit number, for a request ID or any other ID that must be unique.
 pub fn random_id() -> u128 {
     let secret = random_secret();
     secret.first_chunk().map_or(0, |id| u128::from_be_bytes(*id))

@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The newest cluster version that this program understands. It grows with every release that
 /// changes what is stored or sent, or what a command does.
 pub const CLUSTER_VERSION: u16 = 11;
-/// The cluster version of mxfleet 1.0.0. Data of a lower one is refused.
+/// The cluster version of mxfleet 1.0.0. Data of a lower version is refused.
 pub(crate) const OLDEST_VERSION: u16 = 11;
 
 /// A value that needs the cluster version `VERSION`.
@@ -25,12 +25,13 @@ pub(crate) const OLDEST_VERSION: u16 = 11;
 pub struct Since<const VERSION: u16, T = ()>(T);
 
 impl<const VERSION: u16, T> Since<VERSION, T> {
-    /// Only for the decoder of a format that is not made with serde: its writer had the version.
+    /// Wraps a value without checking the cluster version. Use this only in decoders that do not
+    /// use serde, where the writer of the data had the version.
     pub const fn decoded(value: T) -> Self {
         Self(value)
     }
 
-    /// Another value of the same version, which this one proves.
+    /// Wraps another value, using `self` as proof that the fleet has reached `VERSION`.
     pub fn with<U>(&self, value: U) -> Since<VERSION, U> {
         Since(value)
     }
@@ -64,12 +65,13 @@ impl<'de, const VERSION: u16, T: Deserialize<'de>> Deserialize<'de> for Since<VE
 pub struct Added<const VERSION: u16, T>(Option<Since<VERSION, T>>);
 
 impl<const VERSION: u16, T> Added<VERSION, T> {
-    /// The value, unless the field is empty.
+    /// Returns the value, or `None` if the field is empty.
     pub fn get(&self) -> Option<&T> {
         self.0.as_deref()
     }
 
-    /// Whether the data that is being written has no place for this field.
+    /// Returns whether serialization must skip this field, because it is empty and newer than the
+    /// layout being written.
     pub fn is_omitted(&self) -> bool {
         self.0.is_none() && LAYOUT.get() < VERSION
     }
@@ -102,15 +104,17 @@ impl<'de, const VERSION: u16, T: Deserialize<'de>> Deserialize<'de> for Added<VE
     }
 }
 
-// serde passes no context from a format to the types that it encodes.
+// The versions are thread-local, because serde passes no context from a format to the types that it
+// encodes.
 thread_local! {
     /// The binary data that is being read or written has the fields up to this version.
     static LAYOUT: Cell<u16> = const { Cell::new(0) };
-    /// The newest version of a value that was written.
+    /// The highest cluster version of any `Since` value in the data that is being written.
     static NEEDED: Cell<u16> = const { Cell::new(0) };
 }
 
-/// Read or write binary data that has the fields up to `version`.
+/// Runs `work`, which reads or writes binary data, with the fields that exist in cluster version
+/// `version`.
 pub(crate) fn with_layout<R>(version: u16, work: impl FnOnce() -> R) -> R {
     let outer = LAYOUT.replace(version);
     let result = work();
@@ -118,8 +122,8 @@ pub(crate) fn with_layout<R>(version: u16, work: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Write binary data in the oldest layout that can hold it. Returns that version, which is 0 if the
-/// data contains no [`Since`].
+/// Runs `write` with the oldest layout that can hold its data. Returns the result and the version
+/// of that layout, which is 0 if the data contains no [`Since`].
 pub(crate) fn in_oldest_layout<R>(write: impl Fn() -> R) -> (R, u16) {
     let outer = NEEDED.replace(0);
     let written = with_layout(0, &write);

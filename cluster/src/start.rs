@@ -38,7 +38,7 @@ use crate::{codec, housekeeping};
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// It does not belong to a fleet.
+    /// The data folder does not belong to a fleet.
     #[error(
         "{0} does not belong to a fleet: create one with `mxfleet cluster init`, or join one with \
          `mxfleet cluster join`"
@@ -49,13 +49,13 @@ pub enum StartError {
         "a recovery or restore of {0} was interrupted: run the same `mxfleet cluster` command again"
     )]
     Unfinished(PathBuf),
-    /// Another process uses its files.
+    /// Another process uses the node's files.
     #[error("{0} is in use by another process")]
     Busy(PathBuf),
-    /// Another process of its host runs on another machine, or with a copy of its files.
+    /// Another process already runs as this host, on another machine or from a copy of its files.
     #[error("{0}")]
     Clone(String),
-    /// Its log or snapshot is damaged or missing.
+    /// The node's Raft log or snapshot is damaged or missing.
     #[error(
         "{what}. This node must not take part again under its old ID, or the fleet could lose \
          committed changes. Move {dir} away, run `mxfleet cluster remove {name} --force` on \
@@ -63,22 +63,21 @@ pub enum StartError {
          recover`"
     )]
     Damaged {
-        /// The problem.
+        /// A description of what is damaged or missing.
         what: String,
-        /// The node's folder.
+        /// The node's folder, which the operator must move away.
         dir: PathBuf,
-        /// The node's name.
+        /// The name of the host, which the operator must remove from the fleet.
         name: String,
     },
-    /// Its fleet or its files need a newer version of the program.
+    /// The node's fleet or files need a newer version of the program.
     #[error("{0}")]
     TooOld(String),
     /// A file could not be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// The file or folder.
+        /// The file or folder that caused the error.
         path: PathBuf,
-        /// The system's error.
         source: io::Error,
     },
     /// The port for other nodes cannot be used.
@@ -109,7 +108,7 @@ struct Files {
     machine: Machine,
 }
 
-/// What a simulation has in place of the log's files and of the UDP socket.
+/// The replacements that a simulation provides for the log's files and the UDP socket.
 #[derive(Default)]
 pub(crate) struct Substitutes {
     pub(crate) disk: Option<Arc<dyn LogDisk>>,
@@ -117,13 +116,24 @@ pub(crate) struct Substitutes {
 }
 
 impl Cluster {
-    /// Check that this program is new enough for the folder in `config`. Changes nothing.
+    /// Checks that this program can use the data folder in `config`, without changing anything.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError::TooOld`] if this program does not support the folder's cluster
+    /// version, and [`StartError::Io`] if the version file is unreadable or damaged.
     pub fn check_folder(config: &ClusterConfig) -> Result<(), StartError> {
         read_version(config).map(drop)
     }
 
-    /// Start the node whose folder is in `config`. The last applied state is available at once,
-    /// also without a quorum.
+    /// Starts the node whose folder is in `config`. The last applied state is available at once,
+    /// even without a quorum.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the folder has no fleet, is in use or unreadable, has an unfinished recovery or
+    /// needs a newer program, if this process is a clone, or if the port or Raft cannot be started.
+    /// After [`StartError::Damaged`], the host must join again under a new ID.
     pub fn start(config: ClusterConfig) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::start_with(config, Substitutes::default()))
     }
@@ -176,7 +186,8 @@ impl Cluster {
         });
         let serving = Arc::clone(&endpoint);
         tokio::spawn(async move {
-            // Hosts may have been added or removed while this one was down.
+            // The node asks for host lists at once, because hosts may have been added or removed
+            // while it was down.
             tokio::join!(service.ask_for_hosts(), serving.serve(fleet, service.clone()));
         });
 
@@ -212,7 +223,7 @@ fn read_version(config: &ClusterConfig) -> Result<VersionFile, StartError> {
         .map_or(Ok(version_file), |why| Err(StartError::TooOld(why)))
 }
 
-/// Add the first host of a new fleet to the hosts table.
+/// Adds this host to the hosts table if it has founded the fleet and the table is empty.
 async fn add_first_host(cluster: &Cluster) -> Result<(), StartError> {
     let Ok(node) = cluster.node() else { return Ok(()) };
     if !node.identity.founder || cluster.view().hosts().iter().next().is_some() {
@@ -239,7 +250,7 @@ async fn add_first_host(cluster: &Cluster) -> Result<(), StartError> {
     }
 }
 
-/// Open the port for other nodes. Calls are not answered yet.
+/// Opens the port for other nodes, without answering calls yet.
 fn open_port(
     config: &ClusterConfig,
     stored: StoredIdentity,
@@ -263,7 +274,7 @@ fn open_port(
     Ok((credentials, Arc::new(endpoint)))
 }
 
-/// Stop if another process of this host runs.
+/// Shuts this node down and fails if another process already runs as this host.
 async fn refuse_clone(cluster: &Cluster) -> Result<(), StartError> {
     let Ok(node) = cluster.node() else { return Ok(()) };
     contact::introduce(node).await;
@@ -276,7 +287,7 @@ async fn refuse_clone(cluster: &Cluster) -> Result<(), StartError> {
     }
 }
 
-/// Start Raft and apply all committed entries. Fails if this program is too old for them.
+/// Starts Raft and applies all committed entries. Fails if this program is too old for them.
 async fn start_raft(
     config: &ClusterConfig,
     identity: &Identity,
@@ -299,7 +310,7 @@ async fn start_raft(
     if view.halt.is_set() {
         return Ok(raft);
     }
-    // The only voter need not wait for the timeout of an election.
+    // A sole voter elects itself at once, without waiting for the election timeout.
     let me = identity.node;
     let is_alone =
         raft.with_raft_state(move |s| s.membership_state.effective().voter_ids().eq([me]));
@@ -309,7 +320,8 @@ async fn start_raft(
     Ok(raft)
 }
 
-/// Halt if Raft fails, and stop Raft if something else halts: the node must neither vote nor lead.
+/// Sets `halt` if Raft fails, and shuts Raft down if `halt` is set elsewhere, because a halted node
+/// must neither vote nor lead.
 async fn stop_when_halted(raft: Raft, halt: Arc<Halt>) {
     let mut metrics = raft.metrics();
     tokio::select! {
@@ -324,7 +336,8 @@ async fn stop_when_halted(raft: Raft, halt: Arc<Halt>) {
     }
 }
 
-/// On the first start, write the first log entry of a new fleet, and record that the log is in use.
+/// Records on a node's first start that its log is in use. The founder of a fleet also writes the
+/// first log entry.
 async fn first_start(
     raft: &Raft,
     data_dir: &DataDir,

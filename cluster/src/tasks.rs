@@ -1,10 +1,10 @@
-//! Tasks that work at the same time.
+//! Helpers for running blocking work and for joining Tokio tasks.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Run work that may take long, while another thread runs the other tasks. Unlike tokio's function,
-/// this also works on a runtime with one thread, as in simulations.
+/// Runs blocking `work` on this thread, while another thread takes over the other tasks. Unlike
+/// Tokio's function, this also works on a single-threaded runtime, as in simulations.
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -12,8 +12,8 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Run work that blocks on another thread. In a simulation it is a task instead, so that the order
-/// of events does not depend on the system.
+/// Runs blocking `work` on another thread. In a simulation it runs as an ordinary task, so that the
+/// order of events does not depend on the operating system.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
@@ -27,8 +27,8 @@ pub fn spawn_blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work)
 }
 
-/// Wait for all tasks, and return their results. When the process ends, tasks are cancelled and
-/// have no result: `JoinSet::join_all` would panic then.
+/// Waits for all tasks, and returns their results. Tasks that were canceled because the process
+/// ends are skipped, whereas `JoinSet::join_all` would panic.
 pub async fn results_of<T: 'static>(mut tasks: JoinSet<T>) -> Vec<T> {
     let mut results = Vec::with_capacity(tasks.len());
     while let Some(ended) = tasks.join_next().await {

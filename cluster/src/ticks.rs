@@ -1,8 +1,9 @@
 //! Timer coalescing: all periodic work of a runtime is due at the same moments.
 //!
-//! A node has dozens of checks that depend on time, and nearly always find nothing to do. To wake up
-//! costs more than all of them together. Their calls to other hosts also share packets this way.
-//! Periods should therefore be whole seconds; a task that must react sooner waits for an event.
+//! A node has dozens of periodic checks, which nearly always find nothing to do. Waking up costs
+//! more than all of them together, and coalescing also lets their calls to other hosts share
+//! packets. Periods should therefore be whole seconds; a task that must react sooner waits for an
+//! event.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -15,7 +16,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 /// The time from which each runtime counts its ticks. In tests, runtimes have clocks of their own.
 static EPOCHS: LazyLock<Mutex<HashMap<Id, Instant>>> = LazyLock::new(Mutex::default);
 
-/// Wait for the next multiple of `period`, which takes at most that long.
+/// Sleeps until the next multiple of `period`, so that periodic tasks wake up together.
 pub fn tick(period: Duration) -> Sleep {
     sleep_until(next(period))
 }
@@ -26,7 +27,8 @@ fn next(period: Duration) -> Instant {
     now + period - Duration::from_nanos_u128((now - epoch).as_nanos() % period.as_nanos().max(1))
 }
 
-/// Like [`tick`], but the first tick is at once, and so is one that was missed.
+/// A periodic timer that is aligned like [`tick`]. The first tick completes immediately, and so
+/// does a missed tick.
 #[derive(Debug)]
 pub struct Ticks {
     period: Duration,
@@ -34,12 +36,12 @@ pub struct Ticks {
 }
 
 impl Ticks {
-    /// Ticks at the multiples of `period`.
+    /// Creates a timer that ticks immediately, and then at each multiple of `period`.
     pub fn new(period: Duration) -> Self {
         Self { period, due: Instant::now() }
     }
 
-    /// Wait for the next tick. If this is cancelled, no tick is lost.
+    /// Waits for the next tick. Canceling the wait loses no tick.
     pub async fn tick(&mut self) {
         sleep_until(self.due).await;
         self.due = next(self.period);

@@ -1,7 +1,7 @@
 //! Keeps a connection with every other host.
 //!
-//! So each host knows the process of every other one, and can refuse a clone of it. And a host with
-//! a new address makes that known without a quorum.
+//! Through these connections, each host knows the process of every other host and can refuse a
+//! clone of it. They also let a host announce a new address without a quorum.
 
 use std::time::Duration;
 
@@ -13,17 +13,20 @@ use crate::node::Node;
 use crate::state::HostId;
 use crate::timers;
 
-/// How long a starting node waits for other hosts to admit it. They need two seconds if it was
-/// killed a moment ago at another address.
+/// How long a starting node waits for other hosts to admit it. Admission takes two seconds if the
+/// node was killed a moment ago at another address.
 const INTRODUCTION_TIMEOUT: Duration = timers::round_trips(10);
-/// How long it waits for the rest when a majority has admitted it. Some may be down.
+/// How long a starting node waits for the remaining hosts, which may be down, once a majority has
+/// admitted it.
 const REST_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Greet all hosts, so that a clone is refused before it accepts or delivers mail. That includes
-/// the address of this host in the table: the original may be the only one that runs.
+/// Greets all hosts at startup, so that a clone is refused before it accepts or delivers mail. This
+/// host's own address in the table is greeted too, because the original may be the only node that
+/// runs.
 pub(crate) async fn introduce(node: &Node) {
     let hosts = node.forwarder.network.admission.newest();
-    // Nobody else can be at its own socket, and no host can call a random port.
+    // No original can be running at this node's own socket address, and no host can call a random
+    // port.
     let own = node.endpoint.local_address().to_string();
     let is_reachable = node.config.listen.port() != 0 || node.config.advertise.is_some();
     let mut greetings = greet(node, |id, at| id != node.id() || (is_reachable && at != own));
@@ -42,7 +45,7 @@ pub(crate) async fn introduce(node: &Node) {
     }
 }
 
-/// Greet the hosts with which there is no connection.
+/// Greets the hosts to which this node has no connection.
 pub(crate) async fn keep(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let connected = node.endpoint.connected();
@@ -50,8 +53,8 @@ pub(crate) async fn keep(cluster: &Cluster) {
         .await;
 }
 
-/// Greet the hosts that `is_chosen` accepts by ID and address. Each result is the ID of a host that
-/// has admitted this process.
+/// Greets the hosts that `is_chosen` accepts by ID and address. Each task yields the ID of its host
+/// if that host has admitted this process.
 fn greet(node: &Node, is_chosen: impl Fn(HostId, &str) -> bool) -> JoinSet<Option<HostId>> {
     let mut greetings = JoinSet::new();
     let hosts = node.forwarder.network.admission.newest();

@@ -1,4 +1,4 @@
-//! Whether this node's state is current.
+//! Checks whether this node's copy of the replicated state is current.
 //!
 //! A node asks the leader for the end of its log, and waits until it has applied that entry. The
 //! leader answers only while a quorum acknowledges it, and reports how long ago that was: until
@@ -19,12 +19,13 @@ use crate::transport::wire::{Answer, Ask};
 
 /// The timeout for asking the leader and catching up.
 const CHECK_TIMEOUT: Duration = timers::round_trips(8);
-/// The pause between two checks of a waiting caller.
+/// The pause between two checks while a caller waits for the state to become current.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Cluster {
-    /// Whether this node's state was current in the last few seconds. If not, a row may have been
-    /// added or changed, so no permanent decision must depend on it. Cheap.
+    /// Returns whether this node's state was current in the last few seconds. If not, a row may
+    /// have been added or changed, so no permanent decision may depend on the state. The call is
+    /// cheap.
     pub fn is_current(&self) -> bool {
         match &self.shared.mode {
             Mode::Node(_) => {
@@ -34,20 +35,22 @@ impl Cluster {
         }
     }
 
-    /// Whether this node's state has not been current for longer than an election explains. Cheap.
+    /// Returns whether this node's state has been outdated for longer than an election explains.
+    /// The call is cheap.
     pub fn is_stale(&self) -> bool {
         let view = &self.shared.view;
         !self.is_current() && view.state_age().unwrap_or(view.started.elapsed()) > timers::quorum()
     }
 
-    /// Wait until this node's state includes everything committed before this call. Returns false
+    /// Waits until this node's state includes everything committed before this call. Returns false
     /// if that is not certain after `within`, for example without a quorum.
     pub async fn catch_up(&self, within: Duration) -> bool {
         self.check_until(within, |_| true).await
     }
 
-    /// The same without reliance on the leader's lease: a quorum must answer after this call. So it
-    /// fails on a leader that has just been cut off, but it waits for the next heartbeat.
+    /// Waits like `catch_up`, but requires a quorum to answer after this call instead of relying on
+    /// the leader's lease. This costs a wait for the next heartbeat, but returns false on a leader
+    /// that has just been cut off.
     pub async fn confirm_quorum(&self, within: Duration) -> bool {
         let begun = Instant::now();
         self.check_until(within, |confirmed| confirmed >= begun).await
@@ -69,26 +72,28 @@ impl Cluster {
         }
     }
 
-    /// A time that has certainly passed, even if all clocks have just jumped ahead: for what is
-    /// deleted or ended for good. This host's clock shows `wall_time`.
+    /// Returns a time that has certainly passed, even if all clocks have just jumped ahead. Use it
+    /// to delete or end things permanently. `wall_time` is the reading of this host's clock.
     pub fn settled_time(&self, wall_time: UnixTime) -> UnixTime {
         self.node().map_or(wall_time, |_| self.shared.view.time.settled())
     }
 
-    /// The time of this host's clock, unless other hosts agree that it is wrong.
+    /// Returns `wall_time`, the reading of this host's clock, or the agreed time if other hosts
+    /// agree that the clock is wrong.
     pub fn corrected_time(&self, wall_time: UnixTime) -> UnixTime {
         self.shared.view.time.correct(wall_time)
     }
 
-    /// Compare this host's clock, which shows `wall_time`, with the fleet's. A detached state agrees
-    /// with any clock.
+    /// Pairs `wall_time`, the reading of this host's clock, with the fleet's agreed time. A
+    /// detached state agrees with any clock.
     pub fn clock(&self, wall_time: UnixTime) -> FleetClock {
         let agreed = self.node().map(|_| self.shared.view.time.now());
         FleetClock { wall_time, agreed: agreed.unwrap_or(AgreedTime::new(wall_time)) }
     }
 }
 
-/// Check once whether the state is current. If it is, returns when a quorum last confirmed that.
+/// Checks once whether the state is current. If it is, returns the instant at which a quorum last
+/// acknowledged the leader.
 pub(crate) async fn check(cluster: &Cluster) -> Option<Instant> {
     let (asked, view) = (Instant::now(), &cluster.shared.view);
     let (length, lease_age) = ask(cluster.node().ok()?, asked + CHECK_TIMEOUT).await?;
@@ -98,7 +103,7 @@ pub(crate) async fn check(cluster: &Cluster) -> Option<Instant> {
     Some(confirmed)
 }
 
-/// The end of the leader's log, and the time since a quorum acknowledged the leader.
+/// Asks the leader for its last log index, and for the time since a quorum acknowledged it.
 async fn ask(node: &Node, deadline: Instant) -> Option<(u64, Duration)> {
     let local = (node.config.clock)();
     let time = &node.forwarder.view.time;

@@ -14,25 +14,25 @@ use crate::node::network::progress;
 use crate::raft::{Metrics, Peer};
 use crate::state::HostId;
 
-/// Measurements of a node.
+/// Measurements of a node's part in Raft, such as its log position and its peers.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Gauges {
-    /// It knows a leader that a quorum acknowledges.
+    /// Whether this node knows a leader that a quorum acknowledges.
     pub has_leader: bool,
     pub is_leader: bool,
-    /// Its last attempt to save a snapshot has failed.
+    /// Whether this node's last attempt to save a snapshot has failed.
     pub is_snapshot_failing: bool,
-    /// The Raft term.
+    /// The current Raft term, which grows with every election.
     pub term: u64,
-    /// The index of the last entry in its log.
+    /// The index of the last entry in this node's log.
     pub last_log_index: u64,
-    /// The index of the last entry that it has applied.
+    /// The index of the last log entry that this node has applied.
     pub applied_index: u64,
-    /// The cluster version; `None` before the first host.
+    /// The cluster version, or `None` until the first host is in the state.
     pub cluster_version: Option<u16>,
-    /// The number of voters.
+    /// The number of Raft members that vote.
     pub voters: usize,
-    /// The number of learners.
+    /// The number of Raft members that receive the log but do not vote.
     pub learners: usize,
     /// The time since this node's state was last known to be current; `None` if it never was.
     pub state_age: Option<Duration>,
@@ -40,24 +40,30 @@ pub struct Gauges {
     pub log_bytes: u64,
     /// When this node's certificate expires.
     pub certificate_ends_at: Option<UnixTime>,
-    /// The other members.
+    /// Measurements of each other member of the fleet.
     pub peers: Vec<PeerGauges>,
-    /// The hosts whose state differs or differed. Only the leader knows.
+    /// The hosts whose state differs or differed from the fleet's. The list is empty except on the
+    /// leader.
     pub differing_hosts: Vec<DifferingHost>,
 }
 
-/// Measurements of another member.
+/// This node's measurements of another member of the fleet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PeerGauges {
     pub name: String,
-    /// The number of log entries that it is behind. Only the leader knows.
+    /// The number of log entries by which the member is behind. It is `None` except on the leader.
     pub lag_entries: Option<u64>,
     /// The round-trip time, if there is a connection.
     pub round_trip: Option<Duration>,
 }
 
 impl Cluster {
-    /// How this node is doing, as far as it knows without asking others. Cheap.
+    /// Returns the measurements that this node can take without asking other nodes. The call is
+    /// cheap.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Detached`] if this state is not part of a fleet.
     pub fn gauges(&self) -> Result<Gauges, Detached> {
         let (node, state) = (self.node()?, self.view());
         let metrics = node.raft.metrics().borrow().clone();
@@ -95,13 +101,13 @@ impl Cluster {
     }
 }
 
-/// The size of all files in the log's folder.
+/// Returns the total size of the files in the Raft log's folder.
 fn log_bytes(dir: &Path) -> u64 {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
-/// Report every change of the leader until Raft stops.
+/// Reports every change of the leader to `observer`, until Raft stops.
 pub(crate) async fn follow_leader(mut metrics: watch::Receiver<Metrics>, observer: Observer) {
     let mut last = metrics.borrow_and_update().current_leader;
     while metrics.changed().await.is_ok() {

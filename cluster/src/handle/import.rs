@@ -1,4 +1,4 @@
-//! Changes of many rows, in parts that fit the log.
+//! Applies changes of many rows, split into parts that fit into Raft log entries.
 
 use crate::handle::Cluster;
 use crate::node::propose::ProposeError;
@@ -9,15 +9,18 @@ use crate::tasks::block_in_place;
 use crate::timers;
 use crate::{codec, panics};
 
-/// Recipients per part. They have about 12 bytes each, and 255 at most.
+/// The number of recipients in each part of an uploaded list. A recipient has about 12 bytes, and
+/// 255 at most.
 const PART_RECIPIENTS: usize = 1500;
-/// A batch of this size is sent within a heartbeat, and applied in a few milliseconds.
+/// The size limit of a batch of edits. Such a batch is sent within a heartbeat, and applied in a
+/// few milliseconds.
 const BATCH_BYTES: usize = 64 << 10;
-/// The actor of staged parts. The audit log does not show them, only the commit.
+/// The actor of the commands that stage parts of a list. The audit log shows only the final commit.
 const UPLOADER: &str = "upload";
 
 impl Edit {
-    /// The commands that replace the recipients of a domain.
+    /// Returns the commands that replace the recipient list of a domain: one to stage each part,
+    /// and a commit.
     pub fn of_list(customer: &str, domain: &str, entries: &[String], upload: u128) -> Vec<Self> {
         let stages = (0..).zip(parts(entries)).map(|(part, entries)| {
             RecipientsCommand::Stage {
@@ -35,13 +38,13 @@ impl Edit {
     }
 }
 
-/// An empty list has one part as well.
+/// Splits a recipient list into parts for uploading. An empty list yields one empty part.
 fn parts(entries: &[String]) -> impl Iterator<Item = &[String]> {
     entries.chunks(PART_RECIPIENTS).chain(entries.is_empty().then_some(entries))
 }
 
 impl Cluster {
-    /// Refuse a change beyond a budget before it costs every host a log entry.
+    /// Refuses a change that exceeds a customer's budget, before it costs every host a log entry.
     pub(super) async fn check_budget(
         &self,
         id: u128,
@@ -63,8 +66,13 @@ impl Cluster {
         check()
     }
 
-    /// Apply these commands in order, in as few batches as fit the log. It ends at the first batch
-    /// that is refused; those before it stay in effect.
+    /// Applies `edits` in order, in as few batches as fit the log. Stops at the first batch that is
+    /// refused; earlier batches stay in effect.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a batch cannot be committed, after one retry if there was no quorum or no outcome.
+    /// Earlier batches stay in effect, and the failed batch may have been applied too.
     pub async fn edit(
         &self,
         edits: Vec<Edit>,
@@ -88,9 +96,14 @@ impl Cluster {
         Ok(Ok(count))
     }
 
-    /// Apply all of these commands or none, with the request that `request` makes of them. The
-    /// parts of a list are uploaded before. That upload must have the ID of the request, so that a
+    /// Applies all of `edits` or none, in the request that `request` builds from them. The parts of
+    /// a recipient list are uploaded first. That upload must have the ID of the request, so that a
     /// repeated request finds the staged parts or is recognized as done.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a part or the final request cannot be committed, for example without a quorum. Only
+    /// after [`ProposeError::Unknown`] may the edits be in effect; retry with the same request ID.
     pub async fn edit_atomically(
         &self,
         edits: Vec<Edit>,
@@ -113,7 +126,8 @@ impl Cluster {
         self.propose(request(command)).await
     }
 
-    /// Apply a command; if the outcome is unknown, retry once with the same ID.
+    /// Proposes a command, and retries once with the same request ID if there is no quorum or the
+    /// outcome is unknown.
     async fn decide(
         &self,
         actor: &str,

@@ -25,27 +25,26 @@ const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// Why a node cannot create or join a fleet.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// It belongs to a fleet already.
+    /// The data folder already belongs to a fleet.
     #[error("{0} belongs to a fleet already")]
     AlreadyInFleet(PathBuf),
     /// A file could not be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// The folder.
+        /// The data folder that contains the file.
         path: PathBuf,
-        /// The system's error.
         source: io::Error,
     },
     /// A key or certificate could not be created.
     #[error("{0}")]
     Key(String),
-    /// Other nodes could not reach this one.
+    /// The address that this node advertises is not one at which other nodes can reach it.
     #[error("other nodes cannot reach {0}; configure the address at which they reach this one")]
     Address(String),
-    /// There was no answer. Retry with the same token.
+    /// The fleet did not answer. Retry with the same token.
     #[error("the fleet did not answer, try again with the same token: {0}")]
     Unreachable(String),
-    /// The fleet refused.
+    /// The fleet refused the new host, or is not the fleet of the token.
     #[error("the fleet refused: {0}")]
     Refused(String),
 }
@@ -57,15 +56,21 @@ impl From<AuthorityError> for JoinError {
 }
 
 impl ClusterConfig {
-    /// Whether the folder belongs to a fleet, so that [`Cluster::start`] can be called.
+    /// Returns whether the data folder belongs to a fleet, so that [`Cluster::start`] can be
+    /// called.
     pub fn is_member(&self) -> bool {
         DataDir::new(self.dir.clone()).is_member()
     }
 }
 
 impl Cluster {
-    /// Create a fleet whose first host is this one, with the name `name`. Call [`Cluster::start`]
+    /// Creates a fleet with this host, named `name`, as its first member. Call [`Cluster::start`]
     /// next.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`JoinError::AlreadyInFleet`] if the data folder has an identity or an unfinished
+    /// recovery. Also fails if the keys and certificates cannot be created or written.
     pub fn init(config: &ClusterConfig, name: &str) -> Result<(), JoinError> {
         let data_dir = DataDir::new(config.dir.clone());
         if data_dir.is_member() || data_dir.has_unfinished_recovery() {
@@ -91,8 +96,14 @@ impl Cluster {
             .map_err(io)
     }
 
-    /// Create a token that lets one host with the name `name` join within `lifetime`, at most an
-    /// hour. The host may use it again if it missed the answer.
+    /// Creates a token that lets one host named `name` join within `lifetime`, which is capped at
+    /// an hour. The host may use the token again if it missed the answer.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ManageError::Refused`] if the name is invalid or taken, `lifetime` is zero, or too
+    /// many tokens are unused. Also fails if the state is detached or the command cannot be
+    /// committed.
     pub async fn token(
         &self,
         name: &str,
@@ -114,8 +125,15 @@ impl Cluster {
         Ok(token)
     }
 
-    /// Join the fleet of `token` through its host at `peer`. This host's private key never leaves
-    /// it. Call [`Cluster::start`] next.
+    /// Joins the fleet of `token` through its host at `peer`. This host's private key is never
+    /// sent. Call [`Cluster::start`] next.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`JoinError::Unreachable`] if the fleet does not answer; retry with the same token.
+    /// Returns [`JoinError::Refused`] if the fleet refuses the host or does not match the token.
+    /// Also fails if the data folder belongs to a fleet, the advertised address is unusable, or
+    /// keys cannot be created or stored.
     pub async fn join(
         config: &ClusterConfig,
         name: &str,
@@ -128,7 +146,8 @@ impl Cluster {
         Self::join_with(config, name, token, ask).await
     }
 
-    /// `ask` brings the new host and its certificate request to the fleet.
+    /// Joins a fleet like `join`, but calls `ask` to send the new host and its certificate request
+    /// to the fleet.
     pub(crate) async fn join_with<
         F: Future<Output = Result<JoinResponse, transport::JoinError>>,
     >(
@@ -146,7 +165,7 @@ impl Cluster {
         if address.parse::<NodeAddress>().is_err() {
             return Err(JoinError::Address(address));
         }
-        // The key is stored first, so that a retry uses the same one and gets the same ID.
+        // The key is stored first, so that a retry uses the same key and gets the same host ID.
         let key = match data_dir.pending_key().map_err(io)? {
             Some(pem) => KeyPair::from_pem(&pem).map_err(AuthorityError::from)?,
             None => {
@@ -203,15 +222,21 @@ impl Cluster {
         }
     }
 
-    /// The same without reports.
+    /// Waits until this node's own host is in its applied state, without reporting progress.
     pub async fn wait_until_joined(&self) {
         let Ok(node) = self.node() else { return };
         let mut applied = self.watch();
         while self.view().hosts().get(node.id()).is_none() && applied.changed().await.is_ok() {}
     }
 
-    /// Remove a retired host, or with `force` a lost one. The other hosts refuse it from then on;
+    /// Removes a retired host, or with `force` a lost host. The other hosts refuse it from then on;
     /// it can only join again as a new host.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ManageError::Refused`] if the host is unknown, is the only host, may still receive
+    /// mail through an MX name, or is not retired and `force` is false. Also fails if the state is
+    /// detached or the command cannot be committed.
     pub async fn remove(&self, name: &str, force: bool, actor: &str) -> Result<(), ManageError> {
         self.manage(
             actor,
@@ -220,7 +245,12 @@ impl Cluster {
         .await
     }
 
-    /// Prefer a host as a voter.
+    /// Marks the host `name` as preferred when the leader chooses the voters.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ManageError::Refused`] if there is no such host. Also fails if the state is
+    /// detached or the command cannot be committed.
     pub async fn prefer_voter(&self, name: &str, actor: &str) -> Result<(), ManageError> {
         self.manage(
             actor,
@@ -239,7 +269,7 @@ impl Cluster {
     }
 }
 
-/// What a new node waits for.
+/// Returns a message that describes what a joining node is waiting for.
 fn progress(node: &Node) -> String {
     let (hosts, connected) = (node.forwarder.network.admission.newest(), node.endpoint.connected());
     let missing = hosts.hosts.iter().filter(|it| it.id != node.id() && !connected.contains(&it.id));

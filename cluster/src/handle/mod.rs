@@ -1,7 +1,7 @@
-//! [`Cluster`]: the product's handle on the replicated state.
+//! [`Cluster`], the handle through which the rest of the program uses the replicated state.
 //!
-//! Its methods are grouped in the files of this folder: `join`, `import`, `status`, `gauges`,
-//! `freshness`, `contact`, `secrets`, `peers` and `upgrade`.
+//! The methods of `Cluster` are grouped in the files of this folder: `join`, `import`, `status`,
+//! `gauges`, `freshness`, `contact`, `secrets`, `peers` and `upgrade`.
 
 pub(crate) mod contact;
 pub(crate) mod freshness;
@@ -44,15 +44,15 @@ pub(crate) struct Shared {
     pub(crate) mode: Mode,
 }
 
-/// Where commands are applied.
+/// Whether commands are applied through Raft or only in memory.
 pub(crate) enum Mode {
-    /// By the fleet that this node belongs to.
+    /// Commands are replicated to the fleet that this node belongs to.
     Node(Box<Node>),
-    /// In the memory of this process.
+    /// Commands are applied only in the memory of this process.
     Detached(Memory),
 }
 
-/// A state that is not part of a fleet.
+/// The bookkeeping of a detached state, which is not part of a fleet.
 #[derive(Default)]
 pub(crate) struct Memory {
     changing: Mutex<()>,
@@ -67,10 +67,10 @@ pub struct Detached;
 /// Why an operation on the fleet failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ManageError {
-    /// There is no fleet.
+    /// The state is not part of a fleet.
     #[error(transparent)]
     Detached(#[from] Detached),
-    /// The command has no outcome.
+    /// The command was not committed, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The command was refused.
@@ -88,30 +88,37 @@ pub enum ManageError {
 }
 
 impl Cluster {
-    /// A state in memory that applies commands at once, for tests and for trying out changes.
+    /// Creates an empty state in memory that applies commands at once, for tests and for trying out
+    /// changes.
     pub fn detached() -> Self {
         let view = Arc::new(View::new(State::default()));
         Self { shared: Arc::new(Shared { view, mode: Mode::Detached(Memory::default()) }) }
     }
 
-    /// For tests: let a detached state behave like that of a host that is cut off from its fleet.
+    /// Makes a detached state behave like the state of a host that is cut off from its fleet, for
+    /// tests.
     pub fn set_outdated(&self, is_outdated: bool) {
         if let Mode::Detached(memory) = &self.shared.mode {
             memory.is_outdated.store(is_outdated, Ordering::Relaxed);
         }
     }
 
-    /// The last applied state. Never waits.
+    /// Returns the last applied state, without waiting.
     pub fn view(&self) -> Arc<State> {
         self.shared.view.state()
     }
 
-    /// Reports the applied log index whenever it changes.
+    /// Returns a channel that receives the applied log index whenever it changes.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.shared.view.watch()
     }
 
-    /// Apply a command with a new request ID. The audit log names `actor`. See [`Self::propose`].
+    /// Applies a command under a new request ID. The audit log names `actor`.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`Self::propose`] does, for example without a quorum. After
+    /// [`ProposeError::Unknown`], calling this method again may apply the command twice.
     pub async fn change(
         &self,
         actor: &str,
@@ -121,10 +128,17 @@ impl Cluster {
         self.propose(Request::new(random_id(), actor, now, command)).await
     }
 
-    /// Apply the command of a request. With `Ok`, the outcome is durable on a majority, and this
+    /// Applies the command of a request. With `Ok`, the outcome is durable on a majority, and this
     /// node's view includes it unless the node is far behind. Returns within [`timers::quorum`].
     ///
     /// [`timers::quorum`]: crate::timers::quorum
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ProposeError::Unknown`] if the command may have been applied; retry with the same
+    /// request. All other errors mean that nothing was changed: there is no quorum, Raft has
+    /// stopped, the request is too large, or this host was removed. A command that the state
+    /// refuses yields `Ok(Err(_))`.
     pub fn propose(&self, request: Request) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
         Box::pin(async move {
             if let Err(refusal) = self.check_budget(request.id, &request.command).await {
@@ -175,27 +189,28 @@ impl Cluster {
         }
     }
 
-    /// Why Raft has stopped on this node, if it has. The last good state and calls to other hosts
-    /// remain available.
+    /// Returns why Raft has stopped on this node, if it has. The last good state and calls to other
+    /// hosts remain available.
     pub fn raft_failure(&self) -> Option<String> {
         self.shared.view.halt.reason().map(ToString::to_string)
     }
 
-    /// The number of peers refused on the cluster port since the start, for each possible reason.
+    /// Returns how many peers the cluster port has refused since the start, for each possible
+    /// reason.
     pub fn peers_refused(&self) -> Vec<(&'static str, u64)> {
         self.node().map_or_else(|_| Vec::new(), |node| node.endpoint.refusals().counts().collect())
     }
 
-    /// Whether this node has the leader's lease, so that it does the work that exactly one node has
-    /// to do. The lease lasts only seconds, so ask again before each effect outside the fleet.
-    /// Always true for a detached state; never while the clock of this host is wrong, because such
-    /// a leader hands over leadership.
+    /// Returns whether this node has the leader's lease, and so does the work that exactly one node
+    /// must do. The lease lasts only seconds, so check again before each effect outside the fleet.
+    /// The result is always true for a detached state, and false while this host's clock is wrong,
+    /// because such a leader hands over leadership.
     pub fn is_leader(&self) -> bool {
         self.node().map_or(true, |node| node.is_leader() && !node.has_wrong_clock())
     }
 
-    /// Whether this node acts for the fleet on the outside world, such as DNS and customers: it is
-    /// the leader, and the fleet is not on standby.
+    /// Returns whether this node may act on the outside world, such as DNS and customers: it is the
+    /// leader, and the fleet is not on standby.
     pub fn acts_for_fleet(&self) -> bool {
         self.is_leader() && !self.view().hosts().is_standby()
     }
@@ -206,17 +221,18 @@ impl Cluster {
         while self.view().hosts().is_standby() && applied.changed().await.is_ok() {}
     }
 
-    /// The address at which this node listens for others.
+    /// Returns the address at which this node listens for other nodes, or `None` for a detached
+    /// state.
     pub fn address(&self) -> Option<SocketAddr> {
         self.node().ok().map(|node| node.endpoint.local_address())
     }
 
-    /// This node's ID, which is never reused in the fleet.
+    /// Returns this node's ID, which is never reused in the fleet, or `None` for a detached state.
     pub fn node_id(&self) -> Option<HostId> {
         self.node().ok().map(Node::id)
     }
 
-    /// Stop this node. The others continue; [`Cluster::start`] starts it again.
+    /// Stops this node, while the other nodes continue. [`Cluster::start`] starts it again.
     pub async fn shutdown(&self) {
         let Ok(node) = self.node() else { return };
         node.stop.cancel();
@@ -235,7 +251,7 @@ impl Cluster {
     }
 }
 
-/// Why this program cannot follow its fleet, and what to do; `None` if it can.
+/// Returns a message with the reason and the remedy if this program is too old for its fleet.
 pub(crate) fn too_old(view: &View, config: &ClusterConfig) -> Option<String> {
     match view.halt.reason() {
         Some(reason @ HaltReason::TooOld { .. }) => Some(reason.to_string()),
@@ -245,7 +261,8 @@ pub(crate) fn too_old(view: &View, config: &ClusterConfig) -> Option<String> {
     }
 }
 
-/// What to do with a node that other hosts refuse.
+/// Returns the message that explains to the operator why other hosts refuse this node, and what to
+/// do.
 pub(crate) fn expelled(node: &Node, expulsion: &Expulsion) -> String {
     let name = &node.identity.name;
     match expulsion {
@@ -258,7 +275,7 @@ pub(crate) fn expelled(node: &Node, expulsion: &Expulsion) -> String {
     }
 }
 
-/// What to do with a node that was removed from the fleet.
+/// Returns the instructions for the operator of a node that was removed from the fleet.
 fn removed(node: &Node) -> String {
     let (name, dir) = (&node.identity.name, node.data_dir.dir().display());
     format!(

@@ -1,4 +1,4 @@
-//! Calls between the products on two nodes, for example to transfer a queue.
+//! Application-level calls between two nodes, for example to transfer a queue.
 //!
 //! Each call has a topic, and each topic has a handler. The caller is authenticated.
 
@@ -17,23 +17,23 @@ use crate::transport::{CallError, PathQuality, Tail};
 /// Why a call to another node has no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    /// It was not sent.
+    /// The call was not sent.
     #[error("{0}")]
     Unreachable(String),
-    /// The other node may have acted on it.
+    /// The call failed after it was sent, so the other node may have acted on it.
     #[error("{0}")]
     Unknown(String),
-    /// It made no progress. The other node may have acted on it.
+    /// The call made no progress in time. The other node may have acted on it.
     #[error("it does not answer")]
     Stalled,
-    /// The other node refused it.
+    /// The other node refused the call.
     #[error("{0}")]
     Refused(String),
 }
 
 impl Cluster {
-    /// Let `handler` answer calls about `topic` from other nodes. The caller must keep the handler
-    /// alive. The first handler of a topic stays.
+    /// Registers `handler` to answer calls about `topic` from other nodes. The caller must keep the
+    /// handler alive. A topic that already has a live handler keeps it.
     pub fn answer_peers(&self, topic: Topic, handler: Weak<dyn PeerHandler>) {
         if let Ok(node) = self.node()
             && !node.peers.add(topic, handler)
@@ -42,10 +42,16 @@ impl Cluster {
         }
     }
 
-    /// Call node `to` about `topic`; `tail` follows the body.
+    /// Calls node `to` about `topic` and returns its answer. The bytes from `tail` are streamed
+    /// after `body`.
     ///
-    /// The call may take any time while the other node reads it or sends its answer. It fails if
-    /// neither happens for `patience` and a few round trips.
+    /// The call has no time limit while the other node keeps reading it or sending its answer.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PeerError::Stalled`] after `patience` and a few round trips without progress, and
+    /// [`PeerError::Unknown`] if the call breaks off; in both cases the other node may have acted.
+    /// Also fails if that node is unreachable or has no handler for `topic`.
     pub async fn ask_peer(
         &self,
         to: HostId,
@@ -67,13 +73,14 @@ impl Cluster {
         }
     }
 
-    /// The path to another node; `None` if this one has no connection to it. Cheap.
+    /// Returns the quality of the network path to node `to`, or `None` if there is no connection.
+    /// The call is cheap.
     pub fn path(&self, to: HostId) -> Option<PathQuality> {
         self.node().ok()?.endpoint.path(to)
     }
 
-    /// Waits until node `node` is probably down, for callers that can do without its answer. A call
-    /// notices it later, because a connection survives short interruptions.
+    /// Waits until node `node` is probably down, for callers that can do without its answer. A
+    /// pending call fails only later, because a connection survives short interruptions.
     pub async fn silence(&self, node: HostId) {
         match self.node() {
             Ok(own) => own.endpoint.wait_for_silence(node).await,

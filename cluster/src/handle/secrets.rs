@@ -5,12 +5,24 @@ use crate::identity::vault::{VaultError, VaultKey, open, seal};
 use crate::node::Node;
 
 impl Cluster {
-    /// Encrypt a secret for the members of the fleet. `about` must be the same to open it.
+    /// Encrypts a secret for the members of the fleet. `about` is associated data, which must be
+    /// the same for decryption.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`VaultError::NoKey`] if this host lacks the key of its CA, or cannot generate a
+    /// random nonce.
     pub fn seal(&self, about: &[u8], secret: &[u8]) -> Result<Vec<u8>, VaultError> {
         seal(&vault_keys(self)?.0, about, secret)
     }
 
-    /// Decrypt a secret that a member has sealed.
+    /// Decrypts a secret that a member of the fleet has sealed with the same `about`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`VaultError::NoKey`] if this host does not have the key of the fleet's current CA
+    /// yet; retry later. Returns [`VaultError::Damaged`] if the data is corrupt, or was sealed for
+    /// another fleet or another `about`.
     pub fn open_sealed(&self, about: &[u8], sealed: &[u8]) -> Result<Vec<u8>, VaultError> {
         let (in_use, others) = vault_keys(self)?;
         let mut keys = std::iter::once(&in_use).chain(&others);
@@ -26,12 +38,13 @@ impl Cluster {
     }
 }
 
-/// The key in use, and older ones that secrets may still be sealed with.
+/// Returns the current encryption key, and the other keys that secrets may still be sealed with.
 fn vault_keys(cluster: &Cluster) -> Result<(VaultKey, Vec<VaultKey>), VaultError> {
     match cluster.node().map(|node| node.keyring.vault_keys()) {
         Ok((Some(in_use), others)) => Ok((in_use, others)),
         Ok((None, _)) => Err(VaultError::NoKey),
-        // A detached state never leaves the memory of this process.
+        // An all-zero key suffices, because a detached state never leaves the memory of this
+        // process.
         Err(Detached) => Ok(([0; 32], Vec::new())),
     }
 }

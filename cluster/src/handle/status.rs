@@ -26,7 +26,7 @@ pub struct Status {
     pub term: u64,
     /// The index of the last log entry that this node has applied.
     pub applied_index: u64,
-    /// SHA-256 of this node's state at that index, in hexadecimal.
+    /// The SHA-256 digest of this node's state at `applied_index`, in hexadecimal.
     pub state_digest: String,
     /// The version of the formats and features that the fleet uses.
     pub cluster_version: Option<u16>,
@@ -48,39 +48,39 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DifferingHost {
     pub name: String,
-    /// Whether it still differs.
+    /// Whether the host's state still differs or has been replaced.
     pub difference: Difference,
 }
 
-/// A node of the fleet.
+/// A member of the fleet, with its Raft role and its replication progress.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Member {
     pub name: String,
     pub id: HostId,
-    /// The address at which other nodes reach it.
+    /// The address at which other nodes reach this member.
     pub address: String,
     pub role: MemberRole,
     pub state: MemberState,
-    /// The number of log entries that it is behind the leader.
+    /// The number of log entries by which this member is behind the leader.
     pub lag_entries: Option<u64>,
-    /// The time since it last answered the leader.
+    /// The time since this member last answered the leader.
     pub last_contact_seconds: Option<f64>,
-    /// The version of the program it runs.
+    /// The version of the program that this member runs.
     pub version: String,
-    /// The newest cluster version that it supports; `None` if it is leaving.
+    /// The newest cluster version that this member supports. A member that is leaving has none.
     pub protocol_version: Option<u16>,
 }
 
-/// The part that a member has in Raft.
+/// The role of a member in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberRole {
     Voter,
-    /// It receives the log, but does not count for the quorum.
+    /// The member receives the log, but does not count toward the quorum.
     Learner,
-    /// Its host was added, and Raft does not know it yet.
+    /// The host was added to the fleet, but is not a Raft member yet.
     Joining,
-    /// Its host was removed, and Raft still knows it.
+    /// The host was removed from the fleet, but is still a Raft member.
     Leaving,
 }
 
@@ -90,12 +90,16 @@ pub enum MemberRole {
 pub enum MemberState {
     Up,
     Down,
-    /// There is no leader, which is the one that knows.
+    /// No leader answers, and only the leader knows which members are up.
     Unknown,
 }
 
 impl Cluster {
-    /// The leader, the members and their progress. Never waits for a quorum.
+    /// Returns the leader, the members and their progress, without waiting for a quorum.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Detached`] if this state is not part of a fleet.
     pub async fn status(&self) -> Result<Status, Detached> {
         let (node, state) = (self.node()?, self.view());
         let (leader, members, differing_hosts) = look(node, &state).await;
@@ -119,13 +123,18 @@ impl Cluster {
         })
     }
 
-    /// All members and whether they are up. Takes at most two seconds, without a quorum as well.
+    /// Returns all members and whether they are up. This takes at most two seconds, even without a
+    /// quorum.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Detached`] if this state is not part of a fleet.
     pub async fn members(&self) -> Result<Vec<Member>, Detached> {
         Ok(look(self.node()?, &self.view()).await.1)
     }
 }
 
-/// The leader's name, all members, and those that differ.
+/// Returns the leader's name, all members, and the hosts whose state differs.
 async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<DifferingHost>) {
     let metrics = node.raft.metrics().borrow().clone();
     let leader = node.forwarder.proposer.leader();
@@ -175,7 +184,7 @@ async fn look(node: &Node, state: &State) -> (Option<String>, Vec<Member>, Vec<D
     (leader.and_then(named), members, differing(state, progress.as_deref().unwrap_or_default()))
 }
 
-/// The progress of all members; `None` if the leader does not answer.
+/// Returns the replication progress of all members, or `None` if no leader answers.
 async fn members_progress(node: &Node, leader: Option<HostId>) -> Option<Vec<Progress>> {
     let leader = leader?;
     if leader == node.id() {
@@ -187,7 +196,7 @@ async fn members_progress(node: &Node, leader: Option<HostId>) -> Option<Vec<Pro
     }
 }
 
-/// The members whose state differs or differed.
+/// Returns the members whose state differs or differed from the fleet's.
 pub(super) fn differing(state: &State, progress: &[Progress]) -> Vec<DifferingHost> {
     let differing = |member: &Progress| {
         let name = state.hosts().get(member.node)?.name.clone();

@@ -12,13 +12,13 @@ const PREFIX: &str = "mxfleet1";
 /// A secret that lets one host join once, for a limited time.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// SHA-256 of the certificate of the fleet's CA: identifies the fleet to the new host.
+    /// The SHA-256 hash of the fleet's CA certificate, by which the new host recognizes the fleet.
     pub(super) fingerprint: Hash,
-    /// Identifies the new host to the fleet.
+    /// The random secret by which the fleet recognizes the new host.
     pub(crate) secret: [u8; 32],
 }
 
-/// The text is not a token.
+/// The error for text that is not a well-formed join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not a token as `mxfleet cluster token` prints it")]
 pub struct TokenError;
@@ -35,7 +35,7 @@ impl fmt::Display for Token {
 }
 
 impl fmt::Debug for Token {
-    /// Does not print the secret.
+    /// Formats the token without its secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token(..)")
     }

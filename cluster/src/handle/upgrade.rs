@@ -1,5 +1,5 @@
-//! The end of an upgrade. Until the operator finalizes it, the fleet keeps its cluster version, and
-//! so every host can return to the previous program.
+//! Finalizes upgrades. Until the operator does so, the fleet keeps its cluster version, and every
+//! host can return to the previous program.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,14 +15,16 @@ use crate::transport::wire::{Answer, Ask};
 /// An upgrade that is not finalized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Upgrade {
-    /// The cluster version that it leads to.
+    /// The cluster version that the fleet has after the upgrade.
     pub to: u16,
-    /// The hosts that do not support that version yet. Without any, it can be finalized.
+    /// The hosts that do not support the new cluster version yet. The upgrade can be finalized once
+    /// this list is empty.
     pub waits_for: Vec<String>,
 }
 
 impl Upgrade {
-    /// The upgrade of these hosts; `None` if none of them supports more than the cluster version.
+    /// Returns the upgrade in progress, or `None` if no host supports more than the current cluster
+    /// version.
     pub fn of(hosts: &Hosts) -> Option<Self> {
         let newest = hosts.iter().map(|host| host.protocol_version).max();
         let to = hosts.version_due().or(newest).filter(|to| Some(*to) > hosts.cluster_version())?;
@@ -32,11 +34,11 @@ impl Upgrade {
 }
 
 impl Cluster {
-    /// Raise the cluster version to the newest one that all hosts support. Returns it, or `None` if
-    /// there is no upgrade.
+    /// Raises the cluster version to the newest that all hosts support. Returns that version, or
+    /// `None` if there is no upgrade.
     ///
     /// # Errors
-    /// If a host has an older program, or does not answer, or the fleet has no quorum.
+    /// Fails if a host has an older program or does not answer, or if the fleet has no quorum.
     pub async fn finalize(&self, actor: &str) -> Result<Option<u16>, ManageError> {
         let node = self.node()?;
         let is_current = self.catch_up(timers::quorum()).await;
@@ -58,8 +60,9 @@ impl Cluster {
     }
 }
 
-/// A host that is being rolled back is still recorded with the new program, and would be locked out
-/// together with its mail. So each one is asked.
+/// Asks each host whether it still runs the program version in the hosts table. A host that is
+/// being rolled back is still recorded with the new program, and would be locked out together with
+/// its mail.
 async fn confirm_programs(node: &Node, hosts: &Hosts) -> Result<(), CommandError> {
     let mut calls = JoinSet::new();
     for host in hosts.iter().cloned() {
@@ -69,7 +72,8 @@ async fn confirm_programs(node: &Node, hosts: &Hosts) -> Result<(), CommandError
             let program = if host.id == forwarder.node {
                 own
             } else {
-                // No host computes the digest of a past state.
+                // Index 0 fetches only the version, because no host computes the digest of a past
+                // state.
                 match timeout(timers::ANSWER, forwarder.ask(host.id, Ask::Digest { index: 0 }))
                     .await
                 {

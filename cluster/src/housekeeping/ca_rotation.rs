@@ -32,7 +32,14 @@ const KEYS_TIMEOUT: Duration = timers::round_trips(12);
 const RESEAL_BYTES_MAX: usize = 256 << 10;
 
 impl Cluster {
-    /// Replace the fleet's CA. Copies of the old key become useless, and unused tokens invalid.
+    /// Replaces the fleet's CA. Copies of the old key become useless, and unused join tokens become
+    /// invalid.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ManageError::Io`] if this host cannot create or store the new key, and
+    /// [`ManageError::Refused`] if no majority of the voters stores it; the old CA then stays in
+    /// use. Also fails if the state is detached or the command cannot be committed.
     pub async fn rotate_ca(&self, actor: &str) -> Result<(), ManageError> {
         let node = self.node()?;
         let now = (node.config.clock)();
@@ -50,7 +57,8 @@ impl Cluster {
     }
 }
 
-/// Store a key on all hosts. A majority of the voters must succeed, so that each quorum has it.
+/// Stores a new CA key on all hosts. A majority of the voters must succeed, so that each quorum has
+/// the key.
 async fn distribute(node: &Node, state: &State, pem: &str) -> Result<(), CommandError> {
     let mut asked = JoinSet::new();
     for id in state.hosts().iter().map(|host| host.id).filter(|id| *id != node.id()) {
@@ -73,7 +81,7 @@ async fn distribute(node: &Node, state: &State, pem: &str) -> Result<(), Command
     ))
 }
 
-/// Use the fleet's current CA on this host.
+/// Switches this host to the fleet's current CA, if it still uses an older CA.
 pub(crate) async fn follow(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let state = cluster.view();
@@ -90,7 +98,7 @@ pub(crate) async fn follow(cluster: &Cluster) {
             "no host sent the key of the fleet's new CA; it will be tried again"
         );
     };
-    // The CA's certificate comes last, so that an interruption before repeats all of this.
+    // The CA's certificate is stored last, so that all steps are repeated after an interruption.
     let followed = renewal::certify(node, &ca, (node.config.clock)());
     match followed.and_then(|()| node.keyring.set_certificate(certificate)) {
         Ok(()) => tracing::info!("using the fleet's new CA"),
@@ -100,7 +108,7 @@ pub(crate) async fn follow(cluster: &Cluster) {
     }
 }
 
-/// Get the key of the CA with this certificate from another host.
+/// Fetches the key of the CA with this certificate from another host.
 async fn fetch(node: &Node, state: &State, certificate: &CertificateDer<'_>) -> Option<Authority> {
     for host in state.hosts().iter().filter(|host| host.id != node.id()) {
         let answer = timeout(KEYS_TIMEOUT, node.forwarder.ask(host.id, Ask::Keys)).await;
@@ -116,7 +124,7 @@ async fn fetch(node: &Node, state: &State, certificate: &CertificateDer<'_>) -> 
     None
 }
 
-/// As the leader, encrypt secrets again that are sealed with an old key.
+/// Re-encrypts the secrets that are sealed with an old key, if this node is the leader.
 pub(crate) async fn reseal(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let state = cluster.view();
@@ -149,7 +157,7 @@ pub(crate) async fn reseal(cluster: &Cluster) {
         return;
     }
     let (count, now) = (secrets.len(), (node.config.clock)());
-    // Without a quorum, the next round repeats this.
+    // If there is no quorum, the next round tries again.
     if let Ok(Ok(_)) = cluster
         .change(ACTOR, now, Command::Cluster(ClusterCommand::ResealSecrets { secrets }))
         .await

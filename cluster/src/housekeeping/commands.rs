@@ -5,10 +5,12 @@ use crate::handle::Cluster;
 use crate::node::propose::STAMP_OFF_MAX;
 use crate::state::{ClusterCommand, Command, HostCommand, MigrationCommand};
 
-/// As the leader, apply the commands whose time has come, such as the end of an MX name.
+/// Applies the commands that are due, such as the removal of an MX name, if this node is the
+/// leader.
 pub(super) async fn apply_due(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
-    // On standby, nobody has seen whether customers still use a name.
+    // A fleet on standby applies nothing, because it has not checked whether customers still use an
+    // MX name.
     if !node.is_leader() || cluster.view().hosts().is_standby() {
         return;
     }
@@ -24,7 +26,7 @@ pub(super) async fn apply_due(cluster: &Cluster) {
             continue;
         }
         let is_overdue = command == Command::Migration(MigrationCommand::Overdue);
-        // A refusal means that somebody else was faster.
+        // A refusal is harmless: another command has changed the state first.
         let applied = cluster.change(ACTOR, now, command).await;
         if is_overdue && matches!(applied, Ok(Ok(_))) {
             let customers = state.migrations().overdue_customers(now);
@@ -36,7 +38,7 @@ pub(super) async fn apply_due(cluster: &Cluster) {
     }
 }
 
-/// Update this host's address and version in the replicated state.
+/// Updates this host's address and version in the replicated state.
 pub(super) async fn announce(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let (now, state) = (node.passed(), cluster.view());
@@ -54,9 +56,9 @@ pub(super) async fn announce(cluster: &Cluster) {
     }
 }
 
-/// As the leader, advance the fleet's clock and delete expired rows. Other commands advance the
-/// clock, too, but delete nothing, so this must not depend on them. It waits while the time may be
-/// wrong.
+/// Advances the state's clock and deletes expired rows, if this node is the leader and the time is
+/// trustworthy. The tick is needed even on a busy fleet, because other commands advance the clock
+/// but delete nothing.
 pub(super) async fn tick(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let is_settled = cluster.settled_time(node.now()) + STAMP_OFF_MAX >= node.now();

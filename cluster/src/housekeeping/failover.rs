@@ -1,4 +1,5 @@
-//! As the leader, moves the MX names of lost hosts away, and back. Each step needs a quorum.
+//! The leader's task that moves MX names away from lost hosts, and back when they return. Each step
+//! needs a quorum.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,14 +8,15 @@ use super::ACTOR;
 use crate::handle::Cluster;
 use crate::handle::status::MemberState;
 
-/// Rounds of a second for which a new leader waits. Until it has contact with all hosts, some would
-/// seem to be down.
+/// The number of one-second rounds for which a new leader waits before any failover. Until it has
+/// contact with all hosts, some would seem to be down.
 const FIRST_ROUNDS: u32 = 4;
 
-/// One round. `led` counts the rounds in which this node has been the leader.
+/// Applies the failover commands that are due. `led` counts the rounds in which this node has been
+/// the leader.
 pub(super) async fn step(cluster: &Cluster, led: &AtomicU32) {
     let Ok(node) = cluster.node() else { return };
-    // On a slow disk the lease lapses now and then, which does not make the leader a new one.
+    // Only a change of leader resets the count. The lease also lapses now and then on a slow disk.
     if node.raft.metrics().borrow().current_leader != Some(node.id()) {
         led.store(0, Ordering::Relaxed);
         return;

@@ -23,7 +23,7 @@ use crate::timers;
 /// Commands that the fleet issues itself have this actor in the audit log.
 const ACTOR: &str = "fleet";
 
-/// Start all periodic tasks. They end with the cluster's shutdown or its last handle.
+/// Starts all periodic tasks. They end when the cluster shuts down or its last handle is dropped.
 pub(crate) fn start(cluster: &Cluster) {
     let shared = Arc::downgrade(&cluster.shared);
     let seconds = Duration::from_secs;
@@ -65,7 +65,8 @@ where
             let Ok(stop) = cluster.node().map(|node| node.stop.clone()) else { return };
             // All hosts do the same work on the same state, so a panic must end only this round.
             let round = pin!(work(cluster));
-            // Work that continued would keep the port open, and this node could not start again.
+            // A shutdown cancels the round, which would otherwise keep the port open and prevent a
+            // restart.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -75,8 +76,8 @@ where
     });
 }
 
-/// Write the agreed time to disk, to compare the clock with at the next start. The replicated state
-/// does not serve for that, because a wrong clock may have advanced its times.
+/// Writes the agreed time to disk, so that the next start can check the clock against it. The times
+/// in the replicated state are unsuitable, because a wrong clock may have advanced them.
 async fn save_time(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     if !cluster.is_current() {

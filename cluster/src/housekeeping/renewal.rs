@@ -1,7 +1,7 @@
 //! Renews this node's certificate long before it expires.
 //!
-//! The other hosts only check its key. The certificate proves to a joining host that this node
-//! belongs to the fleet of its token.
+//! The other hosts check only this node's key. The certificate proves to a joining host that this
+//! node belongs to the fleet of the join token.
 
 use std::io;
 
@@ -15,11 +15,11 @@ use crate::identity::Identity;
 use crate::identity::authority::{self, Authority, NODE_LIFE, RENEW_BEFORE};
 use crate::node::Node;
 
-/// Renew the certificate if it is time. Returns whether it was renewed.
+/// Renews this node's certificate if that is due. Returns whether it was renewed.
 pub(crate) fn renew(cluster: &Cluster) -> bool {
     let Ok(node) = cluster.node() else { return false };
     let (now, certified_at) = (node.now(), *node.certified_at.lock());
-    // One that was signed while the clock was ahead is not valid yet.
+    // A certificate that was signed while the clock was ahead is not valid yet.
     let is_valid = certified_at <= now + HOUR;
     if is_valid && now + RENEW_BEFORE < certified_at + NODE_LIFE {
         return false;
@@ -42,9 +42,9 @@ pub(crate) fn renew(cluster: &Cluster) -> bool {
     }
 }
 
-/// Sign a certificate for this node, and use it from now on.
+/// Signs a new certificate for this node, stores it, and uses it from now on.
 pub(crate) fn certify(node: &Node, ca: &Authority, now: UnixTime) -> io::Result<()> {
-    // Locked until the files are written, because a new CA may arrive during a renewal.
+    // The lock is held until the files are written, because a new CA may arrive during a renewal.
     let mut certified_at = node.certified_at.lock();
     let key = KeyPair::from_pem(&node.data_dir.node_key_pem()?).map_err(io::Error::other)?;
     let csr = authority::request(&key).map_err(io::Error::other)?;

@@ -6,8 +6,8 @@ use crate::handle::Cluster;
 use crate::node::Node;
 use crate::raft::LogId;
 
-/// A snapshot is taken after this many bytes of log, or after a share of the size of the last
-/// snapshot, so that a large state is not written again for a few changes.
+/// The minimum amount of new log that triggers a snapshot. The threshold rises to a share of the
+/// last snapshot's size, so that a large state is not written again for a few changes.
 const LOG_BYTES_MIN: u64 = 16 << 20;
 const SNAPSHOT_SHARE: u64 = 4;
 /// A snapshot is taken this often if there is any new log at all.
@@ -15,7 +15,7 @@ const AGE_MAX: Duration = Duration::from_secs(3600);
 /// The pause after a failed snapshot. On a full disk, each attempt uses up the remaining space.
 const RETRY: Duration = Duration::from_secs(30);
 
-/// Take a snapshot if one is due.
+/// Deletes old log entries, and takes a snapshot if one is due.
 pub(super) async fn save(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     if cluster.shared.view.halt.is_set() {
@@ -37,10 +37,10 @@ pub(super) async fn save(cluster: &Cluster) {
     }
 }
 
-/// Delete log entries that the snapshot before the newest one includes.
+/// Deletes the log entries that the second-newest snapshot includes.
 ///
-/// openraft keeps a number of entries. Large entries can be larger than the state that they lead
-/// to, and a new host would receive all of them instead of a snapshot.
+/// openraft by itself keeps a fixed number of entries. Together they can be larger than the state
+/// that they lead to, and a new host would receive all of them instead of a snapshot.
 async fn purge(node: &Node) {
     let (newest, purged) = {
         let metrics = node.raft.metrics();

@@ -28,18 +28,19 @@ pub(crate) const NODE_LIFE: Duration = days(365);
 /// A node renews its certificate when it expires within this time.
 pub(crate) const RENEW_BEFORE: Duration = days(120);
 const AUTHORITY_LIFE: Duration = days(20 * 365);
-/// Requests have about 300 bytes.
+/// The maximum size of a certificate signing request. A normal request has about 300 bytes.
 pub(crate) const CSR_BYTES_MAX: usize = 4096;
 
 /// The name in the certificates of all hosts, which a joining host checks.
 pub(crate) const FLEET_NAME: &str = "fleet.raft.internal";
 
-/// The name of node `id` in its certificate.
+/// Returns the DNS name that node `id` has in its certificate.
 pub(crate) fn node_name(id: HostId) -> String {
     format!("n{id}.raft.internal")
 }
 
-/// The ID in such a name. Other spellings are refused.
+/// Parses the host ID from a name of the form `n<id>.raft.internal`. Only the exact spelling of
+/// `node_name` is accepted.
 pub(crate) fn node_of(name: &str) -> Option<HostId> {
     let id = name.strip_prefix('n')?.strip_suffix(".raft.internal")?.parse().ok()?;
     (node_name(id) == name).then_some(id)
@@ -57,7 +58,7 @@ pub(crate) struct Authority {
 }
 
 impl Authority {
-    /// Create the CA of a new fleet.
+    /// Creates a self-signed CA with a new key for `fleet`.
     pub(crate) fn create(fleet: u128, now: UnixTime) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate()?;
         let mut params = dated(CertificateParams::new(Vec::new())?, now, AUTHORITY_LIFE);
@@ -68,7 +69,7 @@ impl Authority {
         Ok(Self { certificate, issuer: Issuer::new(params, key) })
     }
 
-    /// Load a CA from its certificate and its key in PEM.
+    /// Loads a CA from its certificate and its key in PEM.
     pub(crate) fn load(
         certificate: &CertificateDer<'_>,
         key_pem: &str,
@@ -85,7 +86,7 @@ impl Authority {
         self.issuer.key().serialize_pem()
     }
 
-    /// Sign a certificate for node `id`. Only the public key of the request is used.
+    /// Signs a certificate for node `id`. Only the public key of the request `csr` is used.
     pub(crate) fn sign(
         &self,
         csr: &[u8],
@@ -105,34 +106,36 @@ impl Authority {
     }
 }
 
-/// A new key for a node.
+/// Generates a key pair for a node.
 pub(crate) fn new_key() -> Result<KeyPair, AuthorityError> {
     Ok(KeyPair::generate()?)
 }
 
-/// A certificate signing request. It does not contain the private key.
+/// Creates a certificate signing request for `key`, in DER. The request does not contain the
+/// private key.
 pub(crate) fn request(key: &KeyPair) -> Result<Vec<u8>, AuthorityError> {
     Ok(CertificateParams::new(Vec::new())?.serialize_request(key)?.der().to_vec())
 }
 
-/// SHA-256 of the public key (SubjectPublicKeyInfo) in a request, after checking its signature.
+/// Checks the signature of a signing request, and returns the SHA-256 hash of its public key
+/// (SubjectPublicKeyInfo).
 pub(crate) fn key_hash(csr: &[u8]) -> Result<Hash, AuthorityError> {
     Ok(hash(&parse(csr)?.public_key.subject_public_key_info()))
 }
 
-/// SHA-256 of the public key of a key pair in PEM.
+/// Returns the SHA-256 hash of the public key of a key pair in PEM.
 pub(crate) fn public_hash(key_pem: &str) -> Result<Hash, AuthorityError> {
     Ok(hash(&KeyPair::from_pem(key_pem)?.subject_public_key_info()))
 }
 
-/// Whether a key in PEM belongs to a certificate.
+/// Returns whether `certificate` was issued for the key pair in `key_pem`.
 pub(crate) fn belongs(certificate: &CertificateDer<'_>, key_pem: &str) -> bool {
     let Ok(key) = KeyPair::from_pem(key_pem) else { return false };
     // A certificate contains its public key verbatim. These 65 bytes do not occur by chance.
     certificate.windows(key.der_bytes().len()).any(|window| window == key.der_bytes())
 }
 
-/// SHA-256.
+/// Returns the SHA-256 hash of `bytes`.
 pub(crate) fn hash(bytes: &[u8]) -> Hash {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest(&SHA256, bytes).as_ref());

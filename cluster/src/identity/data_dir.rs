@@ -28,30 +28,31 @@ use crate::tasks::block_in_place;
 const IDENTITY: &str = "identity.json";
 const AUTHORITY: &str = "ca.pem";
 const AUTHORITY_KEY: &str = "ca.key";
-/// The end of each key in that file.
+/// The line that ends each key in the file `ca.key`.
 const KEY_END: &str = "-----END PRIVATE KEY-----\n";
 const CERTIFICATE: &str = "node.pem";
 const KEY: &str = "node.key";
-/// The time when this node last ran, as the fleet agreed on it.
+/// The file that records when this node last ran, in the fleet's agreed time.
 const TIME: &str = "time";
-/// The key of a join without an answer, so that a retry uses the same one.
+/// The file with this node's key during an unfinished join, so that a retry uses the same key.
 const PENDING_KEY: &str = "join.key";
 const HOSTS: &str = "hosts.json";
-/// A new fleet that is ready and being moved into place, see `recovery/takeover.rs`.
+/// The folder in which a recovery keeps the new fleet while moving it into place; see
+/// `recovery/takeover.rs`.
 pub(crate) const NEW_FLEET: &str = "new-fleet";
 
-/// The identity of a node.
+/// The fleet, ID and name of a node, as stored in `identity.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// The fleet, as 32 hexadecimal digits.
+    /// The ID of the fleet, as 32 hexadecimal digits.
     pub(crate) fleet: String,
     pub(crate) node: HostId,
     pub(crate) name: String,
     /// Whether this node created the fleet.
     pub(crate) founder: bool,
-    /// Whether its Raft log was ever in use. If so, it must exist.
+    /// Whether this node has ever used its Raft log. If so, the log must exist.
     pub(crate) begun: bool,
-    /// When its certificate was signed.
+    /// When this node's certificate was signed.
     pub(crate) certified_at: UnixTime,
 }
 
@@ -61,18 +62,18 @@ impl Identity {
     }
 }
 
-/// A node's folder.
+/// The folder that holds a node's identity, keys, Raft log and snapshots.
 #[derive(Debug, Clone)]
 pub(crate) struct DataDir {
     dir: PathBuf,
 }
 
-/// The files in a node's folder that contain keys.
+/// Returns the paths of the files with private keys in the node's folder `dir`.
 pub fn secret_files(dir: &Path) -> Vec<PathBuf> {
     [AUTHORITY_KEY, KEY, PENDING_KEY].map(|name| dir.join(name)).to_vec()
 }
 
-/// The identity with its keys and certificates.
+/// A node's identity with its key and certificates, as loaded from disk.
 pub(crate) struct StoredIdentity {
     pub(crate) identity: Identity,
     pub(crate) fleet: u128,
@@ -94,7 +95,8 @@ impl DataDir {
         self.dir.join("raft")
     }
 
-    /// Outside of the log's folder, so that they are not deleted together.
+    /// Returns the path of the Raft log's guard file. It is outside the log's folder, so that the
+    /// two are not deleted together.
     pub(crate) fn guard(&self) -> PathBuf {
         self.dir.join("raft.guard")
     }
@@ -103,24 +105,26 @@ impl DataDir {
         self.dir.join("snapshots")
     }
 
-    /// Whether this node belongs to a fleet.
+    /// Returns whether this node belongs to a fleet.
     pub(crate) fn is_member(&self) -> bool {
         self.dir.join(IDENTITY).exists()
     }
 
-    /// Whether a recovery or restore was interrupted.
+    /// Returns whether a recovery or restore was interrupted.
     pub(crate) fn has_unfinished_recovery(&self) -> bool {
         self.dir.join(NEW_FLEET).exists()
     }
 
-    /// When the current certificate was signed.
+    /// Returns when this node's certificate was signed, or `None` if `identity.json` cannot be
+    /// read.
     pub(crate) fn certified_at(&self) -> Option<UnixTime> {
         let identity: Identity =
             serde_json::from_slice(&fs::read(self.dir.join(IDENTITY)).ok()?).ok()?;
         Some(identity.certified_at)
     }
 
-    /// Write all files. `identity.json` comes last and makes the node a member.
+    /// Writes the node's certificates, key and identity. `identity.json` comes last, because it
+    /// makes the node a member.
     pub(crate) fn save_identity(
         &self,
         identity: &Identity,
@@ -156,7 +160,7 @@ impl DataDir {
         Ok(StoredIdentity { identity, fleet, authority, certificate, key })
     }
 
-    /// The hosts of the fleet when this node joined.
+    /// Returns the hosts that the fleet had when this node joined.
     pub(crate) fn joined_hosts(&self) -> io::Result<HostList> {
         match fs::read(self.dir.join(HOSTS)) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
@@ -169,7 +173,7 @@ impl DataDir {
         self.write(HOSTS, &serde_json::to_vec(hosts)?, 0o600)
     }
 
-    /// Update `identity.json`.
+    /// Replaces `identity.json` atomically.
     pub(crate) fn set_identity(&self, identity: &Identity) -> io::Result<()> {
         self.write(IDENTITY, &serde_json::to_vec_pretty(identity)?, 0o644)
     }
@@ -182,7 +186,7 @@ impl DataDir {
         fs::read_to_string(self.dir.join(KEY))
     }
 
-    /// The CA's keys in PEM, the newest first.
+    /// Returns the CA's keys in PEM, newest first.
     pub(crate) fn authority_keys(&self) -> io::Result<Vec<String>> {
         let text = optional(fs::read_to_string(self.dir.join(AUTHORITY_KEY)))?.unwrap_or_default();
         Ok(text.split_inclusive(KEY_END).map(str::to_owned).collect())
@@ -196,7 +200,7 @@ impl DataDir {
         self.write(AUTHORITY, to_pem(certificate).as_bytes(), 0o644)
     }
 
-    /// The key of an incomplete join.
+    /// Returns this node's key from an unfinished join, in PEM, if there is one.
     pub(crate) fn pending_key(&self) -> io::Result<Option<String>> {
         optional(fs::read_to_string(self.dir.join(PENDING_KEY)))
     }
@@ -205,7 +209,7 @@ impl DataDir {
         self.write(PENDING_KEY, pem.as_bytes(), 0o600)
     }
 
-    /// When this node last ran.
+    /// Returns the agreed time that this node saved when it last ran.
     pub(crate) fn saved_time(&self) -> Option<UnixTime> {
         fs::read_to_string(self.dir.join(TIME)).ok()?.trim().parse().ok().map(UnixTime::from_ms)
     }
@@ -234,7 +238,7 @@ fn bad(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// PEM (RFC 7468) of a certificate.
+/// Encodes a certificate as PEM (RFC 7468).
 fn to_pem(certificate: &CertificateDer<'_>) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::from("-----BEGIN CERTIFICATE-----");

@@ -8,7 +8,7 @@ use crate::state::{Hash, Host, HostId, Standing, State};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct HostList {
     pub(crate) applied_index: u64,
-    /// The newest ID that was assigned by then.
+    /// The highest host ID that had been assigned at `applied_index`.
     pub(crate) last_id: HostId,
     pub(crate) hosts: Vec<KnownHost>,
 }
@@ -17,9 +17,9 @@ pub(crate) struct HostList {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownHost {
     pub(crate) id: HostId,
-    /// Where it listens for other nodes.
+    /// The address at which the host listens for other nodes.
     pub(crate) address: String,
-    /// SHA-256 of its public key.
+    /// The SHA-256 hash of the host's public key.
     pub(crate) key: Hash,
 }
 
@@ -34,7 +34,8 @@ impl HostList {
         }
     }
 
-    /// Whether the node with this ID and key is a host of the fleet.
+    /// Returns whether the node with this ID and key is a member, was removed, has the wrong key,
+    /// or is unknown.
     pub(crate) fn standing(&self, node: HostId, key: &Hash) -> Standing {
         match self.hosts.iter().find(|host| host.id == node) {
             Some(host) if host.key == *key => Standing::Member,

@@ -1,7 +1,8 @@
 //! The keys of the fleet's certificate authority (CA) on this host.
 //!
-//! Every host has them, to sign its own certificate and to derive the key for replicated secrets.
-//! There are several during a replacement of the CA, see `housekeeping/ca_rotation.rs`.
+//! Every host has the CA's key, to sign its own certificate and to derive the key for replicated
+//! secrets. There are several keys during a replacement of the CA; see
+//! `housekeeping/ca_rotation.rs`.
 
 use std::io;
 
@@ -13,7 +14,8 @@ use crate::identity::authority::{self, Authority};
 use crate::identity::vault::{self, VaultKey};
 use crate::state::State;
 
-/// The key in use, its replacement, and two older ones that secrets may still be sealed with.
+/// The maximum number of CA keys on a host: the key in use, its replacement, and two older keys
+/// that secrets may still be sealed with.
 const KEYS_MAX: usize = 4;
 
 /// The CA certificate that this host uses, and all its CA keys.
@@ -24,7 +26,7 @@ pub(crate) struct Keyring {
 
 struct Ring {
     certificate: CertificateDer<'static>,
-    /// In PEM, the newest first.
+    /// The private keys of the CAs in PEM, newest first.
     keys: Vec<String>,
 }
 
@@ -35,7 +37,7 @@ impl Ring {
 }
 
 impl Keyring {
-    /// From the files in the host's folder.
+    /// Creates the keyring from the CA certificate and keys that were read from `data_dir`.
     pub(crate) fn new(
         data_dir: DataDir,
         certificate: CertificateDer<'static>,
@@ -48,7 +50,7 @@ impl Keyring {
         self.ring.lock().certificate.clone()
     }
 
-    /// The certificate of the fleet's current CA. This host may still use an older one.
+    /// Returns the certificate of the fleet's current CA. This host may still use an older CA.
     pub(crate) fn current(&self, state: &State) -> CertificateDer<'static> {
         let decided = state.hosts().authority().map(|der| CertificateDer::from(der.to_vec()));
         decided.unwrap_or_else(|| self.certificate())
@@ -58,13 +60,14 @@ impl Keyring {
         self.ring.lock().keys.clone()
     }
 
-    /// The CA with this certificate; `None` if this host does not have its key.
+    /// Returns the CA with this certificate, or `None` if this host does not have its key.
     pub(crate) fn authority(&self, certificate: &CertificateDer<'_>) -> Option<Authority> {
         let ring = self.ring.lock();
         Authority::load(certificate, ring.key_of(certificate)?).ok()
     }
 
-    /// Store more keys, the newest first. If there are too many, old ones that are not in use go.
+    /// Stores the keys in `new`, which are ordered newest first. Beyond `KEYS_MAX`, the oldest keys
+    /// that are not in use are dropped.
     pub(crate) fn add(&self, new: &[String]) -> io::Result<()> {
         let mut ring = self.ring.lock();
         let mut keys = new.to_vec();
@@ -79,7 +82,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// Use another CA certificate.
+    /// Stores `certificate` as the CA certificate that this host uses.
     pub(crate) fn set_certificate(&self, certificate: CertificateDer<'static>) -> io::Result<()> {
         let mut ring = self.ring.lock();
         self.data_dir.set_authority(&certificate)?;
@@ -87,7 +90,8 @@ impl Keyring {
         Ok(())
     }
 
-    /// The keys for replicated secrets: the current one, and all others.
+    /// Derives the encryption keys for replicated secrets: one from the CA key in use, and one from
+    /// each other CA key.
     pub(crate) fn vault_keys(&self) -> (Option<VaultKey>, Vec<VaultKey>) {
         let ring = self.ring.lock();
         let in_use = ring.key_of(&ring.certificate);

@@ -1,7 +1,7 @@
 //! Encryption of secrets in the replicated state.
 //!
-//! The key is derived from that of the fleet's CA, so every host and every backup has it. There are
-//! several during a replacement of the CA, see `housekeeping/ca_rotation.rs`.
+//! The encryption key is derived from the key of the fleet's CA, so every host and every backup has
+//! it. There are several keys during a replacement of the CA; see `housekeeping/ca_rotation.rs`.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
@@ -9,7 +9,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// The purpose of the derived key. Another purpose has another key.
+/// The label for key derivation, which separates this key from keys derived for other purposes.
 const PURPOSE: &[u8] = b"mxfleet vault 1";
 
 pub(crate) type VaultKey = [u8; 32];
@@ -17,15 +17,15 @@ pub(crate) type VaultKey = [u8; 32];
 /// Why a secret cannot be encrypted or decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum VaultError {
-    /// This node has not received the key yet.
+    /// This node has not received the fleet's key for secrets yet.
     #[error("this node does not have the fleet's key for secrets yet; try again")]
     NoKey,
-    /// It was sealed for another purpose or fleet, or is damaged.
+    /// The secret is damaged, or was sealed for another purpose or fleet.
     #[error("the secret cannot be decrypted: it is damaged, or belongs to another fleet")]
     Damaged,
 }
 
-/// Derive the key from that of the CA.
+/// Derives the encryption key for secrets from the CA's private key.
 pub(crate) fn derive(authority_key_pem: &str) -> Option<VaultKey> {
     let key = PrivateKeyDer::from_pem_slice(authority_key_pem.as_bytes()).ok()?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, key.secret_der());

@@ -1,19 +1,21 @@
 //! Leadership transfer (Raft dissertation, section 3.10): another voter becomes the leader while
 //! the current one is alive.
 //!
-//! openraft has no call for that. The leader goes silent, and another node is elected as if it had
-//! failed. Committed commands stay committed; new ones wait for the next leader.
+//! openraft has no call for a leadership transfer. Instead, the leader goes silent, and another
+//! node is elected as if the leader had failed. Committed commands stay committed; new ones wait
+//! for the next leader.
 
 use tokio::time::timeout;
 
 use crate::node::propose::Proposer;
 use crate::timers;
 
-/// Stay silent until another node leads.
+/// Transfers leadership by staying silent until another node is elected.
 ///
 /// # Errors
 ///
-/// If no other node was elected in time; this node then continues to lead.
+/// Fails if Raft has stopped, or if no other node is elected in time; this node then continues to
+/// lead.
 pub(crate) async fn transfer(proposer: &Proposer) -> Result<(), String> {
     let _silence = Silence::begin(proposer);
     let mut metrics = proposer.raft.metrics();

@@ -1,5 +1,5 @@
-//! Who votes in Raft. The membership follows the hosts table: the leader compares them and takes
-//! one step at a time, so a change that one leader began is finished by the next.
+//! Decides which hosts vote in Raft. The leader compares Raft's membership with the hosts table and
+//! takes one step at a time, so a change that one leader began is finished by the next.
 //!
 //! This file decides the steps, `reconcile.rs` takes them.
 
@@ -15,25 +15,25 @@ use crate::handle::status::{Member, MemberState};
 use crate::state::HostId;
 use crate::timers;
 
-/// A voter that is silent for longer is replaced if a learner is up. Only the time since the leader
+/// The silence after which a voter is replaced, if a learner is up. Only the time since the leader
 /// was elected counts, because a new leader has not received anything yet.
 const LOST_AFTER: Duration = Duration::from_mins(1);
 /// A new leader does not transfer leadership before this time: it must first find out who is up,
 /// and apply the commands that waited for a leader.
 const LEADERSHIP_MIN: Duration = Duration::from_secs(5);
-/// A learner that is fewer log entries behind may become a voter.
+/// The maximum number of log entries by which a learner may be behind and still become a voter.
 const LAG_ENTRIES_MAX: u64 = 100;
 
 /// What the leader knows about a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberView {
-    /// It is in the hosts table.
+    /// Whether the node is in the hosts table.
     pub(crate) is_host: bool,
-    /// An operator prefers it as a voter.
+    /// Whether an operator prefers the node as a voter.
     pub(crate) preferred: bool,
-    /// Its host is drained or retired, so it must not vote.
+    /// Whether the node's host is drained or retired, and so must not vote.
     pub(crate) gives_up_vote: bool,
-    /// Its role in Raft's membership, if it is a member.
+    /// The node's role in Raft, or `None` if it is not a Raft member.
     pub(crate) role: Option<Role>,
     pub(crate) lag_entries: Option<u64>,
     pub(crate) silence: Option<Duration>,
@@ -49,11 +49,11 @@ pub(crate) enum Role {
 /// One change of Raft's membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MembershipChange {
-    /// To any other voter.
+    /// The leader steps down in favor of any other voter.
     TransferLeadership,
     AddLearner(HostId),
     Promote(HostId),
-    /// `down` becomes a learner.
+    /// The learner `up` becomes a voter, and the voter `down` becomes a learner.
     Swap {
         up: HostId,
         down: HostId,
@@ -85,8 +85,8 @@ impl MemberView {
     }
 }
 
-/// The number of voters in a fleet of `hosts`. It is odd, except that in a fleet of two both vote,
-/// so that both have every committed command.
+/// Returns the desired number of voters in a fleet of `hosts` hosts. The number is odd, except that
+/// in a fleet of two both vote, so that both have every committed command.
 fn voters_wanted(hosts: usize, voters_max: usize) -> usize {
     match hosts.min(voters_max) {
         count @ 0..=2 => count,
@@ -94,13 +94,13 @@ fn voters_wanted(hosts: usize, voters_max: usize) -> usize {
     }
 }
 
-/// Whether `up` nodes are a majority of the current voters and of the desired number of voters.
+/// Returns whether `up` nodes are a majority of both the current and the desired number of voters.
 fn is_quorum(up: usize, voters: usize, wanted: usize) -> bool {
     2 * up > voters.max(wanted)
 }
 
-/// The hosts that must answer before the fleet has a quorum with only the votes of `stay`; empty if
-/// it has one. `voters_max` is the setting `cluster.voters_max`.
+/// Returns the names of the hosts in `stay` that are not up, or an empty list if the rest of `stay`
+/// forms a quorum. `voters_max` is the setting `cluster.voters_max`.
 pub fn votes_missing<'a>(stay: &[&'a Member], voters_max: u64) -> Vec<&'a str> {
     let wanted = voters_wanted(stay.len(), usize::try_from(voters_max).unwrap_or(usize::MAX));
     let down: Vec<&str> = stay
@@ -112,7 +112,8 @@ pub fn votes_missing<'a>(stay: &[&'a Member], voters_max: u64) -> Vec<&'a str> {
     if is_quorum(up, wanted, wanted) { Vec::new() } else { down }
 }
 
-/// The next step, if one is due. `me` has been the leader for `leader_for`.
+/// Returns the next change of the membership, if one is due. `me` is the leader, and has led for
+/// `leader_for`.
 pub(crate) fn next_step(
     nodes: &BTreeMap<HostId, MemberView>,
     me: HostId,
@@ -167,7 +168,8 @@ pub(crate) fn next_step(
     Some(MembershipChange::Swap { up, down })
 }
 
-/// The step by which a voter of a drained, retired or removed host loses its vote, if that is safe.
+/// Returns the change by which a drained, retired or removed host loses its vote, if that is safe
+/// now.
 ///
 /// **Invariant:** a voter that answers keeps its vote until a majority of the remaining voters
 /// answers. So the fleet keeps its quorum whichever host fails during a drain.
@@ -184,10 +186,10 @@ fn give_up_vote(
         .filter(|(id, node)| **id != me && node.votes() && !node.keeps_vote())
         .map(|(id, node)| (*id, node))
         .collect();
-    // Silent voters first: without their votes, the quorum is smaller.
+    // Silent voters leave first, because that makes the quorum smaller.
     leaving.sort_by_key(|(_, node)| node.is_up());
     leaving.into_iter().find_map(|(down, node)| {
-        // The process of a removed host exits by itself.
+        // A removed host counts as lost, because its process exits by itself.
         let is_lost = !node.is_host || !node.is_up();
         let swap = candidate.map(|up| MembershipChange::Swap { up, down });
         let swap = swap.filter(|_| is_lost || is_quorum(up, voters, wanted));

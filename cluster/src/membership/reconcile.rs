@@ -16,14 +16,14 @@ use crate::state::{HostId, State, settings};
 use crate::timers;
 use crate::transport::wire::Ask;
 
-/// A change of the membership needs two log entries on a quorum.
+/// The timeout for a change of the membership, which needs two log entries on a quorum.
 const CHANGE_TIMEOUT: Duration = timers::round_trips(15);
 /// The pause after a step, in which a new learner can catch up.
 const STEP_PAUSE: Duration = Duration::from_millis(250);
 /// A leader whose clock is wrong hands over leadership after this time.
 const WRONG_CLOCK_LEADS: Duration = Duration::from_secs(10);
 
-/// Take the steps that are due, if this node leads.
+/// Makes all changes of the membership that are due, if this node is the leader.
 pub(crate) async fn run(cluster: &Cluster) {
     while let Some(result) = step(cluster).await {
         if let Err(error) = result {
@@ -33,7 +33,7 @@ pub(crate) async fn run(cluster: &Cluster) {
     }
 }
 
-/// `None` if no step is due.
+/// Makes the next change of the membership and returns its result, or `None` if no change is due.
 async fn step(cluster: &Cluster) -> Option<Result<(), String>> {
     let node = cluster.node().ok()?;
     let leader_for = leader_for(node)?;
@@ -42,7 +42,8 @@ async fn step(cluster: &Cluster) -> Option<Result<(), String>> {
     let membership = node.raft.metrics().borrow().membership_config.membership().clone();
     let configs = membership.get_joint_config();
     let result = if let [_, last] = configs.as_slice() {
-        // The previous leader failed between the two halves of a change.
+        // The membership is still in joint consensus, because the previous leader failed halfway
+        // through a change.
         change(node, ChangeMembers::ReplaceAllVoters(last.clone())).await
     } else {
         let voters: BTreeSet<HostId> = membership.voter_ids().collect();
@@ -59,7 +60,7 @@ async fn step(cluster: &Cluster) -> Option<Result<(), String>> {
     Some(result)
 }
 
-/// How long this node has been the leader; `None` if it is not.
+/// Returns how long this node has been the leader, or `None` if it is not the leader.
 fn leader_for(node: &Node) -> Option<Duration> {
     let leads = node.is_leader();
     let mut since = node.leader_since.lock();
@@ -106,7 +107,7 @@ async fn take(
     match step {
         MembershipChange::TransferLeadership => {
             let transferred = leadership::transfer(&node.forwarder.proposer).await;
-            // If it failed, this node leads for a while before the next attempt.
+            // Resetting the timer delays the next attempt if the transfer has failed.
             *node.leader_since.lock() = None;
             transferred
         }
@@ -137,8 +138,8 @@ async fn take(
     }
 }
 
-/// Check that a majority of the future voters answers now. One that answered a second ago may have
-/// failed since, and then the fleet could not decide anything after the change.
+/// Checks that a majority of the future voters answers now. A voter that answered a second ago may
+/// have failed since, and then the fleet could not decide anything after the change.
 async fn require_quorum(node: &Node, voters: &BTreeSet<HostId>) -> Result<(), String> {
     let mut calls = JoinSet::new();
     for id in voters.iter().copied().filter(|id| *id != node.id()) {

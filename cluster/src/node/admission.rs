@@ -24,31 +24,32 @@ use crate::transport::Roster;
 #[derive(Debug)]
 pub(crate) struct Admission {
     view: Arc<View>,
-    /// The newest list from another host.
+    /// The newest host list that this node has received from another host.
     list: ArcSwap<HostList>,
-    /// Keys from the Raft membership.
+    /// The hashes of the public keys in the Raft membership, which may be ahead of the hosts table.
     members: Mutex<BTreeMap<HostId, Hash>>,
 }
 
 impl Admission {
-    /// `joined` is the list that this node received when it joined.
+    /// Creates the admission check. `joined` is the host list that this node received when it
+    /// joined.
     pub(crate) fn new(view: Arc<View>, joined: HostList) -> Arc<Self> {
         Arc::new(Self { view, list: ArcSwap::from_pointee(joined), members: Mutex::default() })
     }
 
-    /// Use a list if it is newer than this node's table and list.
+    /// Adopts a host list if it is newer than both this node's hosts table and its current list.
     pub(crate) fn update(&self, list: HostList) {
         if list.applied_index > self.newest().applied_index {
             self.list.store(Arc::new(list));
         }
     }
 
-    /// Accept a Raft member that may not be in the table yet.
+    /// Admits a Raft member that may not be in the hosts table yet.
     pub(crate) fn add_member(&self, node: HostId, key: Hash) {
         self.members.lock().insert(node, key);
     }
 
-    /// The newest list, from this node's table or another host.
+    /// Returns the newest host list, which comes from this node's hosts table or from another host.
     pub(crate) fn newest(&self) -> Arc<HostList> {
         let (state, list) = (self.view.state(), self.list.load_full());
         if list.applied_index > state.applied_index() { list } else { HostList::of(&state).into() }

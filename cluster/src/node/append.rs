@@ -1,4 +1,4 @@
-//! Calls of Raft that take longer than a heartbeat.
+//! Sends Raft appends so that they complete even if they take longer than a heartbeat.
 //!
 //! openraft drops an attempt before the next heartbeat, and then sends the same entries again. On a
 //! slow path or a busy host, none of these attempts would ever be complete. So the first one goes on,
@@ -22,14 +22,15 @@ pub(crate) struct Link {
     network: Network,
     to: HostId,
     address: String,
-    /// Entries that were sent, and whose arrival is not confirmed yet.
+    /// The append that was sent last, if its arrival is not confirmed yet.
     sent: Option<Sent>,
 }
 
-/// Log entries that were sent to another node.
+/// An append that was sent to another node and awaits its answer.
 struct Sent {
     vote: Vote,
-    /// The entries after `previous`, up to `last`. A heartbeat has no last entry.
+    /// The entry that precedes the entries sent. These end with `last`, which is `None` for a
+    /// heartbeat.
     previous: Option<LogId>,
     last: Option<LogId>,
     answer: AbortOnDropHandle<Result<Answer, CallError>>,
@@ -44,12 +45,14 @@ impl Link {
         self.network.ask(self.to, &self.address, ask, tail).await
     }
 
-    /// The other node has applied entries that this log lacks. Its state must be replaced soon.
+    /// Records that the other node has applied entries that this node's log lacks, so that its
+    /// state is replaced soon.
     pub(super) fn note_difference(&self) {
         self.network.comparisons.lock().differences.insert(self.to, Difference::Differs);
     }
 
-    /// Send log entries or a heartbeat, unless an earlier attempt has done so.
+    /// Sends log entries or a heartbeat, or waits for an earlier attempt that has already sent
+    /// them.
     pub(super) async fn append(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
@@ -75,8 +78,9 @@ impl Link {
         }
     }
 
-    /// Keep the other node from an election, and renew the lease. openraft sends no heartbeats to a
-    /// node while entries or a snapshot are on their way to it.
+    /// Sends a heartbeat, which keeps the other node from starting an election and renews the
+    /// lease. openraft sends no heartbeats to a node while entries or a snapshot are on their way
+    /// to it.
     pub(super) fn heartbeat(&self, vote: Vote) {
         let empty =
             AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };

@@ -20,11 +20,12 @@ const APPLY_TIMEOUT: Duration = timers::ANSWER;
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) differences: BTreeMap<HostId, Difference>,
-    /// The earliest time of the next comparison, and the usual one. `None` means at once.
+    /// When the next comparison is due if a host is known to differ, and when otherwise. `None`
+    /// means at once.
     pub(crate) next: Option<(Instant, Instant)>,
 }
 
-/// The digest of this node's state at a log index.
+/// Returns a report for the leader with the digest of this node's state at the log index `index`.
 pub(crate) async fn report(view: &View, index: u64, version: &str) -> StateReport {
     let difference = view.replica.difference();
     let mut report =
@@ -40,8 +41,9 @@ pub(crate) async fn report(view: &View, index: u64, version: &str) -> StateRepor
     report
 }
 
-/// Pass entries of the leader on to Raft. A node that differs stores them, because the leader may
-/// need it for a quorum, but does not apply them: Raft installs only a snapshot that is ahead.
+/// Passes the leader's entries on to Raft. A node whose state differs stores them, because the
+/// leader may need it for a quorum, but does not apply them, because Raft installs only a snapshot
+/// that is ahead.
 pub(super) async fn append(
     raft: &Raft,
     view: &View,
@@ -58,8 +60,9 @@ pub(super) async fn append(
     raft.append_entries(rpc).await.map_or_else(|e| Answer::Refused(e.to_string()), Answer::Append)
 }
 
-/// The answer to a leader whose log has these entries, if it lacks one that this node has applied.
-/// Raft must not see them: it takes every committed index for a match, and would join two logs.
+/// Returns a refusal if `entries` show that the leader's log lacks an entry that this node has
+/// applied. Raft must not see such entries: it assumes that all committed indexes match, and would
+/// splice two different logs.
 pub(super) async fn refuse_other_log(
     raft: &Raft,
     view: &View,
@@ -69,7 +72,8 @@ pub(super) async fn refuse_other_log(
     if !view.replica.is_contradicted_by(entries) {
         return None;
     }
-    // A former leader may have any entries. The heartbeat also keeps this node from an election.
+    // A heartbeat checks that the sender still leads, since a former leader may have any entries.
+    // It also keeps this node from starting an election.
     let heartbeat =
         AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
     match raft.append_entries(heartbeat).await {
@@ -82,7 +86,8 @@ pub(super) async fn refuse_other_log(
     }
 }
 
-/// The answer of a node that applies nothing more.
+/// Returns the answer of a node whose state differs and that has stopped applying entries, with its
+/// commit index.
 pub(super) async fn differs(raft: &Raft) -> Answer {
     match raft.with_raft_state(|state| state.committed).await {
         Ok(committed) => Answer::Differs { committed_index: committed.map_or(0, |id| id.index) },

@@ -39,7 +39,7 @@ use crate::raft::{Metrics, Raft};
 use crate::state::{HostId, NodeAddress};
 use crate::transport::{Credentials, Port, Resolver};
 
-/// How a node takes part in its fleet.
+/// The configuration with which a node takes part in its fleet.
 #[derive(Clone)]
 pub struct ClusterConfig {
     /// The folder for keys, log and snapshots.
@@ -48,30 +48,30 @@ pub struct ClusterConfig {
     pub listen: SocketAddr,
     /// The address at which other nodes reach this one; `None` means `listen`.
     pub advertise: Option<NodeAddress>,
-    /// Looks up the names that hosts advertise.
+    /// The DNS resolver for the names that hosts advertise.
     pub resolver: Resolver,
     /// The version of the program, shown to operators.
     pub version: String,
-    /// The newest cluster version it supports: [`CLUSTER_VERSION`](crate::CLUSTER_VERSION), except
-    /// in tests of upgrades.
+    /// The newest cluster version that this node supports:
+    /// [`CLUSTER_VERSION`](crate::CLUSTER_VERSION), except in tests of upgrades.
     pub protocol_version: u16,
-    /// The wall clock.
+    /// The function that reads this host's wall clock.
     pub clock: Clock,
-    /// Receives the node's events.
+    /// The callback that receives the node's events.
     pub observer: Observer,
     /// Whether UDP segmentation offload is used. Some network cards fail at it.
     pub segmentation_offload: bool,
-    /// What becomes of a command that cannot be applied.
+    /// Whether a command that cannot be applied halts Raft or is skipped.
     pub on_failure: OnFailure,
 }
 
 impl ClusterConfig {
-    /// The running program.
+    /// Returns the versions of the running program, in the form of the version file.
     pub(crate) fn program(&self) -> VersionFile {
         VersionFile { program: self.version.clone(), cluster_version: self.protocol_version }
     }
 
-    /// The address at which other nodes reach this one.
+    /// Returns the address at which other nodes reach this node.
     pub(crate) fn advertised(&self) -> NodeAddress {
         self.advertise.clone().unwrap_or(NodeAddress::Ip(self.listen))
     }
@@ -88,12 +88,12 @@ pub(crate) struct Node {
     pub(crate) stop: CancellationToken,
     pub(crate) peers: Arc<Peers>,
     pub(crate) keyring: Arc<Keyring>,
-    /// When it became the leader, if it is.
+    /// When this node became the leader, or `None` if it is not the leader.
     pub(crate) leader_since: Mutex<Option<Instant>>,
     /// The log indexes of the two newest snapshots, the older one first.
     pub(crate) saved: Mutex<[u64; 2]>,
     pub(crate) credentials: Arc<Credentials>,
-    /// When its certificate was signed.
+    /// When this node's certificate was signed.
     pub(crate) certified_at: Mutex<UnixTime>,
 }
 
@@ -102,7 +102,8 @@ impl Node {
         self.identity.node
     }
 
-    /// Whether this node has the leader's lease, and has applied all entries of earlier leaders.
+    /// Returns whether this node has the leader's lease, and has applied all entries of earlier
+    /// leaders.
     pub(crate) fn is_leader(&self) -> bool {
         let is_applied = |now: &Metrics| {
             now.last_applied.is_some_and(|id| id.leader_id.term == now.current_term)
@@ -110,17 +111,17 @@ impl Node {
         self.forwarder.proposer.unavailable().is_none() && is_applied(&self.raft.metrics().borrow())
     }
 
-    /// The local clock, or the agreed time of the fleet if the clock is wrong.
+    /// Returns the time of the local clock, or the fleet's agreed time if that clock is wrong.
     pub(crate) fn now(&self) -> UnixTime {
         self.forwarder.view.time.correct((self.config.clock)())
     }
 
-    /// A time that has certainly passed, even if the local clock is ahead.
+    /// Returns a time that has certainly passed, even if the local clock is ahead.
     pub(crate) fn passed(&self) -> UnixTime {
         FleetClock { wall_time: self.now(), agreed: self.forwarder.view.time.now() }.earliest()
     }
 
-    /// Whether other hosts agree that the local clock is minutes off.
+    /// Returns whether other hosts agree that the local clock is minutes off.
     pub(crate) fn has_wrong_clock(&self) -> bool {
         let local = (self.config.clock)();
         self.forwarder.view.time.correct(local) != local

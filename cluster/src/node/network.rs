@@ -19,12 +19,12 @@ use crate::transport::{self, CallError, Tail, Transport};
 
 /// The time that another node has for its work on a call, such as the digest of a large state.
 const WORK_MAX: Duration = Duration::from_mins(1);
-/// The same for a snapshot that has arrived.
+/// The time that another node has to install a snapshot that it has received.
 const INSTALL_MAX: Duration = Duration::from_mins(10);
-/// A call may pause for this many round trips in addition, while QUIC repairs lost packets.
+/// The number of extra round trips for which a call may stall while QUIC retransmits lost packets.
 const REPAIR_TRIPS: u32 = 8;
 
-/// Calls nodes of this fleet by id.
+/// The client that calls other nodes of this fleet by their host ID.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) fleet: u128,
@@ -49,7 +49,7 @@ impl Network {
         Self { fleet, node, transport, view, admission, comparisons, halted }
     }
 
-    /// Call `to` at its address in the hosts table, or else at `fallback`.
+    /// Calls node `to` at its address in the hosts table, or at `fallback` if the table lacks it.
     pub(crate) async fn ask(
         &self,
         to: HostId,
@@ -61,7 +61,8 @@ impl Network {
         self.ask_unless_stalled((to, fallback), ask, tail, patience).await
     }
 
-    /// The same for a call that fails after `patience` without progress.
+    /// Calls another node like `ask`, but fails after `patience` and a few round trips without
+    /// progress.
     pub(crate) async fn ask_unless_stalled(
         &self,
         (to, fallback): (HostId, &str),
@@ -91,7 +92,7 @@ impl Network {
     }
 }
 
-/// The progress of every member, as the leader knows it.
+/// Returns the replication progress of every member, as the leader knows it.
 pub(crate) fn progress(raft: &Raft, network: &Network) -> Vec<Progress> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow();

@@ -1,4 +1,4 @@
-//! Passes calls of other nodes on to the part of the product that answers them.
+//! Dispatches application-level calls of other nodes to the handler of their topic.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,9 +12,9 @@ use crate::state::HostId;
 use crate::transport::Rest;
 use crate::transport::wire::{Answer, Topic};
 
-/// Answers calls of other nodes.
+/// A handler that answers the calls of other nodes about one topic.
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Answer a call of node `from`.
+    /// Answers a call of node `from`, and returns the body of the answer.
     fn answer<'a>(
         &'a self,
         from: HostId,
@@ -23,24 +23,29 @@ pub trait PeerHandler: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'a>>;
 }
 
-/// The data after a call. It may end early, so the call must contain its length.
+/// The stream of data that follows the body of a call. The stream may end early, so the body must
+/// state its length.
 pub struct PeerTail(Rest);
 
 impl PeerTail {
-    /// The next piece of at most 64 KiB, `None` at the end.
+    /// Returns the next piece of the stream, at most 64 KiB, or `None` at its end.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the calling node resets the stream, or the connection is lost.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         self.0.next().await
     }
 }
 
 impl From<Bytes> for PeerTail {
-    /// The data of a call that did not come from the network.
+    /// Wraps data in memory, for a call that did not come from the network.
     fn from(data: Bytes) -> Self {
         Self(Rest::Memory(Some(data).filter(|data| !data.is_empty())))
     }
 }
 
-/// The handler of each topic.
+/// The registered handlers for calls of other nodes, by topic.
 #[derive(Default)]
 pub(crate) struct Peers {
     handlers: Mutex<BTreeMap<Topic, Weak<dyn PeerHandler>>>,
@@ -58,7 +63,8 @@ impl Peers {
             Some(handler) => {
                 Answer::Peer { body: handler.answer(from, body, PeerTail(rest)).await }
             }
-            // This node is starting or stopping, or has an older version.
+            // The topic has no handler if this node is starting or stopping, or has an older
+            // version.
             None => Answer::Refused("this node does not answer such calls now".to_owned()),
         }
     }
@@ -68,7 +74,7 @@ impl Peers {
         handlers.get(&topic).and_then(Weak::upgrade)
     }
 
-    /// Add the handler of a topic. Returns false if there is one already.
+    /// Registers the handler of a topic. Returns false if the topic already has a live handler.
     pub(crate) fn add(&self, topic: Topic, handler: Weak<dyn PeerHandler>) -> bool {
         let mut handlers = self.handlers.lock();
         let is_taken = handlers.get(&topic).is_some_and(|known| known.strong_count() > 0);

@@ -6,7 +6,7 @@ use crate::raft::time::FleetTime;
 use crate::state::HostId;
 use crate::transport::wire::Answer;
 
-/// The leader's answer to node `from`, whose clock shows `clock`.
+/// Records that the clock of node `from` shows `clock`, and answers with the leader's log position.
 pub(crate) fn answer(
     proposer: &Proposer,
     time: &FleetTime,
@@ -17,7 +17,8 @@ pub(crate) fn answer(
     leader_position(proposer, time, local)
 }
 
-/// Where the log ends, if this node leads and a quorum acknowledges it.
+/// Answers with the last log index if this node leads and a quorum acknowledges it, and otherwise
+/// with the reason why not.
 pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local: UnixTime) -> Answer {
     if let Some(unavailable) = proposer.unavailable() {
         return unavailable;
@@ -31,7 +32,7 @@ pub(crate) fn leader_position(proposer: &Proposer, time: &FleetTime, local: Unix
     }
     let Some(lease_age) = proposer.view.lease.age(&metrics) else { return Answer::NoQuorum };
     Answer::Position {
-        // Includes entries that are not committed yet; they will be as fast as any change.
+        // The index includes uncommitted entries, which commit as quickly as any change.
         last_index: metrics.last_log_index.unwrap_or(0),
         lease_age,
         time: time.now().time(),

@@ -1,4 +1,4 @@
-//! Brings a request to the leader, and its outcome back.
+//! Forwards a request to the leader, and returns its outcome.
 //!
 //! The leader puts waiting requests into one log entry. A request keeps its ID through all
 //! attempts, so it is applied once. If there is no outcome in time, the error states whether
@@ -24,14 +24,16 @@ use crate::transport::wire::{Answer, Ask};
 use crate::transport::{CallError, Tail};
 
 const PAUSE: Duration = Duration::from_millis(50);
-/// The maximum size of a request. Other changes wait while it is sent.
+/// The maximum size of a request. It is limited because other changes wait while a request is sent.
 pub(crate) const REQUEST_BYTES_MAX: usize = 512 << 10;
 const BATCH_BYTES: usize = 48 << 10;
 const BATCH_REQUESTS_MAX: usize = 256;
 const WAITING_MAX: usize = 4096;
-/// The maximum number of uncommitted entries. Meanwhile, the next batch fills.
+/// The maximum number of uncommitted log entries. While the limit is reached, requests collect for
+/// the next batch.
 const FLIGHTS_MAX: usize = 4;
-/// The leader replaces timestamps that are further off.
+/// The maximum difference between a request's timestamp and the leader's clock. Beyond it, the
+/// leader substitutes its own time.
 pub(crate) const STAMP_OFF_MAX: Duration = Duration::from_mins(5);
 
 /// Why a proposal has no outcome.
@@ -43,21 +45,21 @@ pub enum ProposeError {
     /// Raft has stopped on this node.
     #[error("Raft has stopped on this host, see `mxfleet cluster status`; nothing was changed")]
     Halted,
-    /// It was sent to the leader, but no outcome came back.
+    /// The request was sent to the leader, but no outcome came back.
     #[error("the outcome is unknown; retry with the same request ID {id:032x}")]
     Unknown {
-        /// The ID to retry with.
+        /// The request ID with which a retry is applied at most once.
         id: u128,
     },
-    /// It does not fit into a log entry.
+    /// The request does not fit into a log entry.
     #[error("the request is too large: {bytes} bytes, at most {max}; nothing was changed")]
     TooLarge {
-        /// Its size.
+        /// The encoded size of the request.
         bytes: usize,
-        /// The largest size.
+        /// The maximum size of a request, in bytes.
         max: usize,
     },
-    /// The leader refused it.
+    /// The fleet refused the request, for example because this host was removed.
     #[error("the fleet refused the request: {0}; nothing was changed")]
     Refused(String),
 }
@@ -68,20 +70,22 @@ struct Pending {
     answer: oneshot::Sender<Answer>,
 }
 
-/// The leader's side: turns requests into log entries.
+/// The leader's part of a proposal, which batches requests into log entries.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     pub(crate) raft: Raft,
     pub(crate) node: HostId,
     queue: mpsc::Sender<Pending>,
-    /// It transfers leadership, so requests are for the next leader.
+    /// Whether this node is transferring leadership, so that requests must wait for the next
+    /// leader.
     is_stepping_down: Arc<AtomicBool>,
     pub(crate) space: Arc<Space>,
     pub(super) view: Arc<View>,
 }
 
 impl Proposer {
-    /// `clock` is the local one. It dates requests unless other hosts agree that it is wrong.
+    /// Starts the task that batches requests. Their timestamps are checked against the local
+    /// `clock`, or the agreed time if that clock is wrong.
     pub(crate) fn start(
         raft: Raft,
         node: HostId,
@@ -95,22 +99,24 @@ impl Proposer {
         Self { raft, node, queue, is_stepping_down: Arc::default(), space, view }
     }
 
-    /// Refuse requests during a transfer of leadership.
+    /// Sets whether this node refuses requests because it is transferring leadership.
     pub(crate) fn set_stepping_down(&self, is_stepping_down: bool) {
         self.is_stepping_down.store(is_stepping_down, Ordering::Relaxed);
     }
 
-    /// Apply a request of host `from`, if this node leads.
+    /// Applies a request of host `from`, if this node is the leader.
     pub(crate) async fn submit(&self, mut request: Arc<Request>, from: HostId) -> Answer {
         if let Some(unavailable) = self.unavailable() {
             return unavailable;
         }
-        // A wrong date does lasting harm: the blacklist drops rejections that are later than it.
+        // Requests wait until the hosts agree on the time. A wrong timestamp does lasting harm,
+        // because the blacklist drops rejections that are later than it.
         let voters = self.raft.metrics().borrow().membership_config.voter_ids().count();
         if !self.view.time.is_agreed(voters) {
             return Answer::NoQuorum;
         }
-        // The sender cannot claim to be another host.
+        // The authenticated caller replaces the host in the request, so that no sender can claim to
+        // be another host.
         if request.host != Some(from) {
             Arc::make_mut(&mut request).host = Some(from);
         }
@@ -126,7 +132,7 @@ impl Proposer {
         }
     }
 
-    /// The reason why this node cannot apply requests now, if any.
+    /// Returns the reason why this node cannot apply requests now, if there is one.
     pub(crate) fn unavailable(&self) -> Option<Answer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -144,7 +150,8 @@ impl Proposer {
         self.view.lease.age(&metrics).is_none().then_some(Answer::NoQuorum)
     }
 
-    /// The leader as far as this node knows. It is this node only while that has the lease.
+    /// Returns the leader as far as this node knows. This node counts as the leader only while it
+    /// has the lease.
     pub(crate) fn leader(&self) -> Option<HostId> {
         if self.view.halt.is_set() {
             return None;
@@ -165,7 +172,8 @@ fn size(request: &Request) -> Result<usize, ProposeError> {
     Ok(bytes)
 }
 
-/// Write waiting requests to the log. While entries are being committed, the next batch fills.
+/// Writes waiting requests to the log in batches. While entries are being committed, the next batch
+/// fills.
 async fn gather(raft: Raft, mut waiting: mpsc::Receiver<Pending>, clock: Clock) {
     let flights = Arc::new(Semaphore::new(FLIGHTS_MAX));
     let mut next = None;
@@ -209,14 +217,14 @@ async fn gather(raft: Raft, mut waiting: mpsc::Receiver<Pending>, clock: Clock) 
             let mut outcomes = outcomes.into_iter();
             for answer in answers {
                 let decided = outcomes.next().map(|outcome| Answer::Proposed { index, outcome });
-                // The caller may have given up.
+                // Sending fails only if the caller has stopped waiting.
                 let _ = answer.send(decided.unwrap_or(Answer::Unknown));
             }
         });
     }
 }
 
-/// The side of every node: finds the leader, and retries.
+/// Every node's part of a proposal, which sends the request to the leader and retries.
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     pub(crate) raft: Raft,
@@ -234,7 +242,8 @@ impl Forwarder {
         if self.view.state().hosts().was_removed(self.node) {
             return Err(ProposeError::Refused(CommandError::HostRemoved.to_string()));
         }
-        // Checked here, because a leader of an older version could not even decode it.
+        // The command's version is checked before it is sent, because an older leader could not
+        // even decode it.
         if let Err(refusal) = self.view.state().hosts().check_version(request.command.since()) {
             return Ok(Err(refusal));
         }
@@ -246,14 +255,15 @@ impl Forwarder {
                 Ok(Some(Answer::Proposed { index, outcome })) => {
                     self.wait_for_view(index, deadline).await;
                     return match outcome {
-                        // This is about the host; another host can still send the request.
+                        // This refusal concerns the host and not the command, so another host can
+                        // still send the request.
                         Err(refusal @ CommandError::HostRemoved) => {
                             Err(ProposeError::Refused(refusal.to_string()))
                         }
                         decided => Ok(decided),
                     };
                 }
-                // An earlier attempt may have succeeded and be the reason.
+                // An earlier attempt may have succeeded and caused this refusal.
                 Ok(Some(Answer::Refused(_))) if may_be_applied => {
                     return Err(ProposeError::Unknown { id: request.id });
                 }
@@ -275,7 +285,7 @@ impl Forwarder {
         }
     }
 
-    /// One attempt; `None` if the request was certainly not sent.
+    /// Sends a request to the leader once. Returns `None` if the request was certainly not sent.
     async fn attempt(&self, request: Arc<Request>) -> Option<Answer> {
         let leader = self.proposer.leader()?;
         if leader == self.node {
@@ -295,7 +305,8 @@ impl Forwarder {
 
     /// Waits until a node other than `leader` leads, because the old leader may never answer.
     pub(crate) async fn another_leads(&self, leader: HostId) {
-        // A watch would wake its waiters in random order, and simulations would not repeat.
+        // This loop polls, because a watch channel wakes its waiters in random order, which would
+        // make simulations unrepeatable.
         while self.raft.metrics().borrow().current_leader.is_none_or(|now| now == leader) {
             sleep(PAUSE).await;
         }
@@ -320,7 +331,8 @@ impl Forwarder {
         self.network.ask(to, &fallback, ask, tail).await
     }
 
-    /// Wait until this node has applied the entry, so that the caller can read its own write.
+    /// Waits until this node has applied the entry at `index`, so that the caller can read its own
+    /// write.
     async fn wait_for_view(&self, index: u64, deadline: Instant) {
         if self.proposer.space.log_waits() {
             return; // nothing is applied until the disk has space

@@ -1,4 +1,4 @@
-//! What Raft sends to other nodes.
+//! Implements openraft's network traits, which send appends, votes and snapshots to other nodes.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -31,8 +31,9 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: HostId, node: &Peer) -> Link {
-        // The membership in the log may be ahead of the applied hosts table. Without this, two
-        // voters that are missing in each other's table could not elect a leader.
+        // The member is admitted here, because the membership in the log may be ahead of the
+        // applied hosts table. Two voters that are missing from each other's table could otherwise
+        // not elect a leader.
         self.admission.add_member(target, node.key);
         Link::new(self.clone(), target, node.address.clone())
     }

@@ -32,12 +32,13 @@ use crate::transport::{BoxFuture, CallError, Handler, Rest, Roster as _, Tail, s
 const ACTOR: &str = "fleet";
 /// The pause between two requests for host lists.
 const ASK_HOSTS: Duration = Duration::from_secs(1);
-/// How long a join waits for a leader that takes commands. Right after another join, the leader
-/// does not know the new voter's clock yet. It is shorter than the timeout of the joining host.
+/// How long a join waits for a leader that takes commands, which is less than the joining host's
+/// timeout. The wait is needed right after another join, when the leader does not know the new
+/// voter's clock yet.
 const JOIN_TIMEOUT: Duration = timers::round_trips(30);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
 
-/// Answers other nodes.
+/// The handler of all calls that this node receives from other nodes.
 pub(crate) struct Service {
     pub(crate) raft: Raft,
     pub(crate) view: Arc<View>,
@@ -49,7 +50,7 @@ pub(crate) struct Service {
     /// The version of the program.
     pub(crate) version: String,
     pub(crate) peers: Arc<Peers>,
-    /// When other hosts were last asked for their host lists; locked meanwhile.
+    /// When this node last asked other hosts for their host lists. The lock is held while it asks.
     pub(crate) asked_hosts: Mutex<Option<Instant>>,
 }
 
@@ -74,7 +75,7 @@ impl Handler for Service {
             }
             if is_raft && self.proposer.space.log_waits() {
                 // Raft waits for disk space, and would keep all of these calls in memory. The
-                // caller retries as soon as it has this answer.
+                // refusal is delayed, because the caller retries as soon as it arrives.
                 drop(call);
                 self.proposer.space.pause().await;
                 return refused("no disk space for the Raft log");
@@ -138,8 +139,8 @@ impl Service {
         }
     }
 
-    /// Get the newest host list from all other hosts. Unauthenticated peers can cause this, so
-    /// there is a pause between two requests.
+    /// Asks all other hosts for their host lists, and keeps the newest. Unauthenticated peers can
+    /// trigger this, so it is rate-limited.
     pub(crate) async fn ask_for_hosts(&self) {
         let Ok(mut asked) = self.asked_hosts.try_lock() else { return };
         if asked.is_some_and(|at| at.elapsed() < ASK_HOSTS) {
@@ -161,7 +162,8 @@ impl Service {
         }
     }
 
-    /// Let a new host join, if the fleet accepts its token. `through` is the host that it called.
+    /// Adds a new host if the fleet accepts its token. `through` is the member that the new host
+    /// called.
     ///
     /// A host that missed the answer may retry with the same key and token, and gets the same ID.
     async fn admit(&self, joining: JoinRequest, through: HostId) -> Answer {
@@ -192,7 +194,7 @@ impl Service {
         }
     }
 
-    /// Receive a snapshot of the leader, and install it.
+    /// Receives a snapshot from the leader, and installs it.
     async fn install(&self, vote: Vote, meta: SnapshotMeta, rest: Rest) -> Answer {
         let last = meta.last_log_id.as_slice();
         if let Some(refusal) = refuse_other_log(&self.raft, &self.view, vote, last).await {
@@ -210,14 +212,16 @@ impl Service {
         if let Err(error) = received {
             let _ = spawn_blocking(|| std::fs::remove_file(path)).await; // there may be none
             let why = error.to_string();
-            // The leader sends the snapshot again as soon as it has this answer.
+            // A full disk delays the refusal, because the leader sends the snapshot again as soon
+            // as it is refused.
             let _ = self.proposer.space.wait_for_snapshot(error).await;
             return refused(why);
         }
         let snapshot = Snapshot { meta, snapshot: place };
         match self.raft.install_full_snapshot(vote, snapshot).await {
             Ok(response) => {
-                // An installed snapshot has another name by now.
+                // This deletes the file only if Raft ignored the snapshot, because installation
+                // renames it.
                 let _ = spawn_blocking(|| std::fs::remove_file(path)).await;
                 Answer::Snapshot(response)
             }
@@ -227,7 +231,8 @@ impl Service {
         }
     }
 
-    /// The node `from` has found that the state of this one differs.
+    /// Stops applying log entries if `from` is the leader, which has found that this node's state
+    /// differs.
     async fn stop_applying(&self, from: HostId) -> Answer {
         let leader = self.raft.metrics().borrow().current_leader;
         if leader != Some(from) {

@@ -16,11 +16,11 @@ pub enum OnFailure {
     /// Raft stops. If other hosts can apply the command, skipping it would make the states differ.
     #[default]
     Halt,
-    /// It is refused, and changes nothing.
+    /// The command is refused, and changes nothing.
     Skip,
 }
 
-/// The result of all entries so far.
+/// The state and the Raft membership after all log entries applied so far.
 #[derive(Clone)]
 pub(super) struct Applied {
     pub(super) state: State,
@@ -29,15 +29,16 @@ pub(super) struct Applied {
 }
 
 impl Applied {
-    /// Apply entries until Raft is halted. Later ones have no outcomes. They are no error either,
-    /// because openraft would then refuse to start.
+    /// Applies `entries` and returns their outcomes. Once Raft is halted, the remaining entries get
+    /// empty outcomes instead of an error, with which openraft would refuse to start.
     pub(super) fn apply(
         &mut self,
         entries: &[Entry],
         view: &View,
         rule: OnFailure,
     ) -> Vec<Outcomes> {
-        // A copy of the state for each command would be slow, so that is only the second attempt.
+        // Copying the state for each command is slow, so that is done only in a second attempt
+        // after a failure.
         let before = self.clone();
         let quickly = |state: &mut State, index, batch: &Batch| {
             let requests = read(batch, view).ok()?;
@@ -55,7 +56,7 @@ impl Applied {
         outcomes
     }
 
-    /// Apply entries up to the first one for which `commands` has no outcomes.
+    /// Applies entries, and stops at the first for which `commands` returns `None`.
     fn apply_with(
         &mut self,
         entries: &[Entry],
@@ -84,7 +85,7 @@ impl Applied {
 fn read(batch: &Batch, view: &View) -> Result<Vec<Request>, CodecError> {
     let read = panics::contain(|| batch.read());
     let (requests, bytes) = read.map_err(|panic| CodecError::Body(panic.to_string()))??;
-    // The size before compression, because it decides how long a replay takes.
+    // The size before compression is counted, because it decides how long a replay takes.
     view.saved.add_unsaved(bytes as u64);
     Ok(requests)
 }
@@ -95,7 +96,8 @@ fn apply(state: &mut State, index: u64, request: &Request) -> Outcome {
     outcome
 }
 
-/// Apply each command of an entry to a copy first. After an error, `state` is unchanged.
+/// Applies each command of an entry to its own copy of the state, so that a panic leaves no partial
+/// change. After an error, `state` is unchanged.
 fn carefully(
     state: &mut State,
     index: u64,
@@ -107,7 +109,7 @@ fn carefully(
         OnFailure::Halt => Err(HaltReason::Entry { index, why }),
         OnFailure::Skip => {
             tracing::error!(index, "skipping a command that cannot be applied: {why}");
-            // A snapshot is due at once, so that no restart meets this entry again.
+            // This makes a snapshot due at once, so that no restart replays the skipped command.
             view.saved.add_unsaved(FILE_BYTES_MAX);
             Ok(CommandError::conflict(format!("the command was skipped: {why}")))
         }
@@ -135,7 +137,7 @@ fn carefully(
     Ok(outcomes)
 }
 
-/// The beginning of a command in the words of the audit log, which has no secrets.
+/// Describes a request by its actor and the start of its audit log summary, which has no secrets.
 fn describe(request: &Request) -> String {
     let actor = request.actor.escape_debug();
     match panics::contain(|| request.command.summary()) {

@@ -6,18 +6,20 @@ use tokio::sync::SetOnce;
 /// Why Raft has stopped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HaltReason {
-    /// A bug. All hosts with the same program stop at this entry.
+    /// A bug prevents a log entry from being applied. All hosts with the same program stop at this
+    /// entry.
     #[error("log entry {index} cannot be applied: {why}")]
     Entry { index: u64, why: String },
-    /// The only reason that ends the node, because it could not read the others' mail either.
+    /// A newer program wrote the data. Only this reason ends the node, which could not read other
+    /// hosts' mail either.
     #[error("{what} was written by a newer version: {remedy}")]
     TooOld { what: String, remedy: String },
-    /// An error of the disk, or of openraft.
+    /// The disk or openraft has reported an error.
     #[error("{0}")]
     Raft(String),
 }
 
-/// Keeps the first reason.
+/// A latch that records the first reason for which Raft has stopped.
 #[derive(Debug, Default)]
 pub(crate) struct Halt(SetOnce<HaltReason>);
 

@@ -1,8 +1,9 @@
 //! The leader's lease (Raft dissertation, section 6.4.1).
 //!
-//! A member that acknowledges a leader votes for no other one for [`timers::lease`]. So it begins
-//! when the leader *sent* the calls that a quorum has acknowledged, and runs out on the monotonic
-//! clock. openraft's own figure is an age, which stops growing while Raft waits for a disk.
+//! A member that acknowledges a leader votes for no other candidate for [`timers::lease`]. So the
+//! lease begins when the leader *sent* the calls that a quorum has acknowledged, and runs out on
+//! the monotonic clock. openraft's own measure is unsuitable, because it stops aging while Raft
+//! waits for a disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::raft::{Metrics, Vote};
 use crate::state::HostId;
 use crate::timers;
 
-/// For each member, the newest call that it has acknowledged: the vote, and when it was sent.
+/// The basis of the leader's lease: for each member, the vote and the send time of the newest call
+/// that it has acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Lease(Mutex<BTreeMap<HostId, (Vote, Instant)>>);
 
@@ -28,7 +30,8 @@ impl Lease {
         }
     }
 
-    /// The age of this node's lease; `None` if it has none. The metrics may be outdated.
+    /// Returns the age of this node's lease, or `None` if it has none. It is safe to pass outdated
+    /// `metrics`.
     pub(crate) fn age(&self, metrics: &Metrics) -> Option<Duration> {
         if metrics.state != ServerState::Leader {
             return None;

@@ -38,7 +38,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Load the newest snapshot.
+    /// Creates the state machine from the newest snapshot, or with an empty state if there is none.
     pub(crate) fn open(snapshots: SnapshotDir) -> std::io::Result<Self> {
         let newest = snapshots.newest()?;
         let (meta, state) = match &newest {
@@ -57,17 +57,18 @@ impl Machine {
         Ok(Self { applied, on_failure, view, snapshots, received, space, observer, version_writer })
     }
 
-    /// Use the log's [`Space`], to wait for disk space for received snapshots as well.
+    /// Shares the log's [`Space`], through which the installation of a snapshot waits for disk
+    /// space.
     pub(crate) fn waits_for(self, space: Arc<Space>) -> Self {
         Self { space, ..self }
     }
 
-    /// Report written snapshots to `observer`.
+    /// Makes the state machine report each written snapshot to `observer`.
     pub(crate) fn observed(self, observer: &Observer) -> Self {
         Self { observer: Arc::clone(observer), ..self }
     }
 
-    /// Record each new cluster version in the node's folder.
+    /// Makes the state machine record each new cluster version in the version file.
     pub(crate) fn stamped(self, version_writer: VersionWriter) -> Self {
         Self { version_writer: Some(version_writer), ..self }
     }
@@ -87,7 +88,7 @@ impl Machine {
         Arc::clone(&self.view)
     }
 
-    /// The index of the next log entry to apply.
+    /// Returns the index of the next log entry to apply.
     pub(crate) fn next_index(&self) -> u64 {
         self.applied.last.map_or(0, |id| id.index + 1)
     }
@@ -174,8 +175,9 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    /// An error would stop Raft. So after a failure it gets the snapshot that it has already, or an
-    /// empty one, which it ignores. The next attempt then uses the newest state.
+    /// Writes a snapshot. An error would stop Raft, so after a failure this returns the previous
+    /// snapshot, or an empty snapshot that Raft ignores. The next attempt then uses the newest
+    /// state.
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
         let saved = &self.view.saved;
         let (snapshots, meta, state) =
@@ -198,7 +200,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
-/// Repeat file work until there is disk space, because Raft stops at the first error.
+/// Repeats file work for as long as the disk is full, because Raft stops at the first error.
 async fn with_space<T, F: Future<Output = std::io::Result<T>>>(
     space: &Space,
     work: impl Fn() -> F,
@@ -211,11 +213,12 @@ async fn with_space<T, F: Future<Output = std::io::Result<T>>>(
     }
 }
 
-/// Check a received snapshot before it is installed: Raft stops at a damaged one, while the leader
-/// sends a refused one again.
+/// Checks a received snapshot before it is installed. Installing a damaged snapshot would stop
+/// Raft, whereas the leader resends a refused snapshot.
 pub(crate) async fn check_snapshot(path: PathBuf) -> std::io::Result<()> {
     match blocking(move || snapshot::check(&path)).await {
-        // The installation explains what to do.
+        // A snapshot of a newer version passes, because its installation fails with advice on
+        // upgrading.
         Err(error) if codec::is_newer(&error) => Ok(()),
         Err(error) => {
             tracing::warn!(%error, "a snapshot from another host is damaged; it is refused");
@@ -225,7 +228,7 @@ pub(crate) async fn check_snapshot(path: PathBuf) -> std::io::Result<()> {
     }
 }
 
-/// Run file work on a thread for blocking work; on a single-threaded runtime run it here, which
+/// Runs file work on a blocking thread. On a single-threaded runtime the work runs inline, which
 /// keeps simulations repeatable.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,

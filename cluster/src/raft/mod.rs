@@ -51,27 +51,28 @@ pub(crate) type Metrics = openraft::RaftMetrics<HostId, Peer>;
 
 /// The maximum number of log entries in one append; `log::READ_BYTES_MAX` limits their size.
 const APPEND_ENTRIES_MAX: u64 = 256;
-/// openraft considers a learner up to date if it is fewer entries behind.
+/// The lag, in log entries, below which openraft considers a learner up to date.
 const LAG_ENTRIES: u64 = 20_000;
 /// The maximum number of entries kept after a snapshot, so that a restarted node catches up without
 /// one. `housekeeping::snapshots` deletes some earlier.
 const KEPT_ENTRIES: u64 = 5_000;
 const PURGE_ENTRIES: u64 = 1024;
 
-/// openraft's configuration.
+/// Builds and validates openraft's configuration for `fleet`.
 pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft::ConfigError>> {
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let config = openraft::Config {
         cluster_name: fleet.to_owned(),
-        // openraft sends heartbeats at its ticks, which are half as long again as this value.
+        // openraft sends heartbeats at its ticks, whose period is 1.5 times this value.
         heartbeat_interval: ms(timers::heartbeat() * 2 / 3),
         election_timeout_min: ms(timers::vote()),
-        // This is also how long openraft refuses other candidates after a call of the leader.
+        // The maximum election timeout is also how long openraft refuses other candidates after a
+        // call of the leader.
         election_timeout_max: ms(timers::lease()),
         max_payload_entries: APPEND_ENTRIES_MAX,
         replication_lag_threshold: LAG_ENTRIES,
-        // `housekeeping::snapshots` decides by bytes and time, because entries differ a lot in
-        // size.
+        // `housekeeping::snapshots` triggers snapshots by bytes and time instead, because entries
+        // differ a lot in size.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: KEPT_ENTRIES,
         purge_batch_size: PURGE_ENTRIES,
@@ -85,17 +86,17 @@ pub(crate) fn config(fleet: &str) -> Result<Arc<openraft::Config>, Box<openraft:
 pub(crate) struct Peer {
     pub(crate) name: String,
     pub(crate) address: String,
-    /// SHA-256 of its public key.
+    /// The SHA-256 hash of the member's public key.
     pub(crate) key: Hash,
 }
 
-/// Larger batches are compressed.
+/// The encoded size from which a batch of requests is compressed.
 const PACKED_BYTES_MIN: usize = 8 << 10;
 
 /// Requests that share one log entry, encoded until they are applied.
 ///
-/// So a node can store and replicate a command of a newer version. When it must apply the command,
-/// it stops with a message that names the version to install.
+/// Late decoding lets a node store and replicate a command of a newer version. When the node must
+/// apply the command, it stops with a message that names the version to install.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Batch(Blob);
 
@@ -107,13 +108,13 @@ impl Batch {
         Ok(Self(Blob(bytes.into())))
     }
 
-    /// An entry with something other than requests.
+    /// Creates a batch whose content is not a list of requests, for tests.
     #[cfg(test)]
     pub(crate) fn of(value: &impl Serialize) -> Self {
         Self(Blob(codec::encode(Kind::Batch, value).unwrap().into()))
     }
 
-    /// The requests, and their size before compression.
+    /// Decodes the requests, and returns them with their encoded size before compression.
     pub(crate) fn read(&self) -> Result<(Vec<Request>, usize), CodecError> {
         let mut bytes = self.0.0.clone();
         if codec::is_of(Kind::PackedBatch, &bytes) {

@@ -1,4 +1,4 @@
-//! Whether the state of this host is that of the fleet.
+//! Tracks whether this host's state has diverged from the fleet's.
 //!
 //! Raft assumes that disks keep what they have confirmed, and that all hosts apply a command in the
 //! same way. A reverted disk or a bug breaks that. A host that is found to differ applies nothing
@@ -19,17 +19,18 @@ use crate::state::State;
 /// How long a replaced state is reported, so that operators see it.
 const REPORTED_FOR: Duration = Duration::from_hours(1);
 
-/// How the state of a host differs from that of the fleet.
+/// Whether a host's state still differs from the fleet's, or was recently replaced for that reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Difference {
-    /// It differs now.
+    /// The host's state differs now.
     Differs,
-    /// It differed within the last hour, and was replaced with the leader's.
+    /// The host's state differed, and was replaced with the leader's within the last hour.
     Replaced,
 }
 
-/// This host's copy of the replicated state, as far as comparisons need it.
+/// What comparisons need to know about this host's state: its last applied entry, and whether it
+/// differs from the fleet's.
 #[derive(Debug, Default)]
 pub(crate) struct Replica(Mutex<Inner>);
 
@@ -38,12 +39,13 @@ struct Inner {
     applied: Option<LogId>,
     differs: bool,
     replaced: Option<Instant>,
-    /// Those who wait for the state at a log index.
+    /// The callers that wait for the state, each with the log index that it wants.
     waiting: Vec<(u64, oneshot::Sender<Arc<State>>)>,
 }
 
 impl Replica {
-    /// The entry `id` was applied, and has led to `state`.
+    /// Records that the entry `id` was applied, and sends the resulting `state` to the callers that
+    /// wait for it.
     pub(super) fn applied(&self, id: Option<LogId>, state: &State) {
         let mut inner = self.0.lock();
         inner.applied = id;
@@ -54,7 +56,7 @@ impl Replica {
         }
     }
 
-    /// A snapshot of the leader up to the entry `id` has replaced the state.
+    /// Records that the leader's snapshot up to the entry `id` has replaced the state.
     pub(super) fn installed(&self, id: Option<LogId>) {
         let mut inner = self.0.lock();
         inner.applied = id;
@@ -64,19 +66,22 @@ impl Replica {
         }
     }
 
-    /// Receives the state at a log index when that is applied; fails if the index is passed.
+    /// Returns a channel that receives the state once the entry at `index` is applied. The channel
+    /// closes if that index is skipped or past.
     pub(super) fn expect(&self, index: u64) -> oneshot::Receiver<Arc<State>> {
         let (to, state) = oneshot::channel();
         self.0.lock().waiting.push((index, to));
         state
     }
 
-    /// Whether a log with these entries lacks the last one that this host has applied.
+    /// Returns whether a log that contains `entries` must lack the last entry that this host has
+    /// applied.
     pub(crate) fn is_contradicted_by(&self, entries: &[LogId]) -> bool {
         self.0.lock().is_contradicted_by(entries)
     }
 
-    /// The log of the leader has these entries. Returns whether this host differs for that reason.
+    /// Marks this host as differing if the leader's `entries` contradict its last applied entry.
+    /// Returns whether they do.
     pub(crate) fn compare_log(&self, entries: &[LogId]) -> bool {
         let mut inner = self.0.lock();
         let is_contradicted = inner.is_contradicted_by(entries);
@@ -90,7 +95,8 @@ impl Replica {
         is_contradicted
     }
 
-    /// The leader has found another digest on this host.
+    /// Marks this host as differing, after the leader has found that its state digest does not
+    /// match.
     pub(crate) fn stop_applying(&self) {
         if !std::mem::replace(&mut self.0.lock().differs, true) {
             tracing::error!(
@@ -99,7 +105,8 @@ impl Replica {
         }
     }
 
-    /// This host is the leader, which always applies its log. It is compared with the others again.
+    /// Clears the mark that this host differs, because a leader must always apply its log. The next
+    /// comparison checks its state again.
     pub(crate) fn resume(&self) {
         self.0.lock().differs = false;
     }
@@ -121,7 +128,8 @@ impl Inner {
     }
 }
 
-/// Whether no log can have both entries. IDs are ordered by term, and terms never decrease.
+/// Returns whether no log can contain both entries. IDs are ordered by term, and terms never
+/// decrease within a log.
 fn contradict(one: LogId, other: LogId) -> bool {
     one.index.cmp(&other.index) != one.cmp(&other)
 }

@@ -1,5 +1,5 @@
-//! tokio as openraft's runtime, with one difference: a panic in a task of Raft halts Raft, and not
-//! the node.
+//! openraft's runtime: Tokio, except that a panic in a Raft task halts Raft instead of ending the
+//! node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use crate::panics;
 use crate::raft::halt::{Halt, HaltReason};
 
 tokio::task_local! {
-    /// openraft passes no context to its runtime, so each task inherits this from its parent.
+    /// The latch that a panicking Raft task sets. openraft passes no context to its runtime, so
+    /// each task inherits the latch from its parent.
     pub(crate) static HALT: Arc<Halt>;
 }
 
@@ -42,7 +43,7 @@ impl AsyncRuntime for Runtime {
         tokio::spawn(HALT.scope(Arc::clone(&halt), async move {
             panics::contain_future(future.as_mut()).await.unwrap_or_else(|panic| {
                 halt.set(HaltReason::Raft(panic.to_string()));
-                // This ends the task without the panic hook.
+                // `resume_unwind` ends the task without running the panic hook.
                 std::panic::resume_unwind(Box::new(panic))
             })
         }))

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::{SnapshotMeta, Types};
 
-/// The newest snapshot, and what has happened since.
+/// The newest snapshot, the amount of log applied since, and the result of the last attempt to save
+/// one.
 #[derive(Debug)]
 pub(crate) struct Saved(Mutex<Inner>);
 
@@ -40,13 +41,14 @@ impl Saved {
         Some(Snapshot { meta, snapshot: Box::new(file) })
     }
 
-    /// A snapshot is complete. It includes `bytes` of the entries that were unsaved.
+    /// Records a complete snapshot, which covers `bytes` of the log entries that were unsaved.
     pub(super) fn add(&self, meta: &SnapshotMeta, file: SnapshotFile, bytes: u64) {
         let size = std::fs::metadata(&file.path).map(|file| file.len());
         let mut inner = self.0.lock();
         inner.unsaved_bytes = inner.unsaved_bytes.saturating_sub(bytes);
         inner.failure = None;
-        // One of the leader may have been installed while this one was written.
+        // A newer snapshot from the leader may have been installed while this snapshot was being
+        // written.
         if inner.newest.as_ref().is_none_or(|(known, _)| known.last_log_id <= meta.last_log_id) {
             inner.file_bytes = size.unwrap_or(inner.file_bytes);
             inner.newest = Some((meta.clone(), file));
@@ -57,12 +59,12 @@ impl Saved {
         self.0.lock().failure = Some(why);
     }
 
-    /// Why the last attempt has failed, if it has.
+    /// Returns why the last attempt to save a snapshot has failed, if it has.
     pub(crate) fn failure(&self) -> Option<String> {
         self.0.lock().failure.clone()
     }
 
-    /// A snapshot was started.
+    /// Records that an attempt to save a snapshot starts now.
     pub(crate) fn start(&self) {
         self.0.lock().started = Instant::now();
     }
@@ -76,12 +78,12 @@ impl Saved {
         inner.unsaved_bytes = inner.unsaved_bytes.saturating_add(bytes);
     }
 
-    /// The size of the log entries that the newest snapshot does not include.
+    /// Returns the size of the log entries that the newest snapshot does not include.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         self.0.lock().unsaved_bytes
     }
 
-    /// The size of the newest snapshot.
+    /// Returns the file size of the newest snapshot.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.0.lock().file_bytes
     }

@@ -21,7 +21,7 @@ const PARTIAL: &str = "partial";
 /// The maximum size of a snapshot. Ten million blacklist entries are about 0.3 GB.
 pub(crate) const FILE_BYTES_MAX: u64 = 8 << 30;
 
-/// A complete snapshot, or the file that one is received into.
+/// The file of a snapshot, which is either complete or still being received.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
@@ -33,6 +33,7 @@ struct Head {
     meta: SnapshotMeta,
 }
 
+/// The last record of a snapshot, with the number of its parts and their digest.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Tail {
     parts: u64,
@@ -47,7 +48,7 @@ pub(crate) struct SnapshotDir {
 }
 
 impl SnapshotDir {
-    /// Open or create the folder. Incomplete files of an earlier run are removed.
+    /// Opens or creates the snapshot folder, and removes incomplete files of an earlier run.
     ///
     /// `purged` is the last log entry that was deleted. openraft deletes entries as soon as it has
     /// received a snapshot, before the file gets its final name. After a crash in between, only
@@ -70,7 +71,8 @@ impl SnapshotDir {
         Ok(this)
     }
 
-    /// Give a file its final name if it is the missing snapshot.
+    /// Gives the file `partial` its final name if it is the snapshot that ends at `missing`.
+    /// Returns whether it is.
     fn adopt(&self, partial: &Path, missing: LogId) -> io::Result<bool> {
         match read_file(partial, self.fleet) {
             Ok((meta, _)) if meta.last_log_id == Some(missing) => {
@@ -81,14 +83,14 @@ impl SnapshotDir {
                 );
                 Ok(true)
             }
-            // A newer version of the program can read it.
+            // The file must not be deleted, because a newer version of the program can read it.
             Err(error) if codec::is_newer(&error) => Err(error),
             Err(error) if error.kind() != io::ErrorKind::InvalidData => Err(error),
             Ok(_) | Err(_) => Ok(false),
         }
     }
 
-    /// The newest snapshot's file.
+    /// Returns the file of the newest complete snapshot, if there is one.
     pub(crate) fn newest(&self) -> io::Result<Option<SnapshotFile>> {
         let mut newest: Option<(u64, PathBuf)> = None;
         for entry in fs::read_dir(&self.dir)? {
@@ -102,25 +104,27 @@ impl SnapshotDir {
         Ok(newest.map(|(_, path)| SnapshotFile { path }))
     }
 
-    /// Write `state` as the snapshot `meta`.
+    /// Writes `state` as the snapshot that `meta` describes, and deletes older snapshots.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<SnapshotFile> {
         let partial = self.partial(&meta.snapshot_id);
         let written = create(&partial)
             .and_then(|file| write_to(&file, self.fleet, meta, state))
             .and_then(|()| self.finish(&partial, meta));
         if written.is_err() {
-            // Frees the space for others. If this fails, the next start removes the file.
+            // Deleting the incomplete file frees its space. If that fails, the next start removes
+            // it.
             let _ = fs::remove_file(&partial);
         }
         written
     }
 
-    /// The file to receive a snapshot into.
+    /// Returns the temporary file into which the snapshot `id` is to be received.
     pub(crate) fn receiving(&self, id: &str) -> SnapshotFile {
         SnapshotFile { path: self.partial(id) }
     }
 
-    /// Check a received file, give it its final name, and return it with its state.
+    /// Checks a received snapshot, gives it its final name, and returns the file with the state in
+    /// it.
     pub(crate) fn install(
         &self,
         received: &Path,
@@ -138,7 +142,7 @@ impl SnapshotDir {
         Ok((self.finish(&partial, meta)?, state))
     }
 
-    /// Read a snapshot of this fleet.
+    /// Reads a snapshot, which must belong to this fleet.
     pub(crate) fn read(&self, file: &SnapshotFile) -> io::Result<(SnapshotMeta, State)> {
         read_file(&file.path, self.fleet)
     }
@@ -158,7 +162,7 @@ impl SnapshotDir {
         Ok(SnapshotFile { path })
     }
 
-    /// Delete older files. A failure only costs space.
+    /// Deletes the snapshots whose log index is below `than`. A failure only costs space.
     fn remove_older(&self, than: u64) {
         let Ok(entries) = fs::read_dir(&self.dir) else { return };
         for path in entries.flatten().map(|entry| entry.path()) {
@@ -182,8 +186,9 @@ fn create(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).create(true).truncate(true).open(path)
 }
 
-/// Write a snapshot at the position of a file, sync it, and read it back. Each part is decoded and
-/// dropped, because a second state would double the memory of all hosts at the same time.
+/// Writes a snapshot at the current position of `file`, syncs it, and reads it back. Each part is
+/// decoded and dropped, because a second state would double the memory of all hosts at the same
+/// time.
 pub(crate) fn write_to(
     mut file: &File,
     fleet: u128,
@@ -224,13 +229,13 @@ fn read_file(path: &Path, fleet: u128) -> io::Result<(SnapshotMeta, State)> {
     read_from(BufReader::with_capacity(256 << 10, File::open(path)?), Some(fleet))
 }
 
-/// Check that a received file is complete and unchanged.
+/// Checks that a received snapshot is complete and matches its digest.
 pub(crate) fn check(path: &Path) -> io::Result<()> {
     let input = BufReader::with_capacity(256 << 10, File::open(path)?);
     scan(input, None, |_| Ok(())).map(drop)
 }
 
-/// Read and check a whole snapshot.
+/// Reads and verifies a whole snapshot, which must belong to `fleet` if that is given.
 pub(crate) fn read_from(
     input: impl Read,
     fleet: Option<u128>,
@@ -243,7 +248,8 @@ pub(crate) fn read_from(
     Ok((meta, state))
 }
 
-/// Read all records of a snapshot, and check its digest. `restore` gets the parts of the state.
+/// Reads all records of a snapshot and checks its digest, passing each encoded part of the state to
+/// `restore`.
 fn scan(
     mut input: impl Read,
     fleet: Option<u128>,
@@ -270,7 +276,7 @@ fn scan(
     }
 }
 
-/// SHA-256 of a state. Equal states have equal digests.
+/// Returns the SHA-256 digest of a state. Equal states have equal digests.
 pub(crate) fn digest(state: &State) -> io::Result<Hash> {
     let mut digest = Context::new(&SHA256);
     for part in state.parts() {

@@ -17,44 +17,46 @@ use crate::clocks::{AgreedTime, UnixTime};
 use crate::duration::days;
 use crate::state::HostId;
 
-/// A wall clock.
+/// A function that reads the wall clock.
 pub type Clock = Arc<dyn Fn() -> UnixTime + Send + Sync>;
 
-/// Clocks that differ by less are considered equal. With NTP they differ by milliseconds.
+/// The maximum difference at which two clocks still count as equal. With NTP they differ by
+/// milliseconds.
 const SKEW_MAX: Duration = Duration::from_mins(5);
-/// How far a majority of clocks that agree can set the agreed time back. Hosts without a battery
-/// that boot together agree, too, but are further behind.
+/// How far a majority of agreeing clocks may set the agreed time back. Hosts that boot together
+/// without a clock battery also agree, but are further behind.
 const SET_BACK_MAX: Duration = days(30);
-/// How long a host without others distrusts a clock that is ahead, and a fleet one that has jumped.
-/// NTP corrects a wrong clock within minutes, and nothing is harmed by expiring an hour late.
+/// How long a clock that has jumped ahead is distrusted, on a lone host or in a whole fleet. NTP
+/// corrects a wrong clock within minutes, and nothing is harmed by expiring an hour late.
 const DISTRUSTED_FOR: Duration = Duration::from_hours(1);
 /// The clock of another host counts for this long after its last report.
 const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 
-/// The agreed time of one node.
+/// One node's view of the time that the fleet agrees on.
 #[derive(Debug)]
 pub(crate) struct FleetTime {
     started: Instant,
-    /// Milliseconds since 1970, UTC, at `started`. Atomic, because each RCPT reads the time.
+    /// The agreed time at `started`, in milliseconds since 1970. It is atomic because each RCPT
+    /// reads the time.
     started_ms: AtomicU64,
     clocks: Mutex<Clocks>,
 }
 
-/// The clocks of this host and others.
+/// What this host has learned from comparing its clock with other clocks.
 #[derive(Debug, Default)]
 struct Clocks {
-    /// There is a time to compare the local clock with.
+    /// Whether there is a reference time to compare the local clock with.
     is_known: bool,
-    /// Other hosts confirmed the agreed time.
+    /// Whether other hosts have confirmed the agreed time.
     is_confirmed: bool,
-    /// On the leader: the time that each host reported, and when. It advances with the monotonic
-    /// clock, so that it does not follow a jump of the leader's wall clock.
+    /// The time that each host has reported to this leader, and when. Reports advance with the
+    /// monotonic clock, so that they do not follow a jump of the leader's wall clock.
     others: BTreeMap<HostId, (UnixTime, Instant)>,
-    /// Since when the clock of a host without others is ahead.
+    /// When a lone host first saw that its clock is ahead of the reference time.
     ahead_since: Option<Instant>,
     /// How far the agreed time has jumped ahead of the monotonic clock lately, and when it last did.
     jump: Option<(Duration, Instant)>,
-    /// The operator was warned that the local clock is wrong.
+    /// Whether the log already has a warning that the local clock is wrong.
     is_warned: bool,
 }
 
@@ -73,13 +75,15 @@ impl Default for FleetTime {
 }
 
 impl FleetTime {
-    /// Start with a time that has certainly passed; the epoch if none is known.
+    /// Initializes the agreed time with a time that has certainly passed, or with the epoch if none
+    /// is known.
     pub(crate) fn start(&self, time: UnixTime) {
         self.clocks.lock().is_known = time > UnixTime::EPOCH;
         self.set(time);
     }
 
-    /// Until clocks are compared, this may be late but not early.
+    /// Returns the agreed time. Until clocks are compared, it may be behind the true time, but not
+    /// ahead.
     fn time(&self) -> UnixTime {
         UnixTime::from_ms(self.started_ms.load(Ordering::Relaxed)) + self.started.elapsed()
     }
@@ -88,25 +92,25 @@ impl FleetTime {
         AgreedTime::new(self.time())
     }
 
-    /// The agreed time without a recent jump ahead. All hosts may follow one time server that is
-    /// wrong for a while, and what is deleted meanwhile does not come back.
+    /// Returns the agreed time minus any recent jump ahead. All hosts may follow one time server
+    /// that is wrong for a while, and data that is deleted meanwhile does not come back.
     pub(crate) fn settled(&self) -> UnixTime {
         self.time() - self.clocks.lock().recent_jump()
     }
 
-    /// The local clock, unless other hosts agree that it is wrong.
+    /// Returns `local`, or the agreed time if other hosts agree that the local clock is wrong.
     pub(crate) fn correct(&self, local: UnixTime) -> UnixTime {
         let is_wrong = self.clocks.lock().is_confirmed && self.differs_from(local);
         if is_wrong { self.time() } else { local }
     }
 
-    /// Whether a leader of `voters` voters knows the time. One that has just started has only its
-    /// own clock, until the others have reported theirs.
+    /// Returns whether the leader of `voters` voters can trust the time. A leader that has just
+    /// started has only its own clock, until other hosts have reported theirs.
     pub(crate) fn is_agreed(&self, voters: usize) -> bool {
         voters <= 1 || self.clocks.lock().is_confirmed
     }
 
-    /// Use the time that the leader reports.
+    /// Adopts the time that the leader reports as the agreed time.
     pub(crate) fn update_from_leader(&self, leader: UnixTime, local: UnixTime) {
         let mut clocks = self.clocks.lock();
         self.agree(&mut clocks, leader);
@@ -114,12 +118,13 @@ impl FleetTime {
         self.compare(&mut clocks, local);
     }
 
-    /// On the leader: record the clock of another host.
+    /// Records the time that another host has reported to this leader.
     pub(crate) fn report(&self, node: HostId, theirs: UnixTime) {
         self.clocks.lock().others.insert(node, (theirs, Instant::now()));
     }
 
-    /// On the leader of `voters` voters: compute the agreed time.
+    /// Recomputes the agreed time as the median of the hosts' clocks, on the leader of `voters`
+    /// voters.
     pub(crate) fn update_as_leader(&self, local: UnixTime, voters: usize) {
         let mut clocks = self.clocks.lock();
         clocks.others.retain(|_, (_, reported)| reported.elapsed() < REPORT_LIFETIME);
@@ -136,14 +141,15 @@ impl FleetTime {
             return; // a new leader receives the other clocks within a second
         }
         shown.sort_unstable();
-        // Ignore clocks that are far behind, as after a boot without a battery.
+        // Clocks that are far behind, as after a boot without a clock battery, are ignored.
         let is_plausible = |time: &UnixTime| *time + SET_BACK_MAX >= self.time();
         let majority = majority(&shown, voters).filter(is_plausible).unwrap_or(UnixTime::MAX);
         let oldest = (self.time() - SKEW_MAX).min(majority);
         if shown.iter().any(|clock| *clock >= oldest) {
             shown.retain(|clock| *clock >= oldest);
         }
-        // Of two clocks, the earlier one: it is better to expire mail late than early.
+        // Of two middle clocks the earlier counts, because it is better to expire mail late than
+        // early.
         if let Some(median) = shown.get((shown.len() - 1) / 2) {
             self.agree(&mut clocks, *median);
             (clocks.is_known, clocks.is_confirmed) = (true, true);
@@ -151,7 +157,8 @@ impl FleetTime {
         self.compare(&mut clocks, local);
     }
 
-    /// A host without others uses its clock, unless that is far ahead of the known time.
+    /// Sets the agreed time of a lone host from its clock. A clock that is far ahead of the known
+    /// time is adopted only after `DISTRUSTED_FOR`.
     fn update_alone(&self, clocks: &mut Clocks, local: UnixTime) {
         clocks.is_confirmed = false;
         if clocks.is_known && local > self.time() + SKEW_MAX {
@@ -165,7 +172,7 @@ impl FleetTime {
         self.compare(clocks, local);
     }
 
-    /// Log once when the local clock is wrong, and when it is right again.
+    /// Logs once when the local clock becomes wrong, and once when it is right again.
     fn compare(&self, clocks: &mut Clocks, local: UnixTime) {
         let is_wrong = self.differs_from(local);
         if is_wrong == clocks.is_warned {
@@ -193,8 +200,8 @@ impl FleetTime {
         self.time().abs_diff(local) > SKEW_MAX
     }
 
-    /// Set a time on which hosts agree. Before the first one, a step is the time that this host was
-    /// down.
+    /// Sets a time on which hosts agree, and remembers a large jump ahead. The first agreement
+    /// counts as no jump, because its step is the time that this host was down.
     fn agree(&self, clocks: &mut Clocks, time: UnixTime) {
         if clocks.is_confirmed && self.differs_from(time) {
             let settled = self.time() - clocks.recent_jump();
@@ -208,7 +215,8 @@ impl FleetTime {
     }
 }
 
-/// The earliest of these sorted clocks with which a majority of them, and of the voters, agrees.
+/// Returns the earliest of the sorted `clocks` with which a majority of both the clocks and the
+/// voters agrees.
 fn majority(clocks: &[UnixTime], voters: usize) -> Option<UnixTime> {
     clocks.windows(voters.max(clocks.len()) / 2 + 1).find_map(|some| match some {
         [first, .., last] if *last - *first <= SKEW_MAX => Some(*first),

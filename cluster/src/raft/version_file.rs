@@ -1,5 +1,5 @@
-//! Which program a data folder or a backup needs. An older one finds that out before it reads or
-//! changes anything else, so the format of the version file never changes.
+//! The version file, which names the program that a data folder or a backup needs. An older program
+//! checks it before it reads or changes anything else, so its format never changes.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::state::State;
 
 const FILE: &str = "version.json";
 
-/// A program, with the cluster version that it supports or has used.
+/// The version of a program, with the cluster version that it supports or has written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VersionFile {
     pub(crate) program: String,
@@ -20,7 +20,7 @@ pub(crate) struct VersionFile {
 }
 
 impl VersionFile {
-    /// The version file of a node's folder; the default if it has none.
+    /// Reads the version file in `dir`, or returns the default if there is none.
     pub(crate) fn read(dir: &Path) -> io::Result<Self> {
         match std::fs::read(dir.join(FILE)) {
             Ok(json) => serde_json::from_slice(&json).map_err(|error| {
@@ -31,13 +31,14 @@ impl VersionFile {
         }
     }
 
-    /// The version file for data in which this program writes `state`.
+    /// Returns the version file that describes `state` when this program writes it.
     pub(crate) fn for_state(&self, state: &State) -> Self {
         let cluster_version = state.hosts().cluster_version().unwrap_or_default();
         Self { program: self.program.clone(), cluster_version }
     }
 
-    /// Why the program `own` cannot use the data at `place`, and what to do; `None` if it can.
+    /// Returns a message with the reason and the remedy if the program `own` cannot use the data at
+    /// `place`.
     pub(crate) fn refusal(&self, place: &Path, own: &Self) -> Option<String> {
         if (1..OLDEST_VERSION).contains(&self.cluster_version) {
             return Some(format!(
@@ -63,7 +64,7 @@ impl VersionFile {
     }
 }
 
-/// Keeps the version file of a node's folder at the cluster version.
+/// A writer that updates a node's version file when the cluster version rises.
 pub(crate) struct VersionWriter {
     path: PathBuf,
     own: VersionFile,
@@ -73,12 +74,14 @@ pub(crate) struct VersionWriter {
 }
 
 impl VersionWriter {
-    /// `own` is the running program, and `found` the version file of the folder `dir`.
+    /// Creates the writer for `dir`. `own` is the running program, and `found` is the folder's
+    /// present version file.
     pub(crate) fn new(dir: &Path, own: VersionFile, found: &VersionFile) -> Self {
         Self { path: dir.join(FILE), own, written: found.cluster_version, has_failed: false }
     }
 
-    /// Call this before a state is published, because from then on new formats are written.
+    /// Rewrites the version file if `state` has a higher cluster version. Call this before
+    /// publishing the state, because new formats are written from then on.
     pub(super) fn update(&mut self, state: &State) {
         let version = state.hosts().cluster_version().unwrap_or_default();
         if version <= self.written || version > self.own.cluster_version {
@@ -89,7 +92,8 @@ impl VersionWriter {
         });
         match written {
             Ok(()) => self.written = version,
-            // A full disk must not stop the node. The Raft log stops an older program, too.
+            // The error is only logged, because a full disk must not stop the node. An older
+            // program would still stop when it reads the Raft log.
             Err(error) if !std::mem::replace(&mut self.has_failed, true) => {
                 tracing::warn!(%error, "cannot write {}; trying again", self.path.display());
             }

@@ -24,7 +24,7 @@ use crate::tasks::spawn_blocking;
 pub(crate) struct Digest {
     index: u64,
     pub(crate) hash: Hash,
-    /// How long it took to compute.
+    /// How long the digest took to compute.
     pub(crate) took: Duration,
 }
 
@@ -33,10 +33,12 @@ pub(crate) struct Digest {
 pub(crate) struct View {
     state: ArcSwap<State>,
     applied: watch::Sender<u64>,
-    /// Wakes waiters for an index in order; a watch would wake them in any order.
+    /// The signal that the applied index has changed. Unlike a watch channel, it wakes its waiters
+    /// in order.
     moved: Notify,
     pub(crate) saved: Saved,
-    /// When the state was last known to be current: microseconds after `started`, plus 1.
+    /// When the state was last known to be current, in microseconds after `started`, plus 1. Zero
+    /// means never.
     current_us: AtomicU64,
     pub(crate) started: Instant,
     /// The time that the fleet agrees on.
@@ -81,7 +83,7 @@ impl View {
         self.moved.notify_waiters();
     }
 
-    /// Wait until the entry at `index` is applied.
+    /// Waits until the log entry at `index` is applied.
     pub(crate) async fn reached(&self, index: u64) {
         loop {
             let moved = self.moved.notified(); // registers before the check, so no change is missed
@@ -92,7 +94,8 @@ impl View {
         }
     }
 
-    /// Wait for the state at a log index; `None` if later entries are applied already.
+    /// Waits for the state at the log index `index`. Returns `None` if later entries are already
+    /// applied.
     pub(crate) async fn state_at(&self, index: u64) -> Option<Arc<State>> {
         let passing = self.replica.expect(index);
         tokio::select! {
@@ -104,7 +107,7 @@ impl View {
         }
     }
 
-    /// The digest of a state of this node; the last one is cached.
+    /// Returns the digest of a state of this node. The last digest is cached by its log index.
     pub(crate) async fn digest(&self, state: Arc<State>) -> std::io::Result<Digest> {
         let cache = || self.digest.lock();
         let index = state.applied_index();
@@ -122,14 +125,14 @@ impl View {
         Ok(digest)
     }
 
-    /// The state includes everything that was committed until `at`.
+    /// Records that the state includes everything that was committed until `at`.
     pub(crate) fn set_current(&self, at: Instant) {
         let us = at.saturating_duration_since(self.started).as_micros();
         let us = u64::try_from(us).unwrap_or(u64::MAX).saturating_add(1);
         self.current_us.fetch_max(us, Ordering::Relaxed);
     }
 
-    /// The time since the state was last known to be current; `None` if it never was.
+    /// Returns the time since the state was last known to be current, or `None` if it never was.
     pub(crate) fn state_age(&self) -> Option<Duration> {
         let us = self.current_us.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.started.elapsed().saturating_sub(Duration::from_micros(us)))

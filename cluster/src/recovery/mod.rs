@@ -57,17 +57,17 @@ pub enum RecoveryError {
     /// A file could not be read or written, or is invalid.
     #[error("{path}: {source}")]
     Io {
-        /// The file or folder.
+        /// The file or folder that caused the error.
         path: PathBuf,
         source: io::Error,
     },
-    /// The folder belongs to a node.
+    /// The data folder already belongs to a fleet.
     #[error("{0} belongs to a fleet already")]
     AlreadyInFleet(PathBuf),
     /// The key of the CA is missing, as on a host that was down during a replacement.
     #[error("the key of the fleet's certificate authority is missing; use another host or backup")]
     NoKey,
-    /// The state cannot be used.
+    /// The state cannot be used, for example because it needs a newer program.
     #[error("{0}")]
     Other(String),
 }
@@ -81,11 +81,11 @@ pub struct Recovered {
     pub uncertain_entries: u64,
     /// Hosts that are no longer part of the fleet.
     pub lost: Vec<String>,
-    /// MX names that point to them.
+    /// The MX names that still point to the lost hosts.
     pub orphaned: Vec<String>,
 }
 
-/// An error with the path and what to do.
+/// Rewords an error in writing a backup, adding the path and any remedy.
 fn cannot_write(path: &Path, error: &io::Error) -> io::Error {
     let why = match error.kind() {
         io::ErrorKind::AlreadyExists => "exists already; choose another file name".to_owned(),
@@ -95,16 +95,22 @@ fn cannot_write(path: &Path, error: &io::Error) -> io::Error {
 }
 
 impl Cluster {
-    /// Write the replicated state, with all secrets of the fleet, to a new private file. Without
-    /// `allow_stale`, this fails if the state may not be current. Returns the age of the state,
-    /// rounded up to seconds; zero if it is current.
+    /// Writes the replicated state, with all secrets of the fleet, to a new private file. Returns
+    /// the age of the state, rounded up to seconds, or zero if it is current.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ManageError::Stale`] if the state may not be current and `allow_stale` is false.
+    /// Returns [`ManageError::Io`] if `path` exists or cannot be written, or if the key of a new CA
+    /// has not arrived yet. Also fails if the state is detached.
     pub async fn backup(&self, path: &Path, allow_stale: bool) -> Result<Duration, ManageError> {
         let node = self.node()?;
         let is_current = self.catch_up(timers::quorum()).await;
         let (state, path) = (self.view(), path.to_owned());
         let age = match is_current {
             true => Duration::ZERO,
-            // The clock in the state advances at least once a minute.
+            // The state's own clock shows its age, because that clock advances at least once a
+            // minute.
             false => {
                 Duration::from_secs(state.time().age(self.shared.view.time.now()).as_secs() + 1)
             }
@@ -120,7 +126,7 @@ impl Cluster {
         }
         let (keys, needs) = (node.keyring.keys(), node.config.program().for_state(&state));
         let work = move || {
-            // Two operators may choose the same path.
+            // Backups run one at a time, because two operators may choose the same path.
             static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
             let _turn = ONE_AT_A_TIME.lock();
             if path.symlink_metadata().is_ok() {
@@ -144,8 +150,15 @@ impl Cluster {
         Ok(age)
     }
 
-    /// Create a fleet from a backup, with this host as its only one, named `name`. Returns the MX
-    /// names, which still point to hosts of the old fleet. Blocks. Call [`Cluster::start`] next.
+    /// Creates a fleet from a backup, with this host, named `name`, as its only member. Returns the
+    /// MX names, which still point to hosts of the old fleet. This function blocks. Call
+    /// [`Cluster::start`] next.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data folder already belongs to a fleet, if the backup is unreadable, lacks the
+    /// CA's key or needs another program version, if the state refuses the new host, or if the new
+    /// files cannot be written.
     pub fn restore(
         config: &ClusterConfig,
         backup: &Path,
@@ -209,9 +222,16 @@ impl Cluster {
         Ok(orphaned(&state, now))
     }
 
-    /// After the permanent loss of a quorum, create a fleet from this stopped node. Commands that
-    /// only the lost hosts had are lost. Log entries of this node that were not committed are
-    /// applied. The old files are kept. If this is interrupted, call it again. Blocks.
+    /// Creates a new fleet from this stopped node, after the permanent loss of a quorum. Commands
+    /// that only the lost hosts had are lost, and this node's uncommitted log entries are applied.
+    /// The old files are kept. This function blocks.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RecoveryError::NoKey`] if this host lacks the key of the current CA. Also fails if
+    /// the node still runs or is no longer a host, if its data is damaged or needs another program
+    /// version, or if the new files cannot be written. Call it again to finish an interrupted
+    /// recovery.
     pub fn recover(config: &ClusterConfig) -> Result<Recovered, RecoveryError> {
         let data_dir = DataDir::new(config.dir.clone());
         let io = |source| RecoveryError::Io { path: config.dir.clone(), source };
@@ -284,7 +304,7 @@ struct Replayed {
     uncertain: u64,
 }
 
-/// Load the newest snapshot, and apply all log entries, committed or not.
+/// Loads the newest snapshot, and applies all later log entries, committed or not.
 async fn replay(data_dir: &DataDir, fleet: u128, rule: OnFailure) -> io::Result<Replayed> {
     let disk: Arc<dyn LogDisk> =
         Arc::new(FileDisk::open(&data_dir.log()).map_err(io::Error::other)?);
@@ -309,7 +329,7 @@ async fn replay(data_dir: &DataDir, fleet: u128, rule: OnFailure) -> io::Result<
     Ok(Replayed { state: State::clone(&machine.view().state()), last, uncertain })
 }
 
-/// Write the log and snapshot of a fleet whose only voter is `identity`.
+/// Writes the log and the snapshot of a fleet whose only voter is `identity`.
 fn write_fleet(
     data_dir: &DataDir,
     identity: &Identity,
@@ -333,7 +353,7 @@ fn write_fleet(
     begin_log(disk, last, identity.node)
 }
 
-/// Write an empty log that continues after `last`, with a matching vote.
+/// Writes an empty log that continues after `last`, with a matching vote.
 fn begin_log(disk: Arc<dyn LogDisk>, last: LogId, node: HostId) -> io::Result<()> {
     let mut log = LogStore::open(disk, None)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

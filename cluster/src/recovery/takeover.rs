@@ -16,12 +16,13 @@ use std::path::{Path, PathBuf};
 use crate::identity::{DataDir, NEW_FLEET};
 
 const PARTIAL: &str = "new-fleet.partial";
-/// Moved last, because it makes the node a member of the new fleet.
+/// The file that is moved last, because it makes the node a member of the new fleet.
 const LAST: &str = "identity.json";
-/// The result of the recovery; deleted last.
+/// The file with the result of the recovery, which is deleted last.
 const REPORT: &str = "report.json";
 
-/// Create an empty folder for the new fleet, and delete that of an interrupted attempt.
+/// Creates an empty staging folder for the new fleet, deleting any that an interrupted attempt has
+/// left.
 pub(crate) fn begin(data_dir: &DataDir) -> io::Result<DataDir> {
     let partial = data_dir.dir().join(PARTIAL);
     if partial.exists() {
@@ -31,7 +32,7 @@ pub(crate) fn begin(data_dir: &DataDir) -> io::Result<DataDir> {
     Ok(DataDir::new(partial))
 }
 
-/// The new fleet is complete, and `finish` can move it into place.
+/// Marks the staged fleet as complete, with its `report`, so that `finish` can move it into place.
 pub(crate) fn commit(data_dir: &DataDir, report: &[u8]) -> io::Result<()> {
     let partial = data_dir.dir().join(PARTIAL);
     let path = partial.join(REPORT);
@@ -42,13 +43,14 @@ pub(crate) fn commit(data_dir: &DataDir, report: &[u8]) -> io::Result<()> {
     sync(data_dir.dir())
 }
 
-/// Delete a complete new fleet. Only for a node that had no fleet before.
+/// Deletes a staged fleet that is complete. Use this only on a node that had no fleet before.
 pub(crate) fn discard(data_dir: &DataDir) -> io::Result<()> {
     let ready = data_dir.dir().join(NEW_FLEET);
     if ready.exists() { fs::remove_dir_all(ready) } else { Ok(()) }
 }
 
-/// Move a complete new fleet into place. Returns its report; `None` if there is no new fleet.
+/// Moves a complete staged fleet into place. Returns its report, or `None` if there is no such
+/// fleet.
 pub(crate) fn finish(data_dir: &DataDir) -> io::Result<Option<Vec<u8>>> {
     if !data_dir.has_unfinished_recovery() {
         return Ok(None);
@@ -68,7 +70,7 @@ pub(crate) fn finish(data_dir: &DataDir) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(report))
 }
 
-/// The files that still have to be moved, in order.
+/// Returns the renames that remain to be done, in order, as pairs of source and destination.
 fn moves(data_dir: &DataDir) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     let (ready, aside) = (data_dir.dir().join(NEW_FLEET), aside(data_dir)?);
     let mut names = Vec::new();
@@ -80,7 +82,7 @@ fn moves(data_dir: &DataDir) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     let mut moves = Vec::new();
     for name in names {
         let place = data_dir.dir().join(&name);
-        // The guard belongs to the old log, and would reject the new one.
+        // The guard file moves away with the old log, because it would reject the new log.
         for old in [(place == data_dir.log()).then(|| data_dir.guard()), Some(place.clone())] {
             let Some(old) = old.filter(|old| old.exists()) else { continue };
             let to = aside.join(old.file_name().unwrap_or_default());
@@ -95,7 +97,8 @@ fn moves(data_dir: &DataDir) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     Ok(moves)
 }
 
-/// The folder for the old files, named after the old fleet, or the new one if there was none.
+/// Returns the folder for the old files. It is named after the old fleet, or after the new fleet if
+/// there was none.
 fn aside(data_dir: &DataDir) -> io::Result<PathBuf> {
     let old =
         if data_dir.is_member() { data_dir } else { &DataDir::new(data_dir.dir().join(NEW_FLEET)) };

@@ -7,10 +7,11 @@ use super::text::clip;
 use crate::clocks::UnixTime;
 
 pub(super) const ACTOR_BYTES_MAX: usize = 128;
-/// The text of an event or of a refused command. That of an applied one is never cut.
+/// The maximum length of the text of an event or a refused command. The text of an applied command
+/// is never truncated.
 pub(super) const WHAT_BYTES_MAX: usize = 512;
 
-/// What a record is about.
+/// The kind of action that an audit record describes.
 #[derive(
     Debug,
     Clone,
@@ -27,37 +28,37 @@ pub(super) const WHAT_BYTES_MAX: usize = 512;
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum AuditKind {
-    /// A change, or an attempt that was refused.
+    /// Somebody made a change, or attempted a change that was refused.
     #[default]
     Change,
-    /// A login or logout.
+    /// Somebody logged in or out.
     Login,
-    /// Attempts with a link or token that is not valid.
+    /// Somebody tried to log in with an invalid link or token.
     FailedLogin,
     /// A visitor had a login link mailed to a customer.
     LinkRequest,
     /// Somebody searched for mail, or looked at a message.
     Search,
-    /// A call or page that the role of its user does not allow.
+    /// A user requested a call or page that the user's role does not allow.
     Denied,
 }
 
-/// Something that happened on one host and changes no table.
+/// An action for the audit log that happened on one host and changes no table, such as a login.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEvent {
     pub kind: AuditKind,
-    /// When it happened.
+    /// When the action happened.
     pub at: UnixTime,
-    /// Who did it.
+    /// Who performed the action.
     pub actor: String,
     /// What was done, as a command line if there is one.
     pub what: String,
-    /// Why it was refused, if it was.
+    /// Why the action was refused, if it was.
     pub refused: Option<String>,
 }
 
 impl AuditKind {
-    /// All of them.
+    /// All kinds of audit records.
     pub const ALL: [Self; 6] = [
         Self::Change,
         Self::Login,
@@ -67,7 +68,7 @@ impl AuditKind {
         Self::Denied,
     ];
 
-    /// Its name, as in JSON.
+    /// Returns the name of the kind, as it appears in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Change => "change",
@@ -81,13 +82,13 @@ impl AuditKind {
 }
 
 impl AuditEvent {
-    /// Texts are cut to the length that the log keeps.
+    /// Creates an event, truncating its texts to the lengths that the audit log keeps.
     pub fn new(kind: AuditKind, at: UnixTime, actor: &str, what: &str) -> Self {
         let (actor, what) = (clip(actor, ACTOR_BYTES_MAX), clip(what, WHAT_BYTES_MAX));
         Self { kind, at, actor: actor.to_owned(), what: what.to_owned(), refused: None }
     }
 
-    /// The same event, refused for this reason.
+    /// Marks the event as refused for the reason `why`.
     #[must_use]
     pub fn refused(self, why: &str) -> Self {
         Self { refused: Some(clip(why, WHAT_BYTES_MAX).to_owned()), ..self }

@@ -1,9 +1,9 @@
-//! The name in the fleet's Authentication-Results fields (RFC 8601 section 2.5), and all names that
-//! customers may trust as such.
+//! The authserv-id in the fleet's Authentication-Results fields (RFC 8601 section 2.5), and all
+//! names that customers may trust as that ID.
 //!
-//! Customers configure the name once, so it must not depend on the host that receives a message,
-//! nor change when hosts are replaced. They may also trust a name long after we have stopped using
-//! it, so no name is forgotten.
+//! Customers configure the authserv-id once, so it must not depend on the host that receives a
+//! message, nor change when hosts are replaced. They may also trust a name long after we have
+//! stopped using it, so former names are remembered.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,31 +12,32 @@ use serde::{Deserialize, Serialize};
 
 use super::{State, settings};
 
-/// Names that are remembered. Beyond it the oldest ones that are not in use are forgotten.
+/// The maximum number of names that are remembered. Beyond it, the oldest unused name is forgotten.
 const NAMES_MAX: usize = 1000;
 
-/// The names of the past and the present, in lower case.
+/// The fleet's present and former authserv-ids and hostnames, in lowercase.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AuthservIds {
-    /// The hostname that the first host had.
+    /// The hostname that the fleet's first host had, which is the default authserv-id.
     first: Option<String>,
     oldest_first: Arc<Vec<String>>,
     all: Arc<BTreeSet<String>>,
 }
 
 impl State {
-    /// The authserv-id of all hosts: `filter.authserv_id`, or else the hostname of the fleet's
-    /// first host. `None` in a new fleet until that host has reported its hostname.
+    /// Returns the authserv-id of all hosts: `filter.authserv_id`, or else the hostname of the
+    /// fleet's first host. A new fleet has none until that host has reported its hostname.
     pub fn authserv_id(&self) -> Option<&str> {
         self.settings.get(settings::filter::AUTHSERV_ID).or(self.authserv_ids.first.as_deref())
     }
 
-    /// The present and former authserv-ids and hostnames of the fleet.
+    /// Returns the present and former authserv-ids and hostnames of the fleet.
     pub fn authserv_ids(&self) -> Arc<BTreeSet<String>> {
         Arc::clone(&self.authserv_ids.all)
     }
 
-    /// Remember the names that are in use, after hosts or settings have changed.
+    /// Remembers the authserv-id and the hostnames that are in use, after hosts or settings have
+    /// changed.
     pub(super) fn remember_authserv_ids(&mut self) {
         let hostnames = self.hosts.iter().map(|host| host.outbound.hostname.to_ascii_lowercase());
         let mut in_use: Vec<String> = hostnames.collect();

@@ -1,7 +1,7 @@
 //! The times in which a host or the whole service accepted no mail, for the status page.
 //!
-//! Most follow from the losses and the health of hosts. A time without a quorum can be recorded only
-//! after its end, by the leader that ends it.
+//! Most downtimes are derived from the losses and the health of hosts. A period without a quorum
+//! can be recorded only after its end, by the leader that ends it.
 //!
 //! **Invariant:** the table has every downtime since [`Availability::since`].
 
@@ -13,50 +13,52 @@ use serde::{Deserialize, Serialize};
 use super::{Command, HostId, Outcome, State, settings};
 use crate::clocks::UnixTime;
 
-/// Downtimes that are kept: five on each day that the status page shows. They take 50 KiB at most.
+/// The maximum number of downtimes that are kept: five for each day that the status page shows.
+/// They take 50 KiB at most.
 const DOWNTIMES_MAX: usize = 450;
-/// Less than this remains of a loss of the quorum that is known, or ended as the record began.
+/// The shortest loss of the quorum that is recorded. Anything shorter is the remainder of a loss
+/// that is already known, or that ended as recording began.
 const REMAINDER_MIN: Duration = Duration::from_secs(5);
 
-/// A time in which a host was lost or failing, all were, or the fleet had no quorum.
+/// A period in which one host or all hosts were lost or failing, or the fleet had no quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Downtime {
-    /// Its number, which is never used again.
+    /// The ID of the downtime, which is never reused.
     pub id: u64,
     /// The ID and name of the host; `None` for the whole service.
     pub host: Option<(HostId, String)>,
     pub starts_at: UnixTime,
-    /// Its end, in the same unit; `None` while it lasts.
+    /// When the downtime ended, or `None` while it lasts.
     pub ends_at: Option<UnixTime>,
 }
 
-/// The record of downtimes.
+/// The history of the downtimes of hosts and of the whole service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Availability {
     since: Option<UnixTime>,
     last_id: u64,
-    /// In order of their IDs.
+    /// The downtimes, in order of their IDs.
     rows: Arc<Vec<Downtime>>,
 }
 
 impl Availability {
-    /// Nothing is known about earlier times. `None` until all hosts have a program that records
-    /// downtimes.
+    /// Returns the time from which the history of downtimes is complete, or `None` if recording has
+    /// not begun.
     pub fn since(&self) -> Option<UnixTime> {
         self.since
     }
 
-    /// All downtimes, the one that was recorded last first.
+    /// Returns all downtimes, the most recently recorded first.
     pub fn downtimes(&self) -> impl Iterator<Item = &Downtime> {
         self.rows.iter().rev()
     }
 
-    /// The part of a snapshot. There is none while the table is unused.
+    /// Returns a copy of this table for a snapshot, or `None` while the table is unused.
     pub(super) fn part(&self) -> Option<Self> {
         self.since.map(|_| self.clone())
     }
 
-    /// Record a time without a quorum, as far as it is not known yet.
+    /// Records a period without a quorum, except for any part that is already recorded.
     pub(super) fn add_quorum_loss(&mut self, starts_at: UnixTime, ends_at: UnixTime) -> Outcome {
         let known = self.downtimes().filter(|row| row.host.is_none()).filter_map(|row| row.ends_at);
         let starts_at = known.chain(self.since).fold(starts_at, UnixTime::max);
@@ -83,8 +85,9 @@ impl Availability {
         }
     }
 
-    /// Let exactly the hosts that are `out` have a downtime that lasts; `None` is the service. Each
-    /// comes with the time that it took to notice.
+    /// Opens and closes downtimes so that exactly the hosts in `out` have an open one. Each item
+    /// has a host, or `None` for the whole service, and the time that it took to detect the
+    /// failure.
     fn follow(&mut self, mut out: Vec<(Option<(HostId, String)>, Duration)>, now: UnixTime) {
         let since = *self.since.get_or_insert(now);
         for row in Arc::make_mut(&mut self.rows).iter_mut().filter(|row| row.ends_at.is_none()) {
@@ -100,17 +103,18 @@ impl Availability {
 }
 
 impl State {
-    /// The times in which a host was lost, or the fleet had no quorum.
+    /// Returns the history of the periods in which hosts were lost or failing, or the fleet had no
+    /// quorum.
     pub fn availability(&self) -> &Availability {
         &self.availability
     }
 
-    /// The newest time of any command. The fleet had a quorum then.
+    /// Returns the newest time of any applied command, at which the fleet must have had a quorum.
     pub fn changed_at(&self) -> UnixTime {
         self.clock
     }
 
-    /// Let the downtimes follow a command of another table.
+    /// Updates the downtimes after a command that may have changed which hosts are lost or failing.
     pub(super) fn update_availability(&mut self, command: &Command) {
         use Command::{Cluster, Host, Loss, Tick};
         if !matches!(command, Cluster(_) | Host(_) | Loss(_) | Tick)
@@ -118,9 +122,9 @@ impl State {
         {
             return;
         }
-        // A host has been silent for this time when it is declared lost.
+        // The downtime of a lost host is backdated by the silence after which it was declared lost.
         let silence = self.settings.get(settings::host::LOST_AFTER);
-        // One that has joined, but has never run, reports no hostname. Nobody misses it.
+        // A host that has joined but never run has reported no hostname, and gets no downtime.
         let is_awaited =
             |host: &super::Host| host.outbound.hostname.is_empty() && self.is_out(host.id);
         let hosts = self.hosts.iter().filter(|host| !host.is_retired() && !is_awaited(host));

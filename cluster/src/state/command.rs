@@ -1,4 +1,4 @@
-//! Changes of the replicated state.
+//! The commands that change the replicated state.
 //!
 //! Each table has a command enum of its own, in its `commands.rs`. The enums serialize to the
 //! binary format of the log and to JSON.
@@ -21,26 +21,25 @@ use crate::codec;
 use crate::state::trace_log::TraceLogCommand;
 use crate::state::{AuditEvent, HostId, settings};
 
-/// A command with what makes it traceable and repeatable.
+/// A command with its actor and time for the audit log, and an ID that makes retries safe.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Request {
-    /// Chosen by the client. A request ID is applied once.
+    /// The request ID, which the client chooses. Requests with the same ID are applied only once.
     pub id: u128,
     /// Who requested the change, for the audit log.
     pub actor: String,
-    /// The host that sent it. The leader sets this from the certificate of the connection.
+    /// The host that sent the request. The leader sets this from the certificate of the connection.
     pub host: Option<HostId>,
-    /// When it was proposed.
+    /// When the request was proposed.
     pub at: UnixTime,
     /// The version that the changed row must have (0: it does not exist), so that two operators
     /// do not overwrite each other's changes. `None` accepts any version.
     pub expected_version: Option<u64>,
-    /// The change.
     pub command: Command,
 }
 
 impl Request {
-    /// A request that accepts any version of the row it changes.
+    /// Creates a request that accepts any version of the row that it changes.
     pub fn new(
         id: u128,
         actor: impl Into<String>,
@@ -51,7 +50,8 @@ impl Request {
         Self { id, actor, host: None, at, expected_version: None, command }
     }
 
-    /// The same request, refused unless the row it changes has this version.
+    /// Makes the request conditional: it is refused unless the row that it changes has this
+    /// version.
     #[cfg(test)]
     pub(crate) fn expecting(self, version: u64) -> Self {
         Self { expected_version: Some(version), ..self }
@@ -62,95 +62,94 @@ impl Request {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// Customers, and the MX names assigned to them.
+    /// Changes a customer, or the MX names assigned to it.
     Customer(CustomerCommand),
-    /// Domains and their routes.
+    /// Adds, changes or removes a domain.
     Domain(DomainCommand),
-    /// Lists of valid recipients.
+    /// Changes a domain's list of valid recipients.
     Recipients(RecipientsCommand),
-    /// Fleet-wide settings.
+    /// Changes a fleet-wide setting.
     Setting(SettingCommand),
-    /// Rejected recipients.
+    /// Changes the blacklist of rejected recipients.
     Blacklist(BlacklistCommand),
-    /// Membership, version and keys of the cluster.
+    /// Changes the membership, the version or the keys of the cluster.
     Cluster(ClusterCommand),
-    /// The service of a host: in service, draining or retired.
+    /// Changes a host, such as whether it is in service, draining or retired.
     Host(HostCommand),
-    /// MX names.
+    /// Changes the MX names of the fleet.
     Name(NameCommand),
-    /// Certificates of MX names.
+    /// Changes the certificates of MX names.
     Certificate(CertificateCommand),
-    /// Migrations of customers between MX names.
+    /// Changes a migration of customers between MX names.
     Migration(MigrationCommand),
-    /// Notices on the status page.
+    /// Changes a notice on the status page.
     Notice(NoticeCommand),
-    /// Login links to customer pages.
+    /// Changes the login links to customer pages, or makes a change through such a link.
     Link(LinkCommand),
-    /// Incidents of customers' servers, and how mail for them waits.
+    /// Changes the incidents of customers' servers, and how mail for them waits.
     Incident(IncidentCommand),
-    /// Return paths of relayed mail.
+    /// Changes the table for the return paths of relayed mail.
     ReturnPath(ReturnPathCommand),
-    /// Messages that one node accepted since its last report.
+    /// Counts the messages that one node has accepted since its last report.
     Traffic {
-        /// The largest counts.
+        /// The node's largest counts of accepted messages.
         counts: Vec<TrafficCount>,
     },
-    /// What nodes observed about recipients. Applying an observation twice does no harm.
-    Observations {
-        /// All of them.
-        observations: Vec<RecipientObservation>,
-    },
-    /// Connections to customers' servers that one host needs.
+    /// Records what nodes have observed about recipients. Applying an observation twice does no
+    /// harm.
+    Observations { observations: Vec<RecipientObservation> },
+    /// Reports how many connections to customers' servers one host needs.
     Connections {
-        /// The ID of the host.
+        /// The host that reports.
         host: HostId,
-        /// What it needs of each server.
+        /// The host's need for connections to each server.
         reports: Vec<ConnectionReport>,
     },
     /// Advances the fleet's clock and deletes some expired rows.
     Tick,
-    /// Operators of the web console and the HTTP API.
+    /// Changes the operators of the web console and the HTTP API.
     Operator(OperatorCommand),
-    /// Hosts that no other host can reach.
+    /// Updates the record of lost hosts, which no other host can reach.
     Loss(LossCommand),
-    /// Many changes; all or none.
+    /// Applies many changes atomically.
     Batch(Vec<Edit>),
-    /// Rules about senders and clients for the whole fleet.
+    /// Changes the fleet-wide rules about senders and clients.
     Sender(SenderCommand),
-    /// The places of the trace.
+    /// Records the handover of a drained host's trace, or the erasure of an address from all
+    /// traces.
     TraceLog(TraceLogCommand),
-    /// MX names that leave a lost host, and return.
+    /// Moves MX names away from a lost host, or back.
     Failover(FailoverCommand),
-    /// MTA-STS policies that the fleet hosts.
+    /// Changes the MTA-STS policies that the fleet hosts.
     MtaSts(MtaStsCommand),
-    /// The MX names that a survey found in customers' MX records.
+    /// Records the MX names that a survey has found in customers' MX records.
     UsedNames {
-        /// The results by customer.
+        /// The MX names that each surveyed customer uses.
         rows: Vec<UsedNames>,
     },
-    /// Templates of notifications to customers.
+    /// Changes the templates of notifications to customers.
     Notification(NotificationCommand),
-    /// A time in which the fleet had no quorum.
+    /// Records a period in which the fleet had no quorum.
     QuorumLoss {
         starts_at: UnixTime,
-        /// Its end.
+        /// When the fleet had a quorum again.
         ends_at: UnixTime,
     },
-    /// Records for the audit log of what happened on one host.
+    /// Adds events that happened on one host to the audit log.
     Audit(Vec<AuditEvent>),
-    /// A new key that signs generated mail. The outcome is 0 if another one was faster.
+    /// Sets the DKIM key that signs generated mail. The outcome is 0 if another key was set first.
     DkimKey {
         key: DkimKey,
-        /// The selector of the present key.
+        /// The selector of the key to replace, or `None` if the fleet has no key yet.
         replaces: Option<String>,
     },
-    /// The sources of customers and domains, and what they have pruned.
+    /// Changes the sources of customers and domains, or the rows that they have pruned.
     Source(SourceCommand),
 }
 
 impl Command {
-    /// The command as a command line, for the audit log; `None` for changes that nodes make by
-    /// themselves.
+    /// Returns the command as a command line for the audit log, or `None` for changes that nodes
+    /// make automatically.
     pub fn summary(&self) -> Option<String> {
         match self {
             Self::Customer(command) => Some(command.summary()),
@@ -190,12 +189,13 @@ impl Command {
         }
     }
 
-    /// Whether it only applies other commands, which the audit log records.
+    /// Returns whether this command only applies other commands, which the audit log records
+    /// instead.
     pub(super) fn is_compound(&self) -> bool {
         matches!(self, Self::Batch(_) | Self::Link(LinkCommand::SetDomains { .. }))
     }
 
-    /// The row whose version [`Request::expected_version`] refers to.
+    /// Returns the row whose version [`Request::expected_version`] refers to.
     pub(super) fn row(&self) -> Option<RowKey<'_>> {
         match self {
             Self::Customer(command) => command.row(),
@@ -232,7 +232,7 @@ impl Command {
         }
     }
 
-    /// The cluster version that this command needs; 0 if every version has it.
+    /// Returns the cluster version that this command needs, or 0 if every version supports it.
     pub fn since(&self) -> u16 {
         let of_values = match self {
             Self::Batch(edits) => batch::since(edits),

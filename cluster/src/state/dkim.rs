@@ -4,26 +4,28 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandError, Outcome, State};
 
-/// A sealed RSA key of 2048 bits and its public key have about 1,600 bytes together.
+/// The maximum stored size of a DKIM key. A sealed 2048-bit RSA key and its public key have about
+/// 1,600 bytes together.
 const BYTES_MAX: usize = 8 << 10;
 
 /// The DKIM key of the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DkimKey {
-    /// Its name in DNS. No two keys have the same.
+    /// The DKIM selector, which names the key in DNS and is unique to it.
     pub selector: String,
-    /// A `SubjectPublicKeyInfo` in DER.
+    /// The public key, as a `SubjectPublicKeyInfo` in DER.
     pub public: Vec<u8>,
-    /// PKCS #8 in DER, sealed by [`crate::Cluster::seal`] for [`DkimKey::ABOUT`].
+    /// The private key as PKCS #8 in DER, sealed by [`crate::Cluster::seal`] for
+    /// [`DkimKey::ABOUT`].
     pub sealed: Vec<u8>,
 }
 
 impl DkimKey {
-    /// The context that it is sealed for.
+    /// The associated data with which the private key is sealed.
     pub const ABOUT: &[u8] = b"DKIM key";
 
-    /// Sign with this key from now on. Two hosts may create a key at the same time, so only the
-    /// first one that `replaces` the present selector takes effect.
+    /// Makes this the fleet's DKIM key if `replaces` is the present selector. If two hosts create a
+    /// key at the same time, only the first key takes effect.
     pub(super) fn put(&self, state: &mut State, replaces: Option<&str>) -> Outcome {
         if self.selector.len() + self.public.len() + self.sealed.len() > BYTES_MAX {
             return Err(CommandError::invalid("a DKIM key has at most 8 KiB"));
@@ -37,7 +39,7 @@ impl DkimKey {
 }
 
 impl State {
-    /// The key that signs generated mail, once one was needed.
+    /// Returns the key that signs generated mail, or `None` if no key has been needed yet.
     pub fn dkim_key(&self) -> Option<&DkimKey> {
         self.dkim_key.as_deref()
     }

@@ -7,26 +7,26 @@ use super::{
 };
 
 impl State {
-    /// Whether the fleet has decided a request with this ID.
+    /// Returns whether the state holds the outcome of a request with this ID.
     pub fn knows_request(&self, id: u128) -> bool {
         self.requests.outcome(id).is_some()
     }
 
-    /// Why the fleet has refused the request with this ID, if it has.
+    /// Returns the error with which the fleet refused the request with this ID, if it did.
     pub fn refusal_of(&self, id: u128) -> Option<&CommandError> {
         self.requests.outcome(id)?.as_ref().err()
     }
 
-    /// Whether a new request would succeed and change nothing. One that is repeated is not: it gets
-    /// its first answer.
+    /// Returns whether `request` is new, would succeed and would change nothing. A retried request
+    /// never counts, because it must get its original outcome.
     pub fn is_needless(&self, request: &Request) -> bool {
         self.is_in_effect(&request.command)
             && !self.knows_request(request.id)
             && check_row(self, request.expected_version, &request.command).is_ok()
     }
 
-    /// Whether the state is already what a command would make of it. False for commands that set
-    /// no value.
+    /// Returns whether the state already has the values that `command` would set. Returns `false`
+    /// for commands that set no value.
     pub fn is_in_effect(&self, command: &Command) -> bool {
         match command {
             Command::Customer(command) => customer_has(self, command),
@@ -46,7 +46,8 @@ impl State {
                 let mut copy = self.clone();
                 copy.try_out(command).is_ok() && copy.hosts == self.hosts
             }
-            // Their outcomes count what really changed.
+            // The outcome of the following commands counts the rows that really changed, so they
+            // are tried on a copy of the state.
             Command::Recipients(
                 RecipientsCommand::Remove { .. } | RecipientsCommand::Change { .. },
             )

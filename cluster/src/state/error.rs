@@ -12,16 +12,17 @@ pub type Outcome = Result<u64, CommandError>;
 /// Why a command was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandError {
-    /// A row that it refers to does not exist.
+    /// A row that the command refers to does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// It conflicts with the current state.
+    /// The command conflicts with the current state.
     #[error("{0}")]
     Conflict(String),
-    /// A value is not valid.
+    /// A value in the command is not valid.
     #[error("{0}")]
     Invalid(String),
-    /// The host that sent it was removed, even if only after it proposed the command.
+    /// The host that sent the command was removed from the fleet, possibly after it proposed the
+    /// command.
     #[error("this host was removed from the fleet")]
     HostRemoved,
     /// The state would grow beyond a limit, which the text names.
@@ -30,7 +31,8 @@ pub enum CommandError {
 }
 
 impl CommandError {
-    /// Bounds the text: it may repeat the request, and the state stores it.
+    /// Truncates the error's text to `TEXT_BYTES_MAX`, because it may quote the request and is
+    /// stored in the state.
     pub(super) fn clipped(self) -> Self {
         let clipped = |text: String| clip(&text, TEXT_BYTES_MAX).to_owned();
         match self {

@@ -7,28 +7,30 @@ use crate::clocks::UnixTime;
 
 const TEXT_BYTES_MAX: usize = 2000;
 
-/// Why something that the fleet does automatically fails.
+/// An ongoing failure of a task that the fleet runs automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// The reason, in plain words.
+    /// The reason for the failure, in plain words.
     pub text: String,
-    /// Since when it fails.
+    /// When the task began to fail.
     pub since: UnixTime,
 }
 
 impl Fault {
-    /// Whether `text` is the recorded reason.
+    /// Returns whether `recorded` already has `text` as its reason, or both are `None`.
     pub(super) fn is_recorded(recorded: Option<&Self>, text: Option<&str>) -> bool {
         recorded.map(|fault| fault.text.as_str()) == text.map(|text| clip(text, TEXT_BYTES_MAX))
     }
 
-    /// Record the current reason, or `None` if it works. Returns whether that changed anything.
+    /// Records `text` as the reason why a task fails, or clears the fault if it is `None`. Returns
+    /// whether anything changed.
     pub(super) fn record(recorded: &mut Option<Self>, text: Option<&str>, now: UnixTime) -> bool {
         let text = text.map(|text| clip(text, TEXT_BYTES_MAX));
         if Self::is_recorded(recorded.as_ref(), text) {
             return false;
         }
-        // Another reason does not restart the clock: it still fails.
+        // A new reason keeps the start time of the fault, because the task has not worked in
+        // between.
         let since = recorded.as_ref().map_or(now, |fault| fault.since);
         *recorded = text.map(|text| Self { text: text.to_owned(), since });
         true

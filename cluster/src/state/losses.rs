@@ -1,7 +1,8 @@
-//! Hosts that no other host can reach, so that others deliver the mail in their queues.
+//! Records which hosts are lost (no other host can reach them), so that other hosts deliver their
+//! queued mail.
 //!
-//! Each loss has an epoch, which a host that returns must know before it delivers that mail itself.
-//! A removed host can return only as a new host, possibly with its old disk.
+//! Each loss has an epoch, which a returning host must know before it delivers its queued mail
+//! again. A removed host can return only as a new host, possibly with its old disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,23 +12,24 @@ use serde::{Deserialize, Serialize};
 use super::{CommandError, Outcome, Presence, State};
 use crate::state::HostId;
 
-/// The lost hosts.
+/// The table of lost hosts, whose mail other hosts deliver from their copies.
 #[derive(Debug, Clone, Default)]
 pub struct Losses {
-    /// By ID, with the epoch.
+    /// The epoch of each lost host: the log index of the command that declared it lost.
     rows: Arc<BTreeMap<HostId, u64>>,
-    /// The new host with the disk of each removed one. Its ID is higher.
+    /// Maps a removed host to the new host that has its disk. The new host always has the higher
+    /// ID.
     successors: Arc<BTreeMap<HostId, HostId>>,
 }
 
 impl Losses {
-    /// The epoch of a host's loss: the log index of the command that declared it. `None` if the
-    /// host is not lost.
+    /// Returns the epoch of a host's loss, which is the log index of the command that declared it,
+    /// or `None` if the host is not lost.
     pub fn epoch(&self, host: HostId) -> Option<u64> {
         self.rows.get(&host).copied()
     }
 
-    /// The host that now has this host's disk, or this host itself.
+    /// Returns the host that now has the disk of `host`, which may be `host` itself.
     pub fn successor(&self, mut host: HostId) -> HostId {
         while let Some(next) = self.successors.get(&host) {
             host = *next;
@@ -43,7 +45,7 @@ impl Losses {
         Arc::make_mut(&mut self.successors).extend(rows);
     }
 
-    /// The lost hosts, including removed ones, each with the epoch of its loss.
+    /// Returns the lost hosts, including removed ones, each with the epoch of its loss.
     pub fn iter(&self) -> impl Iterator<Item = (HostId, u64)> {
         self.rows.iter().map(|(host, epoch)| (*host, *epoch))
     }
@@ -54,15 +56,16 @@ impl Losses {
 }
 
 impl State {
-    /// The epoch of the loss of a member or a removed host, until its disk has returned. Hosts that
-    /// were lost with the quorum have 0.
+    /// Returns the epoch of the loss of `host`, even after its removal, until its disk has
+    /// returned. Hosts that were lost together with the quorum have epoch 0.
     pub fn loss(&self, host: HostId) -> Option<u64> {
         let has_returned = self.losses.successors.contains_key(&host);
         let is_lost = self.hosts.presence(host) == Presence::RemovedLost && !has_returned;
         self.losses.epoch(host).or(is_lost.then_some(0))
     }
 
-    /// Let other hosts deliver the mail of this one. `false` if they do so already.
+    /// Declares host `id` lost, so that other hosts deliver its mail. Returns `false` if it was
+    /// lost already.
     pub(super) fn declare_lost(&mut self, id: HostId) -> bool {
         let (epoch, hosts) = (self.applied_index, &self.hosts);
         let rows = Arc::make_mut(&mut self.losses.rows);
@@ -73,23 +76,27 @@ impl State {
     }
 }
 
-/// The loss or return of a host.
+/// A command that records the loss or return of a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LossCommand {
-    /// No host can reach this one. Hosts with copies of its messages deliver them.
+    /// Declares a host lost because no other host can reach it. Hosts with copies of its messages
+    /// deliver them.
     Declare {
         /// The name of the lost host.
         name: String,
     },
-    /// The host has learned which messages were taken over, and delivers the others.
+    /// A lost host is back. It has learned which of its messages other hosts took over, and
+    /// delivers the rest.
     Return {
-        /// The name of the host.
+        /// The name of the returning host.
         name: String,
-        /// The epoch of the loss.
+        /// The epoch of the loss that ends. The command is ignored if the host was lost again
+        /// since.
         epoch: u64,
     },
-    /// A new host has the disk of a removed one, and has learned which messages were taken over.
+    /// A new host has the disk of a removed host, and has learned which of its messages other hosts
+    /// took over.
     Succeed {
         /// The name of the new host.
         name: String,

@@ -124,8 +124,8 @@ pub use sources::{SourceCommand, SourceRow, Sources};
 pub use text::{domain_of, is_host_name, some_of};
 pub use trace_log::{Tenure, TraceLogCommand, TraceLogView};
 
-/// The number of a host: in the tables, in Raft, and in queue IDs, which have 16 bits for it. It is
-/// never used again.
+/// The number that identifies a host in the tables, in Raft, and in queue IDs, which have 16 bits
+/// for it. An ID is never reused.
 pub type HostId = u16;
 
 /// All replicated tables. Clones are cheap: they share what did not change.
@@ -139,9 +139,9 @@ pub struct State {
     known: recipients::KnownRecipients,
     blacklist: Blacklist,
     senders: Senders,
-    /// Derived from the settings.
+    /// The fleet's default blacklist policy, derived from the settings.
     default_policy: DefaultPolicy,
-    /// Derived from the settings.
+    /// The filters that are configured, derived from the settings.
     filters: ConfiguredFilters,
     return_paths: ReturnPaths,
     dkim_key: Option<std::sync::Arc<DkimKey>>,
@@ -174,9 +174,9 @@ pub struct State {
     /// The time of the request that is applied, which may be minutes before `clock`. It is not part
     /// of a snapshot, since each request sets it.
     request_time: UnixTime,
-    /// The domains whose period of ownership that request has ended.
+    /// The domains whose period of ownership the current request has ended.
     ended: Vec<String>,
-    /// The rows that it has changed.
+    /// The rows that the current request has changed, for the audit log.
     changes: Vec<audit::RowChange>,
     /// The log index of the last applied entry.
     applied_index: u64,
@@ -191,9 +191,9 @@ enum RowKey<'a> {
 }
 
 impl State {
-    /// Apply the request at log index `index`. A refused command changes nothing. A request that
-    /// was applied before gets the same answer, and changes nothing either. Its ID with another
-    /// command is refused.
+    /// Applies the request at log index `index`. A refused command changes nothing. A repeated
+    /// request gets its first answer, and changes nothing either. A request that reuses an ID for
+    /// another command is refused.
     pub fn apply(&mut self, index: u64, request: &Request) -> Outcome {
         self.applied_index = index;
         if let Some(outcome) = self.requests.answer(request) {
@@ -204,7 +204,7 @@ impl State {
         let host = request.host.and_then(|id| self.hosts.get(id)).map(|host| host.name.clone());
         let is_removed = request.host.is_some_and(|id| self.hosts.was_removed(id));
         let outcome = if is_removed {
-            // Not recorded: another host may repeat the request, and then it is decided.
+            // This outcome is not remembered, so that another host can still send the request.
             Err(CommandError::HostRemoved)
         } else {
             let outcome = self
@@ -298,14 +298,14 @@ impl State {
         }
     }
 
-    /// Apply a command about hosts. The reports of one that has left keep no outage going.
+    /// Applies a command about hosts, and ends outages that only a departed host still reported.
     fn change_fleet(&mut self, change: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
         let changed = self.all_or_nothing(|state| state.change_hosts(change))?;
         incidents::outages::follow(self);
         Ok(changed)
     }
 
-    /// Apply a command that consists of several steps. If one fails, all are undone.
+    /// Applies a command that consists of several steps. If one step fails, all are undone.
     fn all_or_nothing(&mut self, change: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
         let before = self.clone();
         let outcome = change(self);
@@ -319,22 +319,22 @@ impl State {
         &self.customers
     }
 
-    /// The customers' domains.
+    /// Returns the customers' domains.
     pub fn domains(&self) -> &Domains {
         &self.domains
     }
 
-    /// The sources of customers and domains, and what they have pruned.
+    /// Returns the sources under which `apply` has added rows, and the rows that they pruned.
     pub fn sources(&self) -> &Sources {
         &self.sources
     }
 
-    /// Recipient lists, and the results of callouts.
+    /// Returns the recipient lists and the results of callouts.
     pub fn recipients(&self) -> RecipientsView<'_> {
         RecipientsView { state: self }
     }
 
-    /// Recipients that are rejected because of too many rejections.
+    /// Returns the recipients that are refused because their servers rejected them too often.
     pub fn blacklist(&self) -> BlacklistView<'_> {
         let policies = Policies { default: self.default_policy, domains: &self.domains };
         BlacklistView { table: &self.blacklist, policies }
@@ -345,49 +345,49 @@ impl State {
         (policies, &mut self.blacklist)
     }
 
-    /// The fleet's rules about senders and clients.
+    /// Returns the fleet's rules about senders and clients.
     pub fn senders(&self) -> &Senders {
         &self.senders
     }
 
-    /// The filters that are configured.
+    /// Returns which mail filters the settings configure.
     pub fn filters(&self) -> ConfiguredFilters {
         self.filters
     }
 
-    /// Update what is derived from the settings.
+    /// Recomputes the fields that are derived from the settings.
     fn read_settings(&mut self) {
         self.default_policy = DefaultPolicy::of(&self.settings);
         self.filters = ConfiguredFilters::of(&self.settings);
         self.domains.budgets.read_settings(&self.settings);
     }
 
-    /// Return paths of relayed mail.
+    /// Returns the table for the return paths of relayed mail.
     pub fn return_paths(&self) -> &ReturnPaths {
         &self.return_paths
     }
 
-    /// Connections to customers' servers that the hosts share.
+    /// Returns how the hosts share the connections to customers' servers.
     pub fn connections(&self) -> ConnectionsView<'_> {
         ConnectionsView { state: self }
     }
 
-    /// The fleet-wide settings.
+    /// Returns the fleet-wide settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// The hosts of the fleet.
+    /// Returns the hosts of the fleet.
     pub fn hosts(&self) -> &Hosts {
         &self.hosts
     }
 
-    /// The MX names.
+    /// Returns the MX names, which customers put in their MX records.
     pub fn names(&self) -> NamesView<'_> {
         NamesView { state: self }
     }
 
-    /// The certificates of MX names.
+    /// Returns the TLS certificates of the MX names.
     pub fn certificates(&self) -> CertificatesView<'_> {
         CertificatesView { state: self }
     }
@@ -396,47 +396,47 @@ impl State {
         MigrationsView { state: self }
     }
 
-    /// The MTA-STS policies that the fleet hosts.
+    /// Returns the MTA-STS policies that the fleet hosts.
     pub fn mta_sts(&self) -> MtaStsView<'_> {
         MtaStsView { state: self }
     }
 
-    /// The notices on the status page.
+    /// Returns the notices on the status page.
     pub fn notices(&self) -> &Notices {
         &self.notices
     }
 
-    /// The login links to customer pages.
+    /// Returns the login links to customer pages.
     pub fn links(&self) -> LinksView<'_> {
         LinksView { state: self }
     }
 
-    /// The operator's templates for notifications to customers.
+    /// Returns the operators' templates for notifications to customers.
     pub fn notifications(&self) -> &NotificationTemplates {
         &self.notifications
     }
 
-    /// Hosts whose queues others have taken over.
+    /// Returns the lost hosts, whose queues other hosts have taken over.
     pub fn losses(&self) -> &Losses {
         &self.losses
     }
 
-    /// MX names that leave lost hosts.
+    /// Returns the failovers, which move MX names away from lost hosts.
     pub fn failovers(&self) -> FailoversView<'_> {
         FailoversView { state: self }
     }
 
-    /// The operators of the web console and the HTTP API.
+    /// Returns the operators of the web console and the HTTP API.
     pub fn operators(&self) -> &Operators {
         &self.operators
     }
 
-    /// The incidents of customers' servers.
+    /// Returns the incidents of customers' servers.
     pub fn incidents(&self) -> IncidentsView<'_> {
         IncidentsView { state: self }
     }
 
-    /// The history of incidents.
+    /// Returns the outages, which are the history of incidents.
     pub fn outages(&self) -> OutagesView<'_> {
         OutagesView { state: self }
     }
@@ -445,18 +445,18 @@ impl State {
         StateTime(self.clock)
     }
 
-    /// The log index of the last applied entry.
+    /// Returns the log index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         self.applied_index
     }
 
-    /// An entry of Raft itself was applied: only the index changes.
+    /// Sets the applied index and changes nothing else, as Raft's own log entries require.
     pub(crate) fn skip_to(&mut self, index: u64) {
         self.applied_index = index;
     }
 }
 
-/// Fail if the row of a command was changed since the operator read it.
+/// Fails if the row that `command` changes no longer has the version that the operator has read.
 fn check_row(state: &State, expected: Option<u64>, command: &Command) -> Result<(), CommandError> {
     let Some(expected) = expected else { return Ok(()) };
     let row = command.row().ok_or_else(|| {

@@ -1,7 +1,7 @@
 //! The operator's templates for notifications to customers.
 //!
-//! The state stores them as text. The node that takes one checks it, because the language of
-//! templates may differ between versions.
+//! The state stores templates as unparsed text. The node that accepts a template validates it,
+//! because the template language may differ between versions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandError, Outcome, State};
 
-/// The length of a template. The longest built-in one has a fifth of it.
+/// The maximum size of a template, about five times that of the longest built-in template.
 pub const TEMPLATE_BYTES_MAX: usize = 32 << 10;
-/// More than there are kinds of notifications, and few enough for one part of a snapshot.
+/// The most templates that are stored: more than there are kinds of notifications, and few enough
+/// for one part of a snapshot.
 const TEMPLATES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 64;
 
@@ -21,12 +22,12 @@ const NAME_BYTES_MAX: usize = 64;
 pub struct NotificationTemplates(Arc<BTreeMap<String, String>>);
 
 impl NotificationTemplates {
-    /// The template of a notification; `None` if the built-in one is used.
+    /// Returns the custom template of a notification, or `None` if the built-in template is used.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Names and templates, in order of name.
+    /// Returns the name and custom template of each customized notification, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, template)| (name.as_str(), template.as_str()))
     }
@@ -40,15 +41,16 @@ impl NotificationTemplates {
     }
 }
 
-/// A change of the templates.
+/// A command that changes the templates of notifications to customers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NotificationCommand {
-    /// Replace the template of a notification. The outcome is 0 if it is the same.
+    /// Replaces the template of a notification. The outcome is 0 if the template is unchanged.
     Set {
         /// The name of the notification.
         name: String,
-        /// At most [`TEMPLATE_BYTES_MAX`]; `None` restores the built-in one.
+        /// The new template, of at most [`TEMPLATE_BYTES_MAX`]; `None` restores the built-in
+        /// template.
         template: Option<String>,
     },
 }

@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::clocks::UnixTime;
 
-/// Identifies a customer from its addition to its removal. A later customer with the same ID has
-/// another one. Mail and its records carry it, and every query of a customer needs it.
+/// Identifies a customer from its addition to its removal. A later customer with the same customer
+/// ID gets another owner ID. Mail and its records carry the owner ID, and every query on behalf of
+/// a customer needs it.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub struct OwnerId(NonZeroU64);
 
 impl OwnerId {
-    /// The owner with this number; `None` for 0.
+    /// Creates an owner ID from its number. Returns `None` for 0.
     pub fn new(number: u64) -> Option<Self> {
         NonZeroU64::new(number).map(Self)
     }
@@ -25,13 +26,14 @@ impl OwnerId {
         self.0.get()
     }
 
-    /// It follows the clock, so a fleet that is restored from a backup does not use one again.
+    /// Returns the next owner ID. IDs follow the clock, so that a fleet restored from a backup does
+    /// not reuse an ID.
     pub(super) fn next(self, now: UnixTime) -> Self {
         Self(self.0.saturating_add(1)).max(Self::new(now.ms()).unwrap_or(self))
     }
 }
 
-/// No customer has this one.
+/// The default owner ID is a placeholder that no customer has.
 impl Default for OwnerId {
     fn default() -> Self {
         Self(NonZeroU64::MIN)

@@ -1,4 +1,4 @@
-//! The state in parts, for snapshots and digests.
+//! Splits the replicated state into parts for snapshots and digests, and restores it from them.
 //!
 //! The order and size of the parts depend only on the state, so equal states have equal parts.
 
@@ -33,7 +33,7 @@ use crate::blob::Blob;
 use crate::clocks::UnixTime;
 use crate::state::HostId;
 
-/// A part of the state.
+/// A piece of the replicated state: the unit in which snapshots store it and digests hash it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Part {
     Core {
@@ -95,7 +95,8 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// Without the reasons of refusals, which each program words in its own way.
+    /// Returns the part without the error texts of refused requests, whose wording may differ
+    /// between versions of mxfleet.
     pub(crate) fn without_reasons(mut self) -> Self {
         let forget = |record: &mut AuditRecord| record.refused.iter_mut().for_each(String::clear);
         match &mut self {
@@ -108,18 +109,18 @@ impl Part {
 }
 
 impl State {
-    /// The parts, small ones first.
+    /// Splits the state into parts, beginning with the small ones.
     pub(crate) fn parts(&self) -> impl Iterator<Item = Part> {
-        // Without `..`, so that a new table cannot be forgotten.
+        // The pattern below has no `..`, so that a new table of the state cannot be forgotten here.
         #[rustfmt::skip]
         let Self {
             customers, domains, sources, recipient_lists, answers, known,
             blacklist, senders, return_paths, connections, settings, hosts, authserv_ids, usages,
             mta_sts, links, notifications, operators, losses, trace_log, failovers, availability,
             incidents, outages, audit, dkim_key, requests, clock, applied_index, surveyed,
-            // See `name_parts`.
+            // The following tables are split by `name_parts`.
             names: _, assignments: _, traffic: _, certificates: _, migrations: _, notices: _,
-            // These are derived.
+            // The following fields are derived, so snapshots do not store them.
             default_policy: _, filters: _, request_time: _, ended: _, changes: _,
         } = self;
         let core = Part::Core {
@@ -166,7 +167,7 @@ impl State {
             .chain(sources.parts().map(Part::Sources))
     }
 
-    /// Add a part to a state that is being restored.
+    /// Adds a part of a snapshot to a state that is being restored.
     pub(crate) fn restore(&mut self, part: Part) {
         match part {
             Part::Core { clock, applied_index, settings, hosts, last_owner } => {
@@ -233,7 +234,8 @@ impl State {
     }
 }
 
-/// MX names, and everything that belongs to them.
+/// Returns the parts for MX names and their related tables: migrations, notices, certificates,
+/// assignments and traffic.
 fn name_parts(state: &State) -> impl Iterator<Item = Part> {
     let last_id = state.notices.last_id();
     let notices = in_pieces(state.notices.rows());

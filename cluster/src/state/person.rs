@@ -8,24 +8,28 @@ use unicode_normalization::UnicodeNormalization as _;
 use super::settings::recipient;
 use super::{State, wildcard_parent};
 
-/// Delimiters that are also common within names: `mary-ann` need not be `mary`.
+/// The delimiters of address extensions that are also common within names: `mary-ann` need not be
+/// `mary`.
 const AMBIGUOUS: &str = "-._";
-/// What stands around an address in a reply or a header field.
+/// The punctuation that can surround an address in an SMTP reply or a header field.
 const BORDERS: &str = "<>()[],;:";
 
-/// A mailbox in any case, with or without quotes, with any extension, and in any alias domain.
+/// A matcher for all spellings of one mailbox: in any letter case, with or without quotes, with any
+/// extension, and in any alias domain.
 ///
-/// Its maker lists the Unicode forms, since the state machine cannot depend on a Unicode version.
+/// The node that creates a `Person` lists the Unicode forms in it, because the state machine must
+/// not depend on a Unicode version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
     locals: BTreeSet<String>,
-    /// Names and wildcards.
+    /// The mailbox's domain and its alias domains, which may be wildcards.
     domains: BTreeSet<String>,
     delimiters: String,
 }
 
 impl State {
-    /// The one spelling that all addresses of a person have in common.
+    /// Returns the canonical form of `address`: in lowercase, without quotes or extension, and with
+    /// an alias domain resolved.
     pub fn mailbox_of(&self, address: &str) -> String {
         let (local, domain) = split(address, &self.person_delimiters());
         let domain = idna::domain_to_ascii(&domain).unwrap_or(domain);
@@ -33,7 +37,7 @@ impl State {
         format!("{}@{}", local.nfc(), target.unwrap_or(&domain))
     }
 
-    /// The person with this address.
+    /// Returns a matcher for all spellings of `address`.
     pub fn person(&self, address: &str) -> Person {
         let (local, domain) = split(&self.mailbox_of(address), "");
         let names = self.domains.aliases_of(&domain).into_iter().chain([domain.as_str()]);
@@ -46,14 +50,15 @@ impl State {
         }
     }
 
-    /// Senders use the plus sign whatever our setting is.
+    /// Returns the delimiters that begin an address extension. `+` is always included, because
+    /// senders use it regardless of the fleet's setting.
     fn person_delimiters(&self) -> String {
         self.settings.get(recipient::DELIMITER).replace(|c| AMBIGUOUS.contains(c), "") + "+"
     }
 }
 
 impl Person {
-    /// Whether this is one of the person's addresses.
+    /// Returns whether `address` is a spelling of the person's address.
     pub fn has(&self, address: &str) -> bool {
         let (local, domain) = split(address, &self.delimiters);
         let matches = |name: &String| match wildcard_parent(name) {
@@ -63,7 +68,8 @@ impl Person {
         self.locals.contains(&local) && self.domains.iter().any(matches)
     }
 
-    /// Whether a text contains one, perhaps as the end of a word, as a Message-ID may.
+    /// Returns whether `text` contains one of the person's addresses, even as the end of a word, as
+    /// in a Message-ID.
     pub fn is_named_in(&self, text: &str) -> bool {
         Self::addresses_in(text).any(|word| {
             let word = plain(word);
@@ -72,13 +78,14 @@ impl Person {
         })
     }
 
-    /// A quick test for much text: `false` only if it contains none.
+    /// Returns whether `text` may contain one of the person's addresses. This quick test for large
+    /// texts has no false negatives.
     pub fn may_be_in(&self, text: &str) -> bool {
         let text = plain(text);
         self.locals.iter().any(|local| text.contains(local.as_str()))
     }
 
-    /// The words of a text that may be addresses.
+    /// Returns the words of `text` that may be email addresses.
     pub fn addresses_in(text: &str) -> impl Iterator<Item = &str> {
         let words = text.split(|c: char| c.is_whitespace() || BORDERS.contains(c));
         words
@@ -91,7 +98,7 @@ impl Person {
     }
 }
 
-/// In lower case and without quoting.
+/// Returns `text` in lowercase, without double quotes and backslashes.
 fn plain(text: &str) -> String {
     let text = text.replace(['"', '\\'], "");
     if text.is_ascii() {
@@ -101,7 +108,7 @@ fn plain(text: &str) -> String {
     }
 }
 
-/// The local part without its extension, and the domain.
+/// Splits an address into its local part without the extension, and its domain, both in lowercase.
 fn split(address: &str, delimiters: &str) -> (String, String) {
     let address = plain(address);
     let (local, domain) = address.rsplit_once('@').unwrap_or((&address, ""));

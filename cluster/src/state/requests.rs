@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::collections::{Ring, Row, Sharded, hash};
 use super::{Command, CommandError, Outcome, Request};
 
-/// Request IDs that are kept: those of half a minute at the highest rate measured.
+/// How many request IDs are remembered: enough for half a minute at the highest rate measured.
 const REQUESTS_MAX: usize = 65_536;
 
 /// The newest request IDs, with their outcomes.
@@ -31,7 +31,8 @@ pub(crate) struct AppliedRequest {
 }
 
 impl AppliedRequest {
-    /// Keep of a refusal only that it was one.
+    /// Replaces the error of a refused request with an empty error, so that only the fact of the
+    /// refusal remains.
     pub(super) fn forget_reason(&mut self) {
         if let Err(reason) = &mut self.decided.outcome {
             *reason = CommandError::invalid("");
@@ -40,13 +41,13 @@ impl AppliedRequest {
 }
 
 impl Requests {
-    /// The outcome of the request with this ID.
+    /// Returns the outcome of the request with this ID, if it is still remembered.
     pub(super) fn outcome(&self, id: u128) -> Option<&Outcome> {
         self.outcomes.get(&id).map(|row| &row.value.outcome)
     }
 
-    /// The answer to a request that was applied before: the same as then, or an error if its ID
-    /// belongs to another change.
+    /// Returns the original outcome if `request` is a retry, an error if its ID was used for
+    /// another command, and `None` if it is new.
     pub(super) fn answer(&self, request: &Request) -> Option<Outcome> {
         let decided = &self.outcomes.get(&request.id)?.value;
         if decided.digest == digest(&request.command) {
@@ -58,7 +59,7 @@ impl Requests {
         )))
     }
 
-    /// Record a request for which [`Self::answer`] has none.
+    /// Records the outcome of a new request, for which [`Self::answer`] returned `None`.
     pub(super) fn record(&mut self, request: &Request, index: u64, outcome: &Outcome) {
         let (id, digest) = (request.id, digest(&request.command));
         self.outcomes.put(id, index, Decided { digest, outcome: outcome.clone() });
@@ -69,7 +70,7 @@ impl Requests {
         }
     }
 
-    /// Everything in chunks, the oldest first.
+    /// Returns the applied requests in chunks for a snapshot, oldest first.
     pub(super) fn chunks(&self) -> impl Iterator<Item = Vec<AppliedRequest>> {
         self.order.chunks().map(|chunk| {
             let rows = chunk.iter().filter_map(|id| self.outcomes.get(id));
@@ -90,14 +91,16 @@ impl Requests {
     }
 }
 
-/// Distinguishes a command from others. It excludes values that differ in a retry, such as a time
-/// relative to now, or the hosts chosen for names. Requests of nodes have unique IDs, and 0 here.
+/// Returns a hash that distinguishes `command` from other commands. It excludes values that differ
+/// in a retry, such as a time relative to now, or the hosts chosen for MX names. The nodes' own
+/// requests have unique IDs, so their hash is 0.
 fn digest(command: &Command) -> u64 {
     let Some(mut text) = command.summary() else { return 0 };
     match command {
-        // All of their values come from the operator.
+        // Customer and domain commands are hashed in full, because all of their values come from
+        // the operator.
         Command::Customer(_) | Command::Domain(_) => {
-            // Numbers and texts always serialize.
+            // Serializing cannot fail, because the command holds only numbers and strings.
             text += &serde_json::to_string(command).unwrap_or_default();
         }
         Command::Notice(command) => text += command.text(),

@@ -8,27 +8,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::text::is_host_name;
 
-/// Servers of a route, and pinned names.
+/// The most servers in a route, and the most pinned names in a TLS policy.
 pub(super) const SERVERS_MAX: usize = 20;
 
 /// Where a domain's mail goes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Route {
-    /// To these servers. Written `host:port,host:port` in order of preference, with `=` instead of
-    /// `,` between servers that share the load.
+    /// Mail goes to these fixed servers. The text form is `host:port,host:port` in order of
+    /// preference, with `=` instead of `,` between servers that share the load.
     Servers(Vec<Server>),
-    /// To the domain's MX records that have a better preference than the fleet's.
+    /// Mail goes to the domain's MX hosts that have a better preference than the fleet's.
     Mx,
-    /// To the MX records of another name, or to its address if it has none. Written `mx:NAME` or
-    /// `mx:NAME:PORT`.
+    /// Mail goes to the MX hosts of another name, or to its address if it has no MX records. The
+    /// text form is `mx:NAME` or `mx:NAME:PORT`.
     MxOf {
-        /// Lowercase A-label.
+        /// The domain whose MX records are looked up, in lowercase A-labels.
         name: String,
-        /// `None` is the port of MX hosts.
+        /// The TCP port of the servers; `None` means the usual port of MX hosts.
         port: Option<u16>,
     },
-    /// To the recipients with the same local parts in this other domain. For users this is no route
-    /// but the option `alias_of`, so no text is parsed to it.
+    /// Mail goes to the same local parts in this other domain. Users set this with the option
+    /// `alias_of`, so parsing a route never yields it.
     Alias(String),
 }
 
@@ -39,43 +39,44 @@ pub struct Server {
     pub preference: u16,
     /// A host name, or an IP address without brackets.
     pub host: String,
-    /// 1 to 65535.
+    /// The server's TCP port, from 1 to 65535.
     pub port: u16,
 }
 
 /// The TLS that a domain's servers must support.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum TlsPolicy {
-    /// STARTTLS if the server offers it, with any certificate, else no TLS (RFC 7435).
+    /// Delivery uses STARTTLS with any certificate if the server offers it, and plaintext otherwise
+    /// (RFC 7435).
     #[default]
     Opportunistic,
-    /// STARTTLS with a certificate that is valid for the server's name.
+    /// Delivery requires STARTTLS with a certificate that is valid for the server's name.
     Require,
-    /// STARTTLS with a certificate that is valid for one of these names.
+    /// Delivery requires STARTTLS with a certificate that is valid for one of these names.
     Pinned(Vec<String>),
-    /// STARTTLS with any certificate.
+    /// Delivery requires STARTTLS, but accepts any certificate.
     Encrypt,
 }
 
 /// Why a route or TLS policy is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
-    /// It has no server.
+    /// The route, or one of its servers, is empty.
     #[error("a route is `mx`, mx:NAME[:PORT], or one or more of host:port, separated by commas")]
     Empty,
     /// A host is neither a name nor an IP address.
     #[error("{0:?} is neither a host name nor an IP address")]
     Host(String),
-    /// What follows `mx:` is no domain name.
+    /// The text after `mx:` is not a domain name.
     #[error("{0:?} is not a domain name, which mx:NAME[:PORT] needs")]
     Name(String),
-    /// A port is not 1 to 65535.
+    /// A port is not a number from 1 to 65535.
     #[error("{0:?} is not a port (1 to 65535)")]
     Port(String),
-    /// It has too many servers.
+    /// The route has too many servers.
     #[error("a route has at most {SERVERS_MAX} servers")]
     TooMany,
-    /// The TLS policy does not exist.
+    /// The text is not a valid TLS policy.
     #[error("a TLS policy is opportunistic, encrypt, require, or pinned:NAME[,NAME]")]
     Tls,
 }
@@ -181,7 +182,7 @@ fn parse_port(text: &str) -> Result<u16, RouteError> {
     }
 }
 
-/// What follows `mx:`.
+/// Parses the `NAME` or `NAME:PORT` that follows `mx:` in a route.
 fn parse_mx_of(text: &str) -> Result<Route, RouteError> {
     let (name, port) = text.split_once(':').map_or((text, None), |(name, port)| (name, Some(port)));
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
@@ -192,7 +193,7 @@ fn parse_mx_of(text: &str) -> Result<Route, RouteError> {
 }
 
 impl TlsPolicy {
-    /// Whether the server's certificate must be valid.
+    /// Returns whether the policy requires a valid server certificate.
     pub fn verifies(&self) -> bool {
         match self {
             Self::Opportunistic | Self::Encrypt => false,
@@ -218,7 +219,7 @@ fn parse_server(text: &str, preference: u16) -> Result<Server, RouteError> {
 }
 
 impl Route {
-    /// As an option of a command line.
+    /// Formats the route as a command-line option: `--route` or `--alias-of` with its value.
     pub(super) fn as_option(&self) -> String {
         match self {
             Self::Alias(target) => format!("--alias-of {target}"),
@@ -226,7 +227,8 @@ impl Route {
         }
     }
 
-    /// Whether its servers are few enough and have valid hosts and ports.
+    /// Returns whether the route's hosts and ports are valid, and a fixed route has 1 to
+    /// `SERVERS_MAX` servers.
     pub(super) fn is_valid(&self) -> bool {
         let servers = match self {
             Self::Servers(servers) => servers,

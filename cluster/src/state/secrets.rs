@@ -1,4 +1,4 @@
-//! Secrets in the state that the vault has sealed.
+//! Enumerates the encrypted (sealed) secrets in the replicated state.
 
 use std::sync::Arc;
 
@@ -7,14 +7,15 @@ use super::{DkimKey, ReturnKey, State};
 /// A secret that [`crate::Cluster::seal`] encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SealedSecret {
-    /// The context that it is bound to.
+    /// The context that the ciphertext is bound to, which is needed to decrypt it.
     pub about: Vec<u8>,
-    /// The sealed bytes.
+    /// The encrypted secret.
     pub sealed: Vec<u8>,
 }
 
 impl State {
-    /// All sealed secrets. They must be sealed again when the vault's key changes.
+    /// Returns all encrypted secrets in the state. They must be encrypted again when the vault's
+    /// key changes.
     pub fn sealed_secrets(&self) -> Vec<SealedSecret> {
         let mut secrets = Vec::new();
         self.clone().visit_secrets(&mut |about, sealed| {
@@ -23,8 +24,8 @@ impl State {
         secrets
     }
 
-    /// Visit all sealed secrets with their contexts, in a fixed order. A new kind of sealed secret
-    /// must be added here, or it is lost when the vault's key changes.
+    /// Calls `visit` with the context and ciphertext of each encrypted secret, in a fixed order. A
+    /// new kind of secret must be added here, or it is lost when the vault's key changes.
     pub(crate) fn visit_secrets(&mut self, visit: &mut dyn FnMut(&[u8], &mut Vec<u8>)) {
         self.certificates.visit_secrets(visit);
         for key in self.return_paths.keys_mut() {

@@ -1,4 +1,4 @@
-//! Sizes in bytes, and their text.
+//! Parses and formats sizes in bytes, such as `25MiB`.
 
 /// A number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ impl Size {
 const UNITS: [(&str, u64); 5] =
     [("B", 1), ("", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)];
 
-/// Read a size in bytes, such as `10240000` or `25MiB`.
+/// Parses a size such as `10240000` or `25MiB` into bytes.
 pub fn parse_size(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, name) = text.split_at(digits);

@@ -1,14 +1,14 @@
-//! Helpers for host names, addresses and messages.
+//! Helpers for host names, email addresses and the texts of error messages.
 
 /// The longest address that a table stores (RFC 5321 section 4.5.3.1).
 pub(super) const ADDRESS_BYTES_MAX: usize = 320;
 
-/// Customers that a message names.
+/// The most customers that an error message lists by ID.
 const SHOWN_MAX: usize = 10;
 const HOST_BYTES_MAX: usize = 253;
 
-/// Whether this is a host name: labels of letters, digits, hyphens and underscores, the last one
-/// with a letter, unlike in an IP address.
+/// Returns whether `text` is a host name: labels of letters, digits, hyphens and underscores. The
+/// last label must contain a letter, which rules out IP addresses.
 pub fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -21,12 +21,12 @@ pub fn is_host_name(text: &str) -> bool {
         && text.rsplit('.').next().is_some_and(|l| l.bytes().any(|b| b.is_ascii_alphabetic()))
 }
 
-/// The domain of a mail address; empty if it has none.
+/// Returns the domain of an email address, or an empty string if it has none.
 pub fn domain_of(address: &str) -> &str {
     address.rsplit_once('@').map_or("", |(_, domain)| domain)
 }
 
-/// The start of `text`, at most `max` bytes, cut between characters.
+/// Truncates `text` to at most `max` bytes, at a character boundary.
 pub(super) fn clip(text: &str, max: usize) -> &str {
     let mut end = text.len().min(max);
     while !text.is_char_boundary(end) {
@@ -35,12 +35,12 @@ pub(super) fn clip(text: &str, max: usize) -> &str {
     text.get(..end).unwrap_or_default()
 }
 
-/// `1 customer`, `7 customers`.
+/// Formats a number of customers, as in `1 customer` or `7 customers`.
 pub(super) fn counted(customers: usize) -> String {
     if customers == 1 { "1 customer".to_owned() } else { format!("{customers} customers") }
 }
 
-/// The first few customers, for a message.
+/// Joins the first ten `customers` with commas, and appends `...` if there are more.
 pub fn some_of(customers: &[&str]) -> String {
     let shown = customers.iter().take(SHOWN_MAX).copied().collect::<Vec<_>>().join(", ");
     if customers.len() > SHOWN_MAX { format!("{shown}, ...") } else { shown }

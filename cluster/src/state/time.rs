@@ -1,4 +1,5 @@
-//! What the passing of time does to the tables.
+//! Advances the clock of the replicated state, deletes expired rows, and finds the commands that
+//! are due.
 
 use std::time::Duration;
 
@@ -6,20 +7,21 @@ use super::settings::callout;
 use super::{Command, State, certificates, hosts, incidents, migrations, names, recipients};
 use crate::clocks::UnixTime;
 
-/// The leader lets the time of a request differ from its own by five minutes at most. So one that is
-/// this much older than an earlier request shows that the fleet's time was set back.
+/// How much older than an earlier request a request must be to show that the fleet's time was set
+/// back. The leader lets the time of a request differ from its own by five minutes at most.
 const SET_BACK_MIN: Duration = Duration::from_mins(15);
 
 impl State {
-    /// Follow the time of a request.
+    /// Advances the state's clock to the time of a request. The clock goes backward only if the
+    /// fleet's time was set back.
     pub(super) fn set_clock(&mut self, now: UnixTime) {
         let before = self.clock;
         if now + SET_BACK_MIN > before {
             self.clock = before.max(now);
             return;
         }
-        // The clocks were ahead. Waits that began meanwhile begin again now, instead of lasting
-        // until that time comes.
+        // The hosts' clocks were ahead and have been corrected. Waits that began at a wrong, future
+        // time restart now, instead of lasting until that time.
         self.clock = now;
         self.failovers.set_back(now);
         self.hosts.set_back(now);
@@ -29,7 +31,7 @@ impl State {
         self.return_paths.keys_mut().iter_mut().for_each(|key| key.since = key.since.min(now));
     }
 
-    /// Delete expired rows.
+    /// Deletes expired rows from the tables.
     pub(super) fn sweep(&mut self) {
         let (now, request_time) = (self.clock, self.request_time);
         let (policies, blacklist) = self.blacklist_mut();
@@ -52,7 +54,8 @@ impl State {
         self.recipient_lists.tick();
     }
 
-    /// Changes that are due at `now` without a request of an operator.
+    /// Returns the automatic commands that are due at `now` and would succeed, such as the
+    /// retirement of a drained host.
     pub fn due(&self, now: UnixTime) -> Vec<Command> {
         let mut future = self.clone();
         future.clock = self.clock.max(now);

@@ -1,30 +1,32 @@
-//! Where other hosts were seen, whatever the hosts table has.
+//! The addresses at which other hosts were last seen, which may differ from those in the hosts
+//! table.
 //!
-//! A change of the table needs a quorum, and a quorum needs hosts that reach each other. So each
-//! node remembers where its peers are, and passes that on when it greets another one.
+//! A change of the hosts table needs a quorum, and a quorum needs hosts that reach each other. So
+//! each node remembers where its peers are, and passes that on when it greets another node.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::state::{HostId, NodeAddress};
 
-/// The addresses of one host.
+/// The addresses at which one host was last seen.
 #[derive(Debug, Default)]
 struct Seen {
-    /// What it advertised in its last greeting.
+    /// The address that the host advertised in its last greeting.
     advertised: Option<NodeAddress>,
-    /// Where the packets of that greeting came from.
+    /// The source address of the packets of the host's last greeting.
     source: Option<SocketAddr>,
-    /// The same two, from the last host that had a connection with it.
+    /// The host's advertised and source addresses, as last reported by another host that was
+    /// connected to it.
     reported: Vec<NodeAddress>,
 }
 
-/// The addresses of all hosts that were seen.
+/// The addresses at which each peer was last seen.
 #[derive(Debug, Default)]
 pub(super) struct Addresses(BTreeMap<HostId, Seen>);
 
 impl Addresses {
-    /// The host `node` has greeted this one.
+    /// Records the advertised and source addresses of a greeting from the host `node`.
     pub(super) fn saw(&mut self, node: HostId, advertised: &str, source: SocketAddr) {
         let source = Some(SocketAddr::new(source.ip().to_canonical(), source.port()))
             .filter(SocketAddr::is_ipv4)
@@ -32,20 +34,22 @@ impl Addresses {
         self.0.insert(node, Seen { advertised: advertised.parse().ok(), source, reported: vec![] });
     }
 
-    /// Another host has reported the result of its [`Self::own`].
+    /// Records the addresses at which another host has seen `node`, as returned by its
+    /// [`Self::own`].
     pub(super) fn report(&mut self, node: HostId, addresses: &[String]) {
         let addresses = addresses.iter().take(2).filter_map(|address| address.parse().ok());
         self.0.entry(node).or_default().reported = addresses.collect();
     }
 
-    /// What this node has seen itself.
+    /// Returns the addresses at which this node has itself seen the host `node`.
     pub(super) fn own(&self, node: HostId) -> Vec<String> {
         let Some(seen) = self.0.get(&node) else { return Vec::new() };
         let own = seen.advertised.clone().into_iter().chain(seen.source.map(NodeAddress::Ip));
         own.map(|address| address.to_string()).collect()
     }
 
-    /// Where to call a host whose address in the table is `listed`, the most probable one first.
+    /// Returns the addresses to try for a host, most likely first. `listed` is its address in the
+    /// hosts table.
     pub(super) fn of(&self, node: HostId, listed: &str) -> Vec<NodeAddress> {
         let nothing = Seen::default();
         let seen = self.0.get(&node).unwrap_or(&nothing);
@@ -59,7 +63,7 @@ impl Addresses {
         addresses
     }
 
-    /// Whether a host has greeted from this address.
+    /// Returns whether the last greeting of any host came from this IP address.
     pub(super) fn has(&self, ip: IpAddr) -> bool {
         self.0.values().filter_map(|seen| seen.source).any(|at| at.ip() == ip.to_canonical())
     }

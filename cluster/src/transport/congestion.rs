@@ -1,4 +1,4 @@
-//! quinn's Cubic (RFC 9438), shielded from random packet loss.
+//! Congestion control between nodes: quinn's Cubic (RFC 9438), shielded from random packet loss.
 //!
 //! Cubic takes each lost packet for congestion. On a long path with 0.5% loss, that limits it to
 //! 2 Mbit/s, and lost heartbeats shrink the window even of an idle connection. So Cubic learns only
@@ -12,15 +12,17 @@ use std::time::Instant;
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
 
-/// Loss up to this share is taken for random. It is twice that of the worst supported path.
+/// Packet loss up to this percentage counts as random, not as congestion. It is twice the loss of
+/// the worst supported path.
 const RANDOM_LOSS_PERCENT: u64 = 4;
-/// Random losses come in clusters, so they may exceed their share by about eight packets.
+/// How many bytes may be lost beyond the tolerated percentage: about eight packets, because random
+/// losses come in bursts.
 const BURST_BYTES: u64 = 12_000;
-/// Bytes that a new connection sends before the first acknowledgment. Copies of mail leave in
-/// bursts, and with the default of 12 kB a burst waits for several round trips.
+/// The bytes that a new connection may send before the first acknowledgment. Copies of mail leave
+/// in bursts, and with the default of 12 kB a burst waits for several round trips.
 const INITIAL_WINDOW: u64 = 1 << 20;
 
-/// Creates the controller of each connection.
+/// Creates the congestion controller of each connection.
 pub(super) struct Factory;
 
 impl ControllerFactory for Factory {
@@ -31,7 +33,7 @@ impl ControllerFactory for Factory {
     }
 }
 
-/// A leaky bucket, which lost bytes fill and acknowledged ones drain.
+/// A leaky bucket that detects congestion: lost bytes fill it, and acknowledged bytes drain it.
 #[derive(Debug, Clone, Copy, Default)]
 struct Loss {
     excess_bytes: u64,
@@ -42,7 +44,7 @@ impl Loss {
         self.excess_bytes = self.excess_bytes.saturating_sub(bytes * RANDOM_LOSS_PERCENT / 100);
     }
 
-    /// Returns whether the loss shows congestion.
+    /// Records lost bytes, and returns whether the loss is high enough to indicate congestion.
     fn lost(&mut self, bytes: u64) -> bool {
         self.excess_bytes += bytes;
         let overflows = self.excess_bytes > BURST_BYTES;
@@ -78,7 +80,7 @@ impl Controller for TolerantCubic {
         persists: bool,
         lost_bytes: u64,
     ) {
-        // An event without loss is a router's explicit notification (RFC 3168).
+        // An event without lost bytes is a router's explicit congestion notification (RFC 3168).
         if lost_bytes == 0 || self.loss.lost(lost_bytes) {
             self.cubic.on_congestion_event(now, sent, persists, lost_bytes);
         }

@@ -15,25 +15,27 @@ use super::BoxFuture;
 use crate::state::NodeAddress;
 use crate::timers;
 
-/// A handshake takes up to two round trips, and a second to repair a lost packet.
+/// The timeout for connecting. A handshake takes up to two round trips, plus a second to retransmit
+/// a lost packet.
 const CONNECT_TIMEOUT: Duration = timers::round_trips(7);
-/// The head start of each address over the next one (RFC 8305 section 5).
+/// The delay between the connection attempts to successive addresses (RFC 8305 section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Long enough to ask a second name server.
+/// The timeout for resolving a node's DNS name, long enough to ask a second name server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
-/// The addresses of one name that are tried. A host has one of each family.
+/// The most IP addresses of one DNS name that are tried. A host normally has one for IPv4 and one
+/// for IPv6.
 const ADDRESSES_MAX: usize = 4;
 
-/// Looks up the addresses of a name; the error is a text for the log.
+/// A function that looks up the IP addresses of a DNS name. Its error is a text for the log.
 pub type Resolver =
     Arc<dyn Fn(String) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> + Send + Sync>;
 
-/// A resolver for fleets whose hosts advertise IP addresses.
+/// Returns a resolver that always fails, for fleets whose hosts advertise only IP addresses.
 pub fn no_resolver() -> Resolver {
     Arc::new(|name| Box::pin(async move { Err(format!("there is no resolver to look up {name}")) }))
 }
 
-/// Opens connections.
+/// Opens QUIC connections to other nodes.
 #[derive(Clone)]
 pub(super) struct Dialer {
     pub(super) endpoint: Endpoint,
@@ -42,7 +44,8 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    /// Connect to the server `name` at one of `addresses`, the most probable one first.
+    /// Connects to the TLS server `name` at one of `addresses`, which are tried in order with
+    /// staggered starts.
     pub(super) async fn dial(
         &self,
         name: &str,
@@ -71,7 +74,8 @@ impl Dialer {
     }
 }
 
-/// The result of the first attempt that succeeds, or all errors.
+/// Runs connection attempts with staggered starts. Returns the first connection, or the errors of
+/// all attempts.
 async fn first_of<F>(attempts: impl Iterator<Item = F>) -> Result<Connection, String>
 where
     F: Future<Output = Result<Connection, String>> + Send + 'static,

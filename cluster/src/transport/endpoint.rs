@@ -20,14 +20,14 @@ use super::{BoxFuture, CallError, Handler, PathQuality, Port, Progress, Roster, 
 use crate::state::{HostId, NodeAddress};
 use crate::timers;
 
-/// Memory for packets that have arrived, as far as `net.core.rmem_max` permits. Copies of mail
-/// arrive in bursts, and the default of most systems is enough for 90 packets. Each lost packet
+/// The requested size of the socket's receive buffer, which `net.core.rmem_max` may cap. Copies of
+/// mail arrive in bursts, and the default of most systems holds only 90 packets. Each lost packet
 /// delays mail by more than a round trip.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 /// The maximum number of new connections that wait to be accepted.
 const INCOMING_MAX: usize = 64;
 
-/// Why the socket could not be opened.
+/// Why the QUIC endpoint could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EndpointError {
     #[error("cannot listen on {address}: {source}")]
@@ -36,17 +36,17 @@ pub(crate) enum EndpointError {
     Tls(#[from] TlsError),
 }
 
-/// Where an endpoint listens, and how it finds others.
+/// Where a node's endpoint listens, and how it finds other nodes.
 pub(crate) struct EndpointConfig {
     pub(crate) node: HostId,
     pub(crate) listen: SocketAddr,
-    /// `None` means the address that was bound.
+    /// The address that this node advertises to its peers; `None` means the address that was bound.
     pub(crate) advertise: Option<NodeAddress>,
     pub(crate) resolver: Resolver,
     pub(crate) segmentation_offload: bool,
 }
 
-/// This node's endpoint of all connections.
+/// The QUIC endpoint that carries all of this node's connections with other nodes.
 pub(crate) struct QuicEndpoint {
     endpoint: quinn::Endpoint,
     bound: SocketAddr,
@@ -57,7 +57,7 @@ pub(crate) struct QuicEndpoint {
 }
 
 impl QuicEndpoint {
-    /// Bind the address. Calls are answered after [`Self::serve`].
+    /// Binds the UDP socket. Calls are answered only once [`Self::serve`] runs.
     pub(crate) fn bind(
         config: EndpointConfig,
         credentials: &Arc<Credentials>,
@@ -72,7 +72,8 @@ impl QuicEndpoint {
         let mut client =
             quinn::ClientConfig::new(Arc::new(credentials.client(Arc::clone(&roster))?));
         client.transport_config(transport);
-        // With a constant key, peers notice a restart at once and need no timeout.
+        // The key for QUIC's stateless resets survives restarts, so peers notice a restart at once
+        // instead of timing out.
         let reset_key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, reset_secret);
         let socket = bind(listen).map_err(failed)?;
         if let Err(error) = set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES) {
@@ -143,13 +144,13 @@ impl Port for QuicEndpoint {
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.endpoint.close(VarInt::from_u32(0), b"closed");
-            // Peers that do not know yet will time out.
+            // The wait is bounded: peers that miss the close will notice it by their idle timeout.
             let _ = tokio::time::timeout(timers::ANSWER, self.endpoint.wait_idle()).await;
         })
     }
 }
 
-/// A host without IPv6 listens on `0.0.0.0` instead of `[::]`.
+/// Binds a UDP socket to `listen`. A host without IPv6 falls back from `[::]` to `0.0.0.0`.
 fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
     match UdpSocket::bind(listen) {
         Err(_) if listen.ip() == Ipv6Addr::UNSPECIFIED => {

@@ -1,4 +1,5 @@
-//! The first stream of each connection: both nodes state which process they are, and where.
+//! The greeting in the first stream of each connection, in which both nodes identify their process
+//! and state their address.
 //!
 //! **Invariant:** no call is sent or answered on a connection before both sides have admitted the
 //! other's process ([`Processes`]).
@@ -22,30 +23,32 @@ use crate::random::random_id;
 use crate::state::{HostId, NodeAddress};
 use crate::timers;
 
-/// The other node may first ask for the host list, and wait for a process that has ended.
+/// The timeout for exchanging greetings. The other node may first have to fetch the host list, and
+/// to wait for an earlier process that has ended.
 const TIMEOUT: Duration = timers::round_trips(15);
-/// Enough for two long names of each host.
+/// The maximum size of a greeting: enough for two long DNS names for each host.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Why other hosts refuse this process for good.
+/// Why other hosts refuse this process permanently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Expulsion {
-    /// Its host was removed from the fleet.
+    /// The host of this process was removed from the fleet.
     Removed,
-    /// Another process of its host runs at this address.
+    /// This process is a clone: another process of the same host runs at the given address.
     CloneOf(String),
 }
 
-/// Why a connection cannot be used.
+/// Why the greeting on a new connection failed.
 #[derive(Debug)]
 pub(super) enum GreetingError {
     /// The other node violated the protocol.
     Invalid(Violation),
-    /// It gave up, or one of the two refused the other.
+    /// The connection broke or timed out, or one of the two nodes refused the other.
     Closed(String),
 }
 
-/// This process, and what it knows about those of other hosts.
+/// Exchanges greetings with peers. Holds the identity of this process, and what it has learned
+/// about the processes and addresses of other hosts.
 pub(super) struct Greeter {
     pub(super) node: HostId,
     process: u128,
@@ -71,7 +74,7 @@ impl Greeter {
         })
     }
 
-    /// Greet the host `node`, to which this one has connected.
+    /// Exchanges greetings on an outgoing connection to the host `node`.
     pub(super) async fn greet(
         self: &Arc<Self>,
         node: HostId,
@@ -85,7 +88,7 @@ impl Greeter {
         .await
     }
 
-    /// Answer the greeting of the host `node`, which has connected to this one.
+    /// Answers the greeting on an incoming connection from the host `node`.
     pub(super) async fn answer(
         self: &Arc<Self>,
         node: HostId,
@@ -99,12 +102,13 @@ impl Greeter {
         .await
     }
 
-    /// Where to call a host whose address in the hosts table is `listed`.
+    /// Returns the addresses to try for a host, most likely first. `listed` is its address in the
+    /// hosts table.
     pub(super) fn addresses_of(&self, node: HostId, listed: &str) -> Vec<NodeAddress> {
         self.addresses.lock().of(node, listed)
     }
 
-    /// Whether a host has greeted from this address.
+    /// Returns whether the last greeting of any host came from this IP address.
     pub(super) fn knows(&self, ip: IpAddr) -> bool {
         self.addresses.lock().has(ip)
     }
@@ -124,7 +128,8 @@ impl Greeter {
         let (greeter, connection) = (Arc::clone(self), connection.clone());
         tokio::spawn(async move {
             loop {
-                // Such streams only ask for an acknowledgment, as proof that this process runs.
+                // Unidirectional streams carry no data: the peer only wants their acknowledgment,
+                // as proof that this process is alive.
                 if let Err(error) = connection.accept_uni().await {
                     return greeter.note_close(&error);
                 }
@@ -133,7 +138,8 @@ impl Greeter {
         Ok(())
     }
 
-    /// The peer is authenticated as a host, so its close code can be trusted.
+    /// Records whether the peer closed the connection because this host was removed or this process
+    /// is a clone. The peer is an authenticated host, so its close code can be trusted.
     fn note_close(&self, error: &ConnectionError) {
         let ConnectionError::ApplicationClosed(close) = error else { return };
         let expulsion = match close.error_code {
@@ -171,7 +177,8 @@ impl Greeter {
             connections: vec![connection.clone()],
         };
         if node == self.node {
-            // A starting process calls the address of its own host. An older one refuses this one.
+            // A starting process calls its own host's address to detect clones. Of two processes,
+            // the older refuses the younger.
             let is_clone = new.id != self.process && new.started_ms > 0;
             return if is_clone { Err(self.refuse(node, &new, &self.advertised)) } else { Ok(()) };
         }
@@ -191,7 +198,8 @@ impl Greeter {
         Ok(())
     }
 
-    /// Close the connections with a clone of the process at `original`, which makes it stop.
+    /// Closes the connections with `clone`, a copy of the process at the address `original`. The
+    /// close code makes the clone stop.
     fn refuse(&self, node: HostId, clone: &Process, original: &str) -> GreetingError {
         self.refusals.count(Reason::Clone);
         tracing::error!(

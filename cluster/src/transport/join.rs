@@ -1,4 +1,4 @@
-//! Asking a host of the fleet to let this one join.
+//! The client side of joining: a new host asks a host of the fleet to admit it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::identity::authority::FLEET_NAME;
 use crate::state::{Hash, NewHost};
 use crate::timers;
 
-/// The whole exchange, including the fleet's decision.
+/// The timeout for the whole join request, including the fleet's decision.
 const JOIN_TIMEOUT: Duration = timers::round_trips(50);
 
 /// Why a join failed.
@@ -35,7 +35,7 @@ pub(crate) enum JoinError {
     Io(#[from] std::io::Error),
 }
 
-/// Ask the host at `address` to let this one join the fleet whose CA has this fingerprint.
+/// Asks the host at `address` to admit this host to the fleet whose CA has this fingerprint.
 pub(crate) async fn join(
     address: SocketAddr,
     fingerprint: Hash,

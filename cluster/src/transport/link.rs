@@ -25,12 +25,12 @@ use crate::ticks::tick;
 use crate::timers;
 
 const PIECE_BYTES: usize = 256 << 10;
-/// The error code of the stream of a call that was cancelled.
+/// The QUIC error code with which the stream of a canceled call is reset.
 const CANCELLED: VarInt = VarInt::from_u32(1);
-/// Calls up to this size without a tail, such as heartbeats, are sent first. All others take turns
-/// packet by packet, so that each of them advances.
+/// Calls up to this size without bulk data, such as heartbeats, are sent first. All other calls
+/// take turns packet by packet, so that each of them advances.
 const URGENT_BYTES_MAX: usize = 16 << 10;
-/// How often the path of a connection is measured.
+/// How often the round-trip time and packet loss of a connection are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 type Connected = Option<Result<Connection, String>>;
@@ -44,17 +44,19 @@ enum Slot {
 
 struct Link {
     slot: Mutex<(String, Slot)>,
-    /// When it last answered: milliseconds after the start of [`Links`], plus 1; 0 means never.
+    /// When the peer last answered, in milliseconds since the creation of [`Links`], plus 1; 0
+    /// means never.
     answered: AtomicU64,
     meter: Mutex<Meter>,
 }
 
-/// Connections to all peers.
+/// The outgoing connections to all peers.
 pub(super) struct Links {
     dialer: Dialer,
     greeter: Arc<Greeter>,
     start: Instant,
-    /// Drives all connections. The runtime of a caller may be flooded with other work.
+    /// The runtime that drives all connections. A caller's own runtime may be flooded with other
+    /// work.
     runtime: Handle,
     links: Mutex<BTreeMap<HostId, Arc<Link>>>,
 }
@@ -82,7 +84,7 @@ impl Links {
         }))
     }
 
-    /// Connect to a host, unless there is a connection.
+    /// Connects to a host and exchanges greetings, unless a connection already exists.
     pub(super) async fn greet(&self, to: HostId, address: &str) -> Result<(), CallError> {
         let connection = self.connection(&self.link(to), to, address).await?;
         if to == self.greeter.node {
@@ -107,7 +109,8 @@ impl Links {
         Some(self.link(node).meter.lock().quality().unwrap_or_else(new))
     }
 
-    /// Waits until nothing arrives from a peer any more. One that works on a call reports that.
+    /// Waits until no packet has arrived from a peer for several round trips. A peer that works on
+    /// a call keeps sending progress reports.
     pub(super) async fn wait_for_silence(&self, node: HostId) {
         let (mut last, mut received) = (Instant::now(), None);
         while last.elapsed() < timers::round_trips(4) + 2 * self.round_trip(node) {
@@ -155,8 +158,9 @@ impl Links {
         Ok(answer)
     }
 
-    /// The connection to a peer. A separate task connects, because callers may give up before a
-    /// handshake over a slow line is complete. The next call then uses the connection.
+    /// Returns the connection to a peer, and connects if needed. A separate task connects, because
+    /// callers may give up before a handshake over a slow line is complete. The next call then uses
+    /// the connection.
     async fn connection(
         &self,
         link: &Arc<Link>,
@@ -220,7 +224,7 @@ impl Links {
     }
 }
 
-/// Measure the path of a connection until it is closed.
+/// Samples the round-trip time and packet loss of a connection until it is closed.
 async fn measure(link: Weak<Link>, connection: Connection, received: impl Fn() -> u64) {
     while timeout_at(tick(SAMPLE_EVERY).deadline(), connection.closed()).await.is_err()
         && let Some(link) = link.upgrade()
@@ -231,7 +235,7 @@ async fn measure(link: Weak<Link>, connection: Connection, received: impl Fn() -
     }
 }
 
-/// Connect to a host whose address in the hosts table is `listed`, and greet it.
+/// Connects to a host whose address in the hosts table is `listed`, and greets it.
 async fn open(
     dialer: &Dialer,
     greeter: &Arc<Greeter>,

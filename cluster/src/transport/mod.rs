@@ -1,8 +1,8 @@
 //! Calls between nodes, over QUIC with mutual TLS. Each call has its own stream.
 //!
-//! `wire` has the messages, `dial` connects, `tls` authenticates, `greeting` refuses clones, `link`
-//! calls and `serve` answers. The rest of the crate
-//! only uses [`Port`] and [`Handler`], so that simulations can replace the network.
+//! `wire` defines the messages, `dial` connects, `tls` authenticates, `greeting` refuses cloned
+//! hosts, `link` makes calls and `serve` answers them. The rest of the crate only uses [`Port`] and
+//! [`Handler`], so that simulations can replace the network.
 
 mod addresses;
 mod congestion;
@@ -49,37 +49,38 @@ use tokio::sync::mpsc;
 use self::wire::{Answer, Call, JoinRequest};
 use crate::state::{Hash, HostId, NodeAddress, Standing};
 
-/// The future of a trait method.
+/// A boxed future, as the methods of trait objects return it.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Why a call has no answer.
+/// Why a call to another node got no answer.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum CallError {
-    /// It was not sent.
+    /// The call was not sent.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// It was sent, and the other node may have acted on it.
+    /// The call failed after sending began, so the other node may have acted on it.
     #[error("broken off: {0}")]
     Broken(String),
-    /// It made no progress. The other node may have acted on it.
+    /// The call stopped making progress. The other node may have acted on it.
     #[error("it makes no progress")]
     Stalled,
 }
 
-/// The data after a call in its stream.
+/// The bulk data that is sent after a call, in the same stream.
 #[derive(Debug)]
 pub(crate) enum Tail {
     Nothing,
-    /// The content of a file.
+    /// The content of this file follows the call.
     File(PathBuf),
-    /// Pieces as they are produced. The receiver must check that all have arrived.
+    /// Pieces of data follow the call as they are produced. The receiver must check that all have
+    /// arrived.
     Pieces(mpsc::Receiver<Bytes>),
 }
 
-/// Calls other nodes.
+/// The client side of the network, which makes calls to other nodes.
 pub(crate) trait Transport: Send + Sync + 'static {
-    /// Send `call` to node `to`, followed by `tail`. Dropping the future cancels the call, but the
-    /// other node may have received it.
+    /// Sends `call` to node `to`, followed by the data in `tail`. Dropping the future cancels the
+    /// call, but the other node may have received it.
     fn call<'a>(
         &'a self,
         to: HostId,
@@ -89,69 +90,72 @@ pub(crate) trait Transport: Send + Sync + 'static {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Answer, CallError>>;
 
-    /// The present round trip to a peer, with the time in queues; zero if it is unknown.
+    /// Returns the current round-trip time to a peer, including queuing delays, or zero if it is
+    /// unknown.
     fn round_trip(&self, _node: HostId) -> Duration {
         Duration::ZERO
     }
 
-    /// The time since the node last answered; `None` if it never did.
+    /// Returns the time since `node` last answered a call, or `None` if it never did.
     fn silence(&self, node: HostId) -> Option<Duration>;
 }
 
-/// This node's end of all connections.
+/// This node's network endpoint, which makes and answers calls over QUIC or a simulated network.
 pub(crate) trait Port: Transport {
-    /// The address that was bound.
+    /// Returns the local address that the endpoint is bound to.
     fn local_address(&self) -> SocketAddr;
-    /// The address at which other nodes reach this one.
+    /// Returns the address at which other nodes reach this node.
     fn advertised(&self) -> &NodeAddress;
-    /// Answer calls until the port is closed.
+    /// Answers calls with `handler` until the endpoint is closed.
     fn serve(&self, fleet: u128, handler: Arc<dyn Handler>) -> BoxFuture<'_, ()>;
-    /// The refused peers.
+    /// Returns the counters of refused peers.
     fn refusals(&self) -> &Refusals;
-    /// Connect to a host, which admits this process or refuses it.
+    /// Connects to a host and exchanges greetings, upon which the host admits or refuses this
+    /// process.
     fn greet<'a>(&'a self, to: HostId, address: &'a str) -> BoxFuture<'a, Result<(), CallError>>;
-    /// The hosts with which there is a connection, in either direction.
+    /// Returns the hosts with which this node has a connection, in either direction.
     fn connected(&self) -> Vec<HostId>;
-    /// Why a host has refused this process for good, if one has.
+    /// Returns why another host has refused this process permanently, if any has.
     fn expulsion(&self) -> Option<&Expulsion>;
-    /// Waits until a host refuses this process for good.
+    /// Waits until another host refuses this process permanently.
     fn expelled(&self) -> BoxFuture<'_, &Expulsion>;
-    /// The path to a peer, if there is a connection to it.
+    /// Returns the round-trip time and packet loss to a peer, if there is a connection to it.
     fn path(&self, node: HostId) -> Option<PathQuality>;
-    /// The bytes that have arrived on all open connections.
+    /// Returns the number of bytes received on all open connections.
     fn received_bytes(&self) -> u64;
     /// Waits until a peer that is being called is probably down. That takes much less time than
     /// the timeout of the connection.
     fn wait_for_silence(&self, node: HostId) -> BoxFuture<'_, ()>;
-    /// Close all connections, and wait until the peers know.
+    /// Closes all connections, and waits briefly for the peers to be notified.
     fn close(&self) -> BoxFuture<'_, ()>;
 }
 
 /// Recognizes the hosts of the fleet by their keys.
 pub(crate) trait Roster: std::fmt::Debug + Send + Sync + 'static {
-    /// Whether a peer that has the key with this hash is a host of the fleet.
+    /// Returns whether the peer with the ID `node` and this key hash is a host of the fleet, and if
+    /// not, why.
     fn standing(&self, node: HostId, key: &Hash) -> Standing;
 }
 
-/// Answers other nodes.
+/// The server side of a node, which answers the calls and join requests of peers.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Ask other hosts about an unknown peer.
+    /// Asks other hosts whether a peer that this node does not know belongs to the fleet.
     fn confirm(&self, node: HostId, key: Hash) -> BoxFuture<'_, Standing>;
 
-    /// Whether a host of the fleet is at this address.
+    /// Returns whether a host of the fleet has this IP address.
     fn knows(&self, address: IpAddr) -> bool;
 
-    /// Answer a call of the authenticated node `from`.
+    /// Answers a call from the authenticated node `from`.
     fn answer(&self, from: HostId, call: Call, rest: Rest) -> BoxFuture<'_, Answer>;
 
-    /// Whether there is a valid token with this hash.
+    /// Returns whether there is a valid join token with this hash.
     fn token_is_good(&self, hash: &Hash) -> bool;
 
-    /// Let a host with a valid token join.
+    /// Handles the join request of a new host that has a valid token.
     fn join(&self, joining: JoinRequest) -> BoxFuture<'_, Answer>;
 }
 
-/// Save the file that follows a call to `path`, and sync it.
+/// Saves the file that follows a call to `path`, and syncs it to disk.
 pub(crate) async fn save(rest: Rest, path: &Path) -> io::Result<()> {
     rest.save(path).await
 }

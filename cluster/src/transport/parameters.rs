@@ -1,4 +1,4 @@
-//! The parameters of QUIC.
+//! The timeouts, stream limits and flow control windows of QUIC connections between nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,24 +8,26 @@ use quinn::{IdleTimeout, TransportConfig, VarInt};
 use super::congestion;
 use crate::timers::round_trips;
 
-/// Longer than the pause between the routine calls of hosts, so it rarely costs a packet.
+/// The interval of QUIC keep-alives. It is longer than the pause between the routine calls of
+/// hosts, so it rarely costs a packet.
 const KEEP_ALIVE: Duration = round_trips(7);
-/// A connection and its transfers survive an outage that is shorter.
+/// The idle timeout of QUIC. A connection and its transfers survive any shorter network outage.
 pub(crate) const IDLE: Duration = round_trips(20);
 /// The maximum number of concurrent calls of a peer.
 const STREAMS_MAX: u32 = 256;
-/// The maximum number of concurrent proofs that a process runs, see `processes`.
+/// The most concurrent unidirectional streams, which serve to check that a process is alive; see
+/// `processes`.
 const PROOFS_MAX: u32 = 8;
-/// The bytes of one call that may be on their way. quinn closes a connection if a stream has over
+/// The most bytes of one call that may be in flight. quinn closes a connection if a stream has over
 /// 1,024 gaps, which heavy loss could cause in a larger window.
 const STREAM_WINDOW: u32 = 3 << 20;
-/// The same for all calls of a host. Its transfers together stay far below it, because Raft would
-/// have to wait for them otherwise.
+/// The most bytes in flight for all calls on a connection with a host. Bulk transfers together stay
+/// far below this, so that Raft does not have to wait for them.
 pub(super) const HOST_WINDOW: u32 = 256 << 20;
-/// The same for a peer that has not been admitted yet.
+/// The most bytes in flight from a peer that has not been admitted yet.
 const STRANGER_WINDOW: u32 = 1 << 20;
 
-/// The parameters of all connections.
+/// Returns the QUIC transport configuration for all connections between nodes.
 pub(super) fn transport_config(segmentation_offload: bool) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     config

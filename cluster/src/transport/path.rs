@@ -1,65 +1,67 @@
-//! The round trip and the packet loss of the path to a peer, from the statistics of QUIC. Pure.
+//! Computes the round-trip time and packet loss to a peer from QUIC's statistics, without any I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A sample with more packets, or more lost ones, is from a transfer. That fills the queues of the
-/// path, and so causes delay and loss itself.
+/// A sample with more sent packets than this, or more losses than `QUIET_LOSSES_MAX`, is attributed
+/// to a bulk transfer. Transfers fill the network's queues, and so cause delay and loss themselves.
 const QUIET_PACKETS_MAX: u64 = 100;
 const QUIET_LOSSES_MAX: u64 = 4;
-/// The same for a transfer in the other direction, which delays the acknowledgments.
+/// A sample with more received bytes than this is attributed to an incoming bulk transfer, which
+/// delays acknowledgments.
 const QUIET_RECEIVED_BYTES_MAX: u64 = 100_000;
 /// After a transfer, QUIC's estimate of the round trip needs this many samples to recover.
 const RECOVERY_SAMPLES: u32 = 15;
-/// The round trip is the shortest in this many samples, because a busy host delays single packets.
+/// The reported round-trip time is the minimum of this many samples, because a busy host delays
+/// single packets.
 const ROUND_TRIP_SAMPLES: usize = 5;
-/// The loss is that in this many samples.
+/// The number of samples over which packet loss is computed.
 const LOSS_SAMPLES: usize = 180;
-/// Fewer packets do not show the share of loss.
+/// The fewest sent packets from which a loss rate is computed.
 const LOSS_PACKETS_MIN: u64 = 100;
 
-/// The quality of the path to a peer.
+/// The round-trip time and packet loss of the network path to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PathQuality {
     pub round_trip: Duration,
-    /// The packets that were sent in the last three minutes, if possible between transfers.
+    /// The number of packets sent in the last three minutes, excluding bulk transfers if possible.
     pub sent_packets: u64,
-    /// The number of these that were lost.
+    /// How many of the `sent_packets` were lost.
     pub lost_packets: u64,
 }
 
 impl PathQuality {
-    /// The share of lost packets in percent; `None` until enough were sent.
+    /// Returns the percentage of lost packets, or `None` until enough packets were sent.
     pub fn loss_percent(&self) -> Option<f64> {
         let percent = 100.0 * self.lost_packets as f64 / self.sent_packets as f64;
         (self.sent_packets >= LOSS_PACKETS_MIN).then_some(percent.min(100.0))
     }
 }
 
-/// The counts of a connection since it was opened.
+/// The packet and byte counters of a connection since it was opened.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Totals {
     pub(super) sent_packets: u64,
     pub(super) lost_packets: u64,
-    /// On all connections with the peer.
+    /// The bytes received on all connections with the peer.
     pub(super) received_bytes: u64,
 }
 
-/// Measures the path of one connection.
+/// Measures the round-trip time and packet loss of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    /// The counts at the last sample.
+    /// The connection's counters at the last sample.
     totals: Totals,
-    /// The next samples that the last transfer distorts.
+    /// How many more samples are still distorted by the last bulk transfer.
     distorted: u32,
-    /// The newest first, each with whether it is free of the effects of transfers.
+    /// The samples, newest first, each with whether it is unaffected by bulk transfers.
     samples: VecDeque<(PathQuality, bool)>,
-    /// Their result, which is read for each message.
+    /// The summary of the samples, cached because it is read for each message.
     quality: Option<PathQuality>,
 }
 
 impl Meter {
-    /// Record the statistics of the connection, once a second.
+    /// Records a sample of the connection's statistics. Must be called once a second.
     pub(super) fn sample(&mut self, round_trip: Duration, now: Totals) {
         let before = std::mem::replace(&mut self.totals, now);
         let sent_packets = now.sent_packets.saturating_sub(before.sent_packets);
@@ -80,7 +82,7 @@ impl Meter {
         });
     }
 
-    /// `None` before the first sample.
+    /// Returns the measured quality of the path, or `None` before the first sample.
     pub(super) fn quality(&self) -> Option<PathQuality> {
         self.quality
     }

@@ -1,10 +1,10 @@
-//! One process for each host.
+//! Detects cloned hosts, and admits only one process for each host.
 //!
 //! A copy of a host's disk has its key, so the key does not distinguish a clone from the original.
-//! Each process has a random ID, and a node keeps connections with one process of each host. When
-//! another one connects, the host has either restarted or been cloned. It is a clone only if both
-//! answer at the same time, or take turns. Then the one that has run longer stays, on which all
-//! nodes agree.
+//! Each process has a random ID, and a node keeps connections with one process of each host. When a
+//! second process connects, the host has either restarted or been cloned. It was cloned only if
+//! both processes answer at the same time, or take turns. The older process then stays, so all
+//! nodes make the same choice.
 
 use crate::state::HostId;
 use crate::timers;
@@ -18,53 +18,56 @@ use quinn::{Connection, VarInt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long a process may take to prove that it runs. A host that was killed and starts at another
-/// address within the timeout of its connections waits this long.
+/// How long a process may take to prove that it is alive. A host that is killed, and restarts at
+/// another address before its old connections time out, waits this long.
 const PROOF_TIMEOUT: Duration = timers::ANSWER;
 /// The close code of connections with a process that has ended.
 const ENDED: VarInt = VarInt::from_u32(0);
 
-/// A process of a host.
+/// An mxfleet process on another host, and this node's connections with it.
 #[derive(Debug, Clone)]
 pub(super) struct Process {
     pub(super) id: u128,
-    /// When it started: milliseconds after this process, by the monotonic clocks of both.
+    /// When the peer process started, in milliseconds after the local process, by the monotonic
+    /// clocks of both.
     pub(super) started_ms: i128,
     pub(super) address: SocketAddr,
-    /// A younger process of its host, in whose place it was admitted.
+    /// The ID of a younger process of the same host that this process has replaced.
     pub(super) displaced: Option<u128>,
-    /// Connections in both directions.
+    /// The incoming and outgoing connections with the process.
     pub(super) connections: Vec<Connection>,
 }
 
-/// What becomes of a process that has connected.
+/// The decision about a peer process that has connected.
 #[derive(Debug)]
 pub(super) enum Admitted {
-    /// It is the process of its host.
+    /// The new process is admitted as the process of its host.
     Yes,
-    /// So it is, and this one is a clone of it.
+    /// The new process is admitted, and replaces the given process, which is its clone.
     InPlaceOf(Process),
-    /// It is a clone of the process at this address.
+    /// The new process is refused as a clone of the process at this address.
     CloneOf(SocketAddr),
-    /// It has ended since its greeting.
+    /// The new process has ended since its greeting.
     Ended,
 }
 
-/// The process of each other host.
+/// The admitted process of each other host.
 #[derive(Debug, Default)]
 pub(super) struct Processes(Mutex<BTreeMap<HostId, Process>>);
 
 impl Processes {
-    /// Decide whether `new` is the process of the host `node`.
+    /// Decides whether `new` is the legitimate process of the host `node`, or a clone.
     pub(super) async fn admit(&self, node: HostId, new: &Process) -> Admitted {
         loop {
             let Some(known) = self.add(node, new) else { return Admitted::Yes };
-            // Two machines with the same address never answer at the same time, but take turns.
+            // A replaced process that comes back is a clone: two machines with the same address
+            // never answer at the same time, but take turns.
             if known.displaced == Some(new.id) {
                 return Admitted::CloneOf(known.address);
             }
             let is_younger = new.started_ms > known.started_ms;
-            // Two processes cannot have the same port, so the usual restart needs no proof.
+            // Two processes cannot bind the same port, so a restart at the same address needs no
+            // liveness check of the old process.
             let runs = !(is_younger && new.address == known.address) && known.runs().await;
             if (runs || !is_younger) && !new.runs().await {
                 return Admitted::Ended;
@@ -72,7 +75,8 @@ impl Processes {
             if runs && is_younger {
                 return Admitted::CloneOf(known.address);
             }
-            // A third process may have connected meanwhile.
+            // A third process of the host may have connected meanwhile, in which case the decision
+            // is made again.
             let Some(former) = self.replace(node, known.id, new) else { continue };
             if runs {
                 return Admitted::InPlaceOf(former);
@@ -82,13 +86,13 @@ impl Processes {
         }
     }
 
-    /// The hosts with which there is a connection.
+    /// Returns the hosts with which this node has an open connection.
     pub(super) fn connected(&self) -> Vec<HostId> {
         let is_connected = |process: &Process| process.connections.iter().any(is_open);
         self.0.lock().iter().filter(|(_, known)| is_connected(known)).map(|(id, _)| *id).collect()
     }
 
-    /// The bytes that have arrived from the hosts that are meant.
+    /// Returns the bytes received on the open connections with the hosts that `is_meant` selects.
     pub(super) fn received_bytes(&self, is_meant: impl Fn(HostId) -> bool) -> u64 {
         let all = self.0.lock();
         let meant = all.iter().filter(|(id, _)| is_meant(**id));
@@ -96,7 +100,8 @@ impl Processes {
         open.map(|connection| connection.stats().udp_rx.bytes).sum()
     }
 
-    /// Record `new`, or return the other process that its host has.
+    /// Records the connections of `new`. If the host `node` already has a different process,
+    /// returns that process instead.
     fn add(&self, node: HostId, new: &Process) -> Option<Process> {
         let mut all = self.0.lock();
         let known = all.entry(node).or_insert_with(|| Process { connections: vec![], ..*new });
@@ -109,7 +114,8 @@ impl Processes {
         None
     }
 
-    /// Put `new` in place of the process `id`, if that is still the one of its host.
+    /// Replaces the process `id` with `new`, and returns the old process. Returns `None` if `id` is
+    /// no longer the process of the host.
     fn replace(&self, node: HostId, id: u128, new: &Process) -> Option<Process> {
         let mut all = self.0.lock();
         let known = all.get_mut(&node).filter(|known| known.id == id)?;
@@ -123,7 +129,8 @@ impl Process {
         self.connections.iter().for_each(|connection| connection.close(code, why.as_bytes()));
     }
 
-    /// Whether it acknowledges a new stream. No other process has the keys of its connections.
+    /// Returns whether the process is alive, which it proves by acknowledging a new stream. No
+    /// other process has the keys of its connections.
     async fn runs(&self) -> bool {
         let mut proofs = JoinSet::new();
         for connection in self.connections.clone() {

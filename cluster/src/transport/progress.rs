@@ -1,8 +1,8 @@
 //! Distinguishes a slow call from one that is stuck.
 //!
 //! A caller cannot see how far its call has come, because QUIC buffers megabytes. So until it
-//! answers, the other node reports in single bytes whether it has read more of the call. That covers
-//! the path, the process and its disk.
+//! answers, the called node sends one-byte reports of whether it has read more of the call. These
+//! reveal a stall of the network, the process or its disk.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use tokio::time::timeout;
 use crate::codec::{BODY_BYTES_MAX, HEAD_BYTES};
 use crate::timers::round_trips;
 
-/// The interval of reports. Nearly all calls are answered before the first one.
+/// The interval between progress reports. Nearly all calls are answered before the first report.
 pub(super) const REPORT_EVERY: Duration = round_trips(1);
-/// The two reports. No answer begins with one of these bytes.
+/// The report that a call has not advanced. No answer begins with this byte, or with `ADVANCED`.
 const WAITING: u8 = 0;
 const ADVANCED: u8 = 1;
 pub(super) const ANSWER_BYTES_MAX: usize = BODY_BYTES_MAX + HEAD_BYTES;
 
-/// Whether a call has advanced since the last look. Clones share it.
+/// A flag that shows whether a call has advanced since the last check. Clones share the flag.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Progress(Arc<AtomicBool>);
 
@@ -35,7 +35,8 @@ impl Progress {
         self.0.swap(false, Ordering::Relaxed)
     }
 
-    /// The result of `call`; `None` if it does not advance for the time that `limit` returns.
+    /// Returns the result of `call`, or `None` if it does not advance for the time that `limit`
+    /// returns.
     pub(crate) async fn unless_stalled<T>(
         &self,
         limit: impl Fn() -> Duration,
@@ -47,7 +48,8 @@ impl Progress {
             if let Ok(result) = timeout(CHECK_EVERY, &mut call).await {
                 return Some(result);
             }
-            // Checks are counted, because a pause of this process is not the fault of the peer.
+            // The stall is measured in checks rather than elapsed time, because a pause of this
+            // process is not the fault of the peer.
             stalled_for = if self.take() { Duration::ZERO } else { stalled_for + CHECK_EVERY };
             if stalled_for > limit() {
                 return None;
@@ -55,7 +57,7 @@ impl Progress {
         }
     }
 
-    /// Do the `work` of a call, and report to its caller meanwhile.
+    /// Runs the `work` of a call, and meanwhile sends progress reports to the calling node.
     pub(super) async fn report<T>(&self, to: &mut SendStream, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
@@ -68,7 +70,7 @@ impl Progress {
         }
     }
 
-    /// Read the reports of the other node, and return the answer that follows them.
+    /// Reads the progress reports of the called node, and returns the answer that follows them.
     pub(super) async fn read_answer(
         &self,
         mut from: RecvStream,

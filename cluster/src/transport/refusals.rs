@@ -9,40 +9,41 @@ use tokio::time::Instant;
 
 use crate::codec::CodecError;
 
-/// Limits the log lines that strangers can cause.
+/// The minimum interval between log lines about refused peers, so that strangers cannot flood the
+/// log.
 pub(super) const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// Why a peer was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// Too many concurrent handshakes or joins.
+    /// Too many handshakes or joins are in progress.
     Busy,
     /// The TLS handshake failed or timed out, usually because of the peer's certificate.
     Handshake,
-    /// It uses another protocol.
+    /// The peer uses another application protocol.
     Protocol,
-    /// Its certificate is not for a node.
+    /// The peer did not present a node's certificate.
     Certificate,
-    /// Its message has another length than it claims.
+    /// The peer's message is too large, or does not have the length that it claims.
     Length,
-    /// Its message has another version of the format.
+    /// The peer's message has an unsupported format version.
     Version,
-    /// There is data after its message.
+    /// The peer sent unexpected data after its message.
     Trailing,
-    /// Its message is invalid in another way.
+    /// The peer's message has a bad magic number, kind, checksum or body.
     Malformed,
-    /// It belongs to another fleet.
+    /// The peer belongs to another fleet.
     Fleet,
-    /// The nodes in the message are not those of the certificates, or its key is not that of the
-    /// host.
+    /// The node IDs in the peer's message do not match the certificates, or its key does not match
+    /// the hosts table.
     Identity,
-    /// Its token is unknown, used or expired.
+    /// The peer's join token is missing, unknown, used or expired.
     Token,
-    /// It was removed from the fleet.
+    /// The peer was removed from the fleet.
     Removed,
-    /// No host of the fleet has its ID, as far as this node can find out.
+    /// No host of the fleet has the peer's ID, as far as this node can find out.
     Unknown,
-    /// Another process of its host runs.
+    /// The peer is a clone: another process of its host is running.
     Clone,
 }
 
@@ -120,7 +121,7 @@ impl From<CodecError> for Violation {
 #[derive(Debug, Default)]
 struct Log {
     last: Option<Instant>,
-    /// Refusals since the last log line.
+    /// The number of refusals since the last log line.
     unlogged: u64,
 }
 
@@ -132,12 +133,12 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    /// Count a refused peer.
+    /// Counts a refused peer without logging it.
     pub(super) fn count(&self, reason: Reason) {
         self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Count a refused peer, and log it unless one was logged in the last minute.
+    /// Counts a refused peer, and logs it unless another refusal was logged in the last minute.
     pub(super) fn record(&self, peer: impl Display, violation: &Violation) {
         self.count(violation.reason);
         let mut log = self.log.lock();
@@ -151,7 +152,7 @@ impl Refusals {
         tracing::warn!(%peer, reason, %why, "a peer was refused on the cluster port");
     }
 
-    /// Once a minute: log a summary of the refusals that were not logged.
+    /// Logs a summary of the refusals that were not logged individually. Runs once a minute.
     pub(super) fn log_summary(&self) {
         let mut log = self.log.lock();
         let more = std::mem::take(&mut log.unlogged);
@@ -169,7 +170,7 @@ impl Refusals {
         tracing::warn!(more, %all, "more peers were refused on the cluster port");
     }
 
-    /// Every reason with the number of refusals since the start.
+    /// Returns the label of each reason, with the number of refusals since the node started.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let count =
             |(reason, count): (Reason, &AtomicU64)| (reason.label(), count.load(Ordering::Relaxed));

@@ -1,4 +1,4 @@
-//! Accepts connections and answers calls.
+//! Accepts connections from other nodes and answers their calls.
 //!
 //! **Invariant:** data of an unauthenticated peer is never decoded. Its first 40 bytes are compared
 //! with the valid tokens, and the rest is read only after a match.
@@ -34,32 +34,34 @@ const HANDSHAKE_TIMEOUT: Duration = timers::round_trips(10);
 /// The maximum number of concurrent handshakes with unknown addresses; more displace older ones.
 /// From half of that on, a peer must first prove its address.
 pub(super) const HANDSHAKES_MAX: usize = 64;
-/// The same for addresses of hosts, so that strangers cannot keep hosts out.
+/// The maximum number of concurrent handshakes with addresses of known hosts. The limit is separate
+/// so that strangers cannot lock hosts out.
 const HOST_HANDSHAKES_MAX: usize = 64;
 const READ_BYTES: usize = 64 << 10;
 const FILE_BUFFER_BYTES: usize = 1 << 20;
 const JOIN_TIMEOUT: Duration = timers::round_trips(50);
 /// The maximum number of joining peers that have not sent a token; more displace older ones.
 pub(super) const TOKENS_MAX: usize = 64;
-/// The timeout for a token, which a joining host sends at once.
+/// How long to wait for the join token, which a joining host sends at once.
 const TOKEN_TIMEOUT: Duration = timers::ANSWER;
 /// The maximum number of concurrent joins with a valid token.
 const JOINS_MAX: usize = 8;
 const REFUSED: VarInt = VarInt::from_u32(1);
 
-/// The data after a call in its stream.
+/// The bulk data that follows a received call in its stream.
 pub(crate) enum Rest {
-    /// The rest of a QUIC stream.
+    /// The data is read from the rest of a QUIC stream.
     Stream(RecvStream, Progress),
-    /// Data in memory.
+    /// The data is already in memory.
     Memory(Option<Bytes>),
-    /// Pieces from a simulated network.
+    /// The data arrives in pieces from a simulated network.
     #[cfg(any(test, feature = "testing"))]
     Simulated(tokio::sync::mpsc::UnboundedReceiver<Bytes>),
 }
 
 impl Rest {
-    /// Save it to `path` and sync it. Slow peers and files that are too large are cut off.
+    /// Saves the data to `path` and syncs it to disk. Fails if the peer stalls or the file is too
+    /// large.
     pub(super) async fn save(mut self, path: &Path) -> io::Result<()> {
         match self {
             Self::Stream(..) => {}
@@ -67,7 +69,8 @@ impl Rest {
             #[cfg(any(test, feature = "testing"))]
             Self::Simulated(pieces) => return crate::simulation::save(pieces, path).await,
         }
-        // Without a buffer, each packet would need a task on another thread.
+        // The file is buffered, because otherwise writing each packet would need a task on another
+        // thread.
         let file = tokio::fs::File::create(path).await?;
         let mut file = tokio::io::BufWriter::with_capacity(FILE_BUFFER_BYTES, file);
         let mut bytes = 0_u64;
@@ -86,8 +89,8 @@ impl Rest {
         }
     }
 
-    /// The next piece of at most 64 KiB; `None` at the end. Waits as long as the connection lives,
-    /// because the caller may be waiting for a client.
+    /// Returns the next piece of data, of at most 64 KiB, or `None` at the end. Waits as long as
+    /// the connection lives, because the sending node may itself be waiting for a client.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         match self {
             Self::Stream(stream, progress) => {
@@ -101,7 +104,7 @@ impl Rest {
         }
     }
 
-    /// Whether there is no more data; `None` if the caller gave up.
+    /// Returns whether the stream has no more data, or `None` if the calling node gave up.
     async fn ends(&mut self) -> Option<bool> {
         match self {
             Self::Stream(stream, _) => match timeout(timers::STALL, stream.read(&mut [0])).await {
@@ -163,7 +166,8 @@ impl Server {
         self.greeter.refusals.record(peer, &Violation::new(reason, why));
     }
 
-    /// Start a handshake.
+    /// Starts the handshake of an incoming connection. Under load, the peer must first validate its
+    /// address with a QUIC retry.
     fn accept(self: &Arc<Self>, incoming: Incoming) {
         let many = self.handshakes.count() >= HANDSHAKES_MAX / 2;
         if many && !incoming.remote_address_validated() {
@@ -186,9 +190,10 @@ impl Server {
         };
         let connection = match handshake {
             Ok(Ok(connection)) => connection,
-            // Hosts retry while another host is starting.
+            // A handshake that the peer abandons is not a refusal: hosts give up and retry while
+            // this host is starting.
             Ok(Err(error)) if has_given_up(&error) => return,
-            // This node is stopping.
+            // A local close means that this node is stopping, so it is not a refusal.
             Ok(Err(ConnectionError::LocallyClosed)) => return,
             Ok(Err(error)) => return self.refuse(peer, Reason::Handshake, error),
             Err(_) => return self.refuse(peer, Reason::Handshake, "timeout"),
@@ -210,7 +215,8 @@ impl Server {
     }
 
     async fn node_connection(self: &Arc<Self>, connection: &Connection, from: HostId, key: Hash) {
-        // Also before the first call, so that a stranger cannot keep an idle connection.
+        // Membership is also checked before the first call, so that a stranger cannot keep an idle
+        // connection open.
         let mut refusal = self.refusal(from, &key).await;
         if refusal.is_none() {
             match self.greeter.answer(from, connection).await {
@@ -232,7 +238,8 @@ impl Server {
         }
     }
 
-    /// Why a peer with this key is refused, with the close code; `None` if it is accepted.
+    /// Returns the close code and the reason for refusing a peer with this ID and key, or `None` if
+    /// it is a member.
     async fn refusal(&self, from: HostId, key: &Hash) -> Option<(VarInt, Violation)> {
         let standing = match self.roster.standing(from, key) {
             Standing::Unknown => self.handler.confirm(from, *key).await,
@@ -247,7 +254,7 @@ impl Server {
         Some((code, Violation::new(reason, why)))
     }
 
-    /// Answer one call while others arrive.
+    /// Answers one call in a new task, so that further calls can arrive meanwhile.
     fn answer(
         self: &Arc<Self>,
         connection: &Connection,
@@ -343,7 +350,7 @@ impl Server {
     }
 }
 
-/// A request to join whose token was read.
+/// A join request of which only the token has been read so far.
 struct Asked {
     token: Hash,
     send: SendStream,
@@ -351,14 +358,14 @@ struct Asked {
 }
 
 impl Asked {
-    /// Answer, and wait until the peer has read the answer and disconnects.
+    /// Sends `answer`, and waits until the peer has read it and disconnects.
     async fn answer(&mut self, connection: &Connection, answer: Answer) {
         reply(&mut self.send, &answer).await;
         connection.closed().await;
     }
 }
 
-/// Read the token at the start of a request to join; `None` if the peer gave up.
+/// Reads the token at the start of a join request. Returns `None` if the peer gave up.
 async fn read_token(connection: &Connection) -> Result<Option<Asked>, Violation> {
     let Ok((send, mut receive)) = connection.accept_bi().await else { return Ok(None) };
     let mut prefix = [0; 40];
@@ -377,7 +384,7 @@ fn certified_peer(connection: &Connection) -> Option<(HostId, Hash)> {
     peer_in(chain.first()?)
 }
 
-/// Whether a handshake ended because the peer gave up.
+/// Returns whether a handshake ended because the peer abandoned it.
 pub(super) fn has_given_up(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ConnectionClosed(close)
         if close.error_code == TransportErrorCode::APPLICATION_ERROR)
@@ -393,7 +400,7 @@ async fn reply(send: &mut SendStream, answer: &Answer) {
     }
 }
 
-/// Read the envelope of a call; `None` if the caller gave up.
+/// Reads the header and encoded body of a call. Returns `None` if the calling node gave up.
 async fn read_envelope(
     stream: &mut RecvStream,
     progress: &Progress,
@@ -417,7 +424,8 @@ async fn read_envelope(
     Ok(Some(bytes))
 }
 
-/// Fill `buffer`. Returns false if the peer gave up; a stream that ends early is a violation.
+/// Fills `buffer` from `stream`. Returns `false` if the peer gave up; a stream that ends early is a
+/// protocol violation.
 async fn read_exact(stream: &mut RecvStream, buffer: &mut [u8]) -> Result<bool, Violation> {
     match stream.read_exact(buffer).await {
         Ok(()) => Ok(true),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// A limited number of slots.
+/// A bounded pool of slots, one for each connection that is not authenticated yet.
 pub(super) struct Slots {
     max: usize,
     inner: Mutex<Inner>,
@@ -19,11 +19,11 @@ pub(super) struct Slots {
 #[derive(Default)]
 struct Inner {
     next: u64,
-    /// In the order in which they were taken.
+    /// The occupied slots, oldest first, each with the peer's network and the token that evicts it.
     taken: BTreeMap<u64, (IpAddr, CancellationToken)>,
 }
 
-/// One slot; dropping it frees it.
+/// The place of one unauthenticated peer in the pool, which is freed on drop.
 pub(super) struct Slot {
     slots: Arc<Slots>,
     number: u64,
@@ -51,7 +51,7 @@ impl Slots {
         Slot { slots: Arc::clone(self), number, displaced }
     }
 
-    /// The number of slots in use.
+    /// Returns the number of slots in use.
     pub(super) fn count(&self) -> usize {
         self.inner.lock().taken.len()
     }
@@ -82,7 +82,8 @@ impl Drop for Slot {
     }
 }
 
-/// The smallest network that one client may control: an IPv4 /24, an IPv6 /48.
+/// Returns the IPv4 /24 or IPv6 /48 that contains `address`. One client may control a whole network
+/// of that size.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => {

@@ -25,10 +25,11 @@ use crate::identity::authority::{self, node_of};
 use crate::state::{Hash, HostId, Standing};
 
 pub(crate) const NODE_PROTOCOL: &[u8] = b"mxfleet/1";
-/// From a host that wants to join.
+/// The ALPN protocol name that a joining host uses.
 pub(crate) const JOIN_PROTOCOL: &[u8] = b"mxfleet-join/1";
 
-/// The certificates and keys do not belong together.
+/// The error for a TLS configuration that cannot be built, for example because the certificate and
+/// key do not match.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS between nodes: {0}")]
 pub(crate) struct TlsError(String);
@@ -56,7 +57,7 @@ impl Credentials {
         Ok(Arc::new(Self { current: ArcSwap::new(certified(authority, certificate, key)?) }))
     }
 
-    /// Use another certificate for new connections.
+    /// Replaces the certificate and key that new connections use.
     pub(crate) fn replace(
         &self,
         authority: CertificateDer<'static>,
@@ -79,7 +80,7 @@ impl Credentials {
         QuicServerConfig::try_from(config).map_err(err)
     }
 
-    /// A client that connects to the hosts of the fleet only.
+    /// Returns the configuration of a TLS client that accepts only hosts of the fleet as servers.
     pub(crate) fn client(
         self: &Arc<Self>,
         roster: Arc<dyn Roster>,
@@ -102,7 +103,8 @@ fn certified(
     certificate: CertificateDer<'static>,
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<CertifiedKey>, TlsError> {
-    // With the CA's certificate, because a joining host only has its fingerprint.
+    // The chain includes the CA's certificate, because a joining host has only the CA's
+    // fingerprint.
     let chain = vec![certificate, authority];
     CertifiedKey::from_der(chain, key, &provider()).map(Arc::new).map_err(err)
 }
@@ -123,7 +125,7 @@ impl ResolvesClientCert for Credentials {
     }
 }
 
-/// The node that a certificate is for, and the hash of its public key.
+/// Returns the ID of the node that a certificate is for, and the hash of its public key.
 pub(crate) fn peer_in(certificate: &CertificateDer<'_>) -> Option<(HostId, Hash)> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     let mut ids = certificate.valid_dns_names().filter_map(node_of);
@@ -132,8 +134,8 @@ pub(crate) fn peer_in(certificate: &CertificateDer<'_>) -> Option<(HostId, Hash)
     ids.next().is_none().then_some((id, key))
 }
 
-/// Accepts a client that proves its key. Whether it is a host of the fleet is checked after the
-/// handshake, so that it gets a reason if it is refused.
+/// A verifier that accepts any client that proves the key of a node's certificate. Membership in
+/// the fleet is checked after the handshake, so that a refused client gets a reason.
 #[derive(Debug)]
 struct AnyNode;
 
@@ -181,12 +183,12 @@ impl ClientCertVerifier for AnyNode {
     }
 }
 
-/// The servers that a client accepts.
+/// A certificate verifier that decides which servers a TLS client accepts.
 #[derive(Debug)]
 enum AcceptedServers {
-    /// The host that was called, if it has the key in the hosts table.
+    /// The server must be the host that was called, and have the key in the hosts table.
     Hosts(Arc<dyn Roster>),
-    /// Any host of the fleet whose certificate authority has this SHA-256.
+    /// The server may be any host of the fleet whose CA certificate has this SHA-256 fingerprint.
     Fleet(Hash),
 }
 
@@ -262,12 +264,13 @@ fn verify_signature(
     rustls::crypto::verify_tls13_signature(message, cert, dss, &algorithms)
 }
 
-/// The client of a joining host. It trusts the fleet whose CA has this fingerprint.
+/// Returns the TLS client configuration of a joining host, which trusts the fleet whose CA has this
+/// fingerprint.
 pub(crate) fn joining(fingerprint: Hash) -> Result<QuicClientConfig, TlsError> {
     anonymous(fingerprint, JOIN_PROTOCOL)
 }
 
-/// A client without a certificate, for any protocol.
+/// Returns the configuration of a TLS client without a certificate, for the ALPN name `protocol`.
 pub(super) fn anonymous(fingerprint: Hash, protocol: &[u8]) -> Result<QuicClientConfig, TlsError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])

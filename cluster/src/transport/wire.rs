@@ -18,55 +18,59 @@ use crate::raft::replica::Difference;
 use crate::raft::{SnapshotMeta, Types, Vote};
 use crate::state::{Hash, HostId, NewHost, Outcome, Request};
 
-/// The close code for a removed host. One that was down cannot find out otherwise.
+/// The QUIC close code for a host that was removed from the fleet. A host that was down at its
+/// removal has no other way to learn of it.
 pub(super) const REMOVED: VarInt = VarInt::from_u32(2);
-/// The close code for a second process of a host. The reason is the address of the first one.
+/// The QUIC close code for a second process of a host. The close reason holds the address of the
+/// first process.
 pub(super) const CLONE: VarInt = VarInt::from_u32(3);
-/// The start of a request to join, before the token's secret.
+/// The bytes that begin a join request, before the token's secret.
 pub(super) const JOIN_MAGIC: [u8; 8] = *b"mxjoin01";
 pub(super) const JOIN_BYTES_MAX: usize = 8192;
 
-/// The subject of a call. A number, so that a node can refuse topics of newer versions.
+/// The subject of an application-level call between nodes. It is a plain number, so that a node can
+/// refuse the topics of newer versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Topic(u16);
 
 impl Topic {
-    /// Tests of customers' servers.
+    /// The topic for tests of customers' servers.
     pub const PROBE: Self = Self(2);
-    /// One customer's mail on a node.
+    /// The topic for queries about one customer's mail on a node.
     pub const CUSTOMER: Self = Self(3);
-    /// Deletion of the data about a person.
+    /// The topic for deleting the data about a person.
     pub const FORGET: Self = Self(4);
-    /// What happened to mail on a node.
+    /// The topic for searches in a node's trace of what happened to mail.
     pub const TRACE: Self = Self(5);
-    /// The queue of a node.
+    /// The topic for calls about the mail queue of a node.
     pub const QUEUE: Self = Self(6);
-    /// The load of a node.
+    /// The topic for queries about the load of a node.
     pub const LOAD: Self = Self(7);
-    /// Copies of queued mail on other nodes.
+    /// The topic for keeping copies of queued mail on other nodes.
     pub const COPIES: Self = Self(8);
-    /// The records of the trace that other nodes keep.
+    /// The topic for replicating trace records to other nodes.
     pub const TRACE_LOG: Self = Self(9);
-    /// The statistics of mail.
+    /// The topic for exchanging mail statistics.
     pub const STATS: Self = Self(12);
-    /// The rejections on a node that do not count for the blacklist.
+    /// The topic for a node's rejections of recipients that do not count toward the blacklist.
     pub const UNCOUNTED: Self = Self(13);
-    /// The health of a node.
+    /// The topic for the health of a node.
     pub const HEALTH: Self = Self(14);
-    /// The checks of `mxfleet doctor`.
+    /// The topic for the checks of `mxfleet doctor`.
     pub const DOCTOR: Self = Self(15);
-    /// The networks of known senders.
+    /// The topic for sharing the networks of known senders.
     pub const KNOWN_NETWORKS: Self = Self(16);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
-    /// A random number that the process has drawn at its start.
+    /// The random ID that the sending process chose when it started.
     pub(crate) process: u128,
     pub(crate) uptime_ms: u64,
     pub(crate) advertised: String,
-    /// The hosts with which it has a connection, and their addresses.
+    /// The hosts with which the sender has a connection, and the addresses at which it has seen
+    /// them.
     pub(crate) peers: Vec<(HostId, Vec<String>)>,
 }
 
@@ -79,44 +83,46 @@ pub(crate) struct Call {
     pub(crate) ask: Ask,
 }
 
-/// The request in a call.
+/// The request that a call between nodes carries.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
     Append(AppendEntriesRequest<Types>),
     Vote(VoteRequest<HostId>),
-    /// The snapshot's file follows in the same stream.
+    /// Installs a Raft snapshot, whose file follows in the same stream.
     Snapshot {
         vote: Vote,
         meta: SnapshotMeta,
     },
-    /// To the leader: apply this request.
+    /// Asks the leader to apply this request to the replicated state.
     Propose(Arc<Request>),
-    /// To the leader: the progress of all members.
+    /// Asks the leader for the replication progress of all members.
     Members,
-    /// To any host: store a key of the fleet's next CA.
+    /// Asks a host to store a key of the fleet's next CA.
     KeepKey {
         pem: String,
     },
-    /// To the leader, from the host that the new host called.
+    /// Forwards a new host's join request to the leader.
     Join(JoinRequest),
-    /// From the product to the product on another node. More data follows in the stream.
+    /// Carries an application-level call to another node. More data may follow in the stream.
     Peer {
         topic: Topic,
         body: Vec<u8>,
     },
-    /// To any host: the keys of the fleet's CA.
+    /// Asks a host for the keys of the fleet's CA.
     Keys,
-    /// To any host: its host list.
+    /// Asks a host for its list of the fleet's hosts.
     Hosts,
-    /// To the leader: the end of its log, and the time. Contains the clock of the caller.
+    /// Asks the leader for its last log index and the time. `clock` is the time on the caller's
+    /// clock.
     Position {
         clock: UnixTime,
     },
-    /// From the leader: the digest of the state at this log index.
+    /// The leader asks for the digest of the node's state at this log index.
     Digest {
         index: u64,
     },
-    /// From the leader: the state differs, so apply nothing until a snapshot replaces it.
+    /// The leader reports that the node's state differs, so the node must apply nothing until a
+    /// snapshot replaces it.
     Differs,
 }
 
@@ -128,7 +134,7 @@ pub(crate) struct JoinRequest {
     pub(crate) csr: Vec<u8>,
 }
 
-/// What a new host needs.
+/// The identity, CA and host list that a new host receives when it joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinResponse {
     pub(crate) fleet: u128,
@@ -136,7 +142,7 @@ pub(crate) struct JoinResponse {
     pub(crate) authority: Vec<u8>,
     /// The keys of the CA, with which the new host signs its certificate.
     pub(crate) keys: Vec<String>,
-    /// All hosts, because the new one has no hosts table yet.
+    /// All hosts of the fleet, because the new host has no hosts table yet.
     pub(crate) hosts: HostList,
 }
 
@@ -146,7 +152,7 @@ pub(crate) enum Answer {
     Append(AppendEntriesResponse<HostId>),
     Vote(VoteResponse<HostId>),
     Snapshot(SnapshotResponse<HostId>),
-    /// The log index and the outcome of a request.
+    /// The proposed request was applied at this log index, with this outcome.
     Proposed {
         index: u64,
         outcome: Outcome,
@@ -154,7 +160,8 @@ pub(crate) enum Answer {
     Members(Vec<Progress>),
     Done,
     Joined(JoinResponse),
-    /// Nothing was changed; the caller may retry on the leader.
+    /// The called node is not the leader. Nothing was changed, and the caller may retry on
+    /// `leader`.
     NotLeader {
         leader: Option<HostId>,
     },
@@ -162,21 +169,21 @@ pub(crate) enum Answer {
     NoQuorum,
     /// The request may or may not have been applied.
     Unknown,
-    /// Nothing was changed, and a retry will not help.
+    /// The request was refused for this reason. Nothing was changed, and a retry will not help.
     Refused(String),
     Peer {
         body: Vec<u8>,
     },
     Keys(Vec<String>),
     Hosts(HostList),
-    /// The end of the leader's log, and the time since a quorum acknowledged the leader.
+    /// The leader reports its last log index, how long ago a quorum acknowledged it, and the time.
     Position {
         last_index: u64,
         lease_age: Duration,
         time: UnixTime,
     },
     Digest(StateReport),
-    /// The state of the node differs, and it applies nothing after this log index.
+    /// The node's state differs from the fleet's, so the node applies nothing after this log index.
     Differs {
         committed_index: u64,
     },
@@ -184,19 +191,20 @@ pub(crate) enum Answer {
     Halted,
 }
 
-/// The state of a node at the log index that the leader has asked for.
+/// A node's report on its state at the log index that the leader has asked about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateReport {
-    /// The version of its program.
+    /// The version of mxfleet that the node runs.
     pub(crate) version: String,
     pub(crate) difference: Option<Difference>,
-    /// `None` if it has not reached the index, or has passed it.
+    /// The hash of the node's state; `None` if the node has not reached the requested log index, or
+    /// has passed it.
     pub(crate) digest: Option<Hash>,
     /// How long the digest took to compute.
     pub(crate) took: Duration,
 }
 
-/// The progress of a member, as the leader knows it.
+/// The replication progress of a member, as the leader knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub(crate) node: HostId,
@@ -206,12 +214,14 @@ pub(crate) struct Progress {
 }
 
 impl Call {
-    /// Whether a call with a vote comes from the node that the vote is for.
+    /// Returns whether the Raft vote in the call, if there is one, is for the node that sent the
+    /// call.
     pub(super) fn has_own_vote(&self) -> bool {
         self.vote().is_none_or(|vote| vote.leader_id().voted_for() == Some(self.from))
     }
 
-    /// The vote of the candidate or leader that sent the call.
+    /// Returns the Raft vote of the candidate or leader that sent the call, or `None` for calls
+    /// outside Raft.
     pub(crate) fn vote(&self) -> Option<&Vote> {
         match &self.ask {
             Ask::Append(rpc) => Some(&rpc.vote),

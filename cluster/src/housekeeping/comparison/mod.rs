@@ -1,8 +1,9 @@
 //! The leader compares the digests of all states at the end of its log, and replaces the states
 //! that differ.
 //!
-//! No host can have applied more than that when it is asked, unless the call takes longer than a
-//! whole change. So hosts need not keep old states, and a comparison adds nothing to the log.
+//! No host can have applied entries beyond the end of the leader's log when it is asked, unless the
+//! call takes longer than a whole change. So hosts need not keep old states, and a comparison adds
+//! nothing to the log.
 
 mod replace;
 #[cfg(test)]
@@ -26,15 +27,15 @@ use crate::transport::wire::{Answer, Ask, StateReport};
 
 /// The pause between two comparisons of small states.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
-/// The pause is this many times as long as a digest takes, which reads the whole state. So
-/// comparisons use at most 0.5% of a processor core.
+/// The ratio of the pause between comparisons to the time of a digest, which reads the whole state.
+/// It limits comparisons to 0.5% of a processor core.
 const PAUSE_FACTOR: u32 = 200;
-/// While a host is known to differ, the pause is shorter by this factor.
+/// The factor by which comparisons become more frequent while a host is known to differ.
 const HURRY_FACTOR: u32 = 10;
-/// The timeout for a digest. Ten million rows take a few seconds.
+/// The timeout for a host to compute its state digest. Ten million rows take a few seconds.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Compare the states if this node leads and that is due.
+/// Compares the states of all hosts, if this node is the leader and a comparison is due.
 pub(super) async fn step(cluster: &Cluster) {
     let Ok(node) = cluster.node() else { return };
     let comparisons = &node.forwarder.network.comparisons;
@@ -63,7 +64,8 @@ fn is_due(findings: &Findings) -> bool {
     due.is_none_or(|due| due <= Instant::now())
 }
 
-/// The report of each member, if it answers. Empty if there is nobody to compare with.
+/// Asks each member for its state digest; a member that does not answer maps to `None`. Returns an
+/// empty map for a fleet of one host.
 async fn ask_all(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
     let metrics = node.raft.metrics().borrow().clone();
     let members: Vec<HostId> = metrics.membership_config.nodes().map(|(id, _)| *id).collect();
@@ -87,7 +89,8 @@ async fn ask_all(node: &Node) -> BTreeMap<HostId, Option<StateReport>> {
     crate::tasks::results_of(calls).await.into_iter().collect()
 }
 
-/// Record who differs, and correct that. Returns whether there was something to correct.
+/// Records which hosts differ, and replaces their states or transfers leadership. Returns whether
+/// there was something to correct.
 async fn act(node: &Node, reports: &BTreeMap<HostId, Option<StateReport>>) -> bool {
     let voters: Vec<HostId> = node.raft.metrics().borrow().membership_config.voter_ids().collect();
     let compared = |(id, report): (&HostId, &Option<StateReport>)| Compared {
@@ -133,7 +136,8 @@ fn found(report: &StateReport) -> MemberDigest {
     }
 }
 
-/// Keep the result for `cluster status` and the metrics, and log hosts that differ.
+/// Stores the result of a comparison for `cluster status` and the metrics, and logs the hosts that
+/// newly differ.
 fn record(
     node: &Node,
     reports: &BTreeMap<HostId, Option<StateReport>>,

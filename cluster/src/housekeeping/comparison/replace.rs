@@ -16,12 +16,13 @@ use crate::transport::wire::{Answer, Ask};
 
 /// The maximum number of empty entries that are written at once, so that commands wait little.
 const ENTRIES_MAX: u64 = 256;
-/// The time to write a snapshot of the largest state.
+/// The timeout for preparing the snapshot, which is long enough for the largest state.
 const PREPARE_TIMEOUT: Duration = Duration::from_mins(10);
-/// The pause between two looks at the snapshot that is being written.
+/// The pause between two checks of whether the snapshot has been written.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Give `host` the state of this node, which leads. The error is a text for the log.
+/// Replaces the state of `host` with the state of this node, which must be the leader. The error is
+/// a message for the log.
 pub(super) async fn replace(node: &Node, host: HostId) -> Result<(), String> {
     let prepare = async {
         let committed_index = match node.forwarder.ask(host, Ask::Differs).await.map_err(text)? {
@@ -42,7 +43,8 @@ pub(super) async fn replace(node: &Node, host: HostId) -> Result<(), String> {
     send_snapshot(node, host).await
 }
 
-/// Apply empty entries, at least one, until the log is beyond an index. Returns the last index.
+/// Applies empty entries, at least one, until the log extends past the index `beyond`. Returns the
+/// last index.
 async fn extend_log(node: &Node, beyond: u64) -> Result<u64, String> {
     let empty = Batch::new::<Request>(&[]).map_err(text)?;
     loop {
@@ -51,7 +53,7 @@ async fn extend_log(node: &Node, beyond: u64) -> Result<u64, String> {
             return Ok(last);
         }
         for _ in 0..(beyond - last).min(ENTRIES_MAX) {
-            // The next round waits for them.
+            // These writes are not awaited, because the write of the next round waits for them.
             drop(node.raft.client_write_ff(empty.clone()).await.map_err(text)?);
         }
     }

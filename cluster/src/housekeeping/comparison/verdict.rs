@@ -1,4 +1,5 @@
-//! Decides from the digests of all hosts whose state is wrong. Pure.
+//! Decides, from the state digests of all hosts, which hosts have a wrong state. This module does
+//! no I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +9,13 @@ use crate::state::{Hash, HostId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MemberDigest {
     Digest(Hash),
-    /// It has no digest that can be compared: it is down or behind.
+    /// The member has no comparable digest, because it is down or behind.
     Unknown,
-    /// It is known to differ, and waits for a new state.
+    /// The member is known to differ, and waits for a new state.
     Waiting,
 }
 
-/// A member of the fleet.
+/// A member of the fleet in a comparison of state digests.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Compared {
     pub(super) id: HostId,
@@ -29,14 +30,15 @@ pub(super) enum Verdict {
     LeaderDiffers,
     /// The leader's state counts as that of the fleet.
     Others {
-        /// These hosts get the leader's state.
+        /// The hosts whose state is to be replaced with the leader's.
         replace: Vec<HostId>,
-        /// These differ, but could be the majority together with voters that are unknown.
+        /// The hosts that differ from the leader, but could form the majority together with the
+        /// voters whose digest is unknown.
         undecided: Vec<HostId>,
     },
 }
 
-/// Compare all members, including the leader, with the leader's digest. Only voters count, because
+/// Compares all members, including the leader, with the leader's digest. Only voters count, because
 /// only they can lead. The leader wins a tie.
 pub(super) fn judge(leader: Hash, members: &[Compared]) -> Verdict {
     let (mut voters, mut unknown) = (BTreeMap::<Hash, usize>::new(), 0);

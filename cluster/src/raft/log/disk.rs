@@ -1,14 +1,14 @@
-//! What the log needs of a disk.
+//! The storage interface of the Raft log.
 
 use std::io;
 
-/// Called once, when all earlier writes are durable or have failed.
+/// A callback that runs once, when all earlier writes are durable or have failed.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Entries with their indexes, in order, without gaps.
+/// Encoded log entries with their indexes, in order and without gaps.
 pub(crate) type Entries = Vec<(u64, Vec<u8>)>;
 
-/// A value stored beside the entries.
+/// The key of a metadata value that the log stores in addition to its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MetaKey {
     Owner,
@@ -27,7 +27,7 @@ impl MetaKey {
         }
     }
 
-    /// Its number on disk.
+    /// Returns the number that identifies this key on disk.
     pub(crate) const fn number(self) -> u64 {
         match self {
             Self::Owner => 1,
@@ -43,7 +43,7 @@ impl MetaKey {
     }
 }
 
-/// An ordered store of entries and a few values.
+/// An ordered store of Raft log entries and a few metadata values.
 ///
 /// Reads see a write at once. Writes become durable in order, at the latest when the next
 /// [`LogDisk::barrier`] reports success.
@@ -52,27 +52,28 @@ impl MetaKey {
 /// write or sync, all later calls fail too: the operating system may have dropped data that a
 /// second sync does not write.
 pub(crate) trait LogDisk: Send + Sync + 'static {
-    /// Entries `from..to` up to `bytes_max`, but at least one if there is one.
+    /// Returns as many of the entries `from..to` as fit into `bytes_max`, but at least one if any
+    /// exists.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Entries>;
 
-    /// The entry with the greatest index.
+    /// Returns the entry with the greatest index.
     fn last(&self) -> io::Result<Option<(u64, Vec<u8>)>>;
 
-    /// Add entries at the end. After a crash, the first ones may be there; none is there in part.
+    /// Appends entries to the log. A crash may leave a prefix of them, but never a partial entry.
     fn append(&self, entries: &[(u64, Vec<u8>)]) -> io::Result<()>;
 
-    /// Remove the entry `from` and all after it.
+    /// Removes the entry at index `from` and all later entries.
     fn truncate(&self, from: u64) -> io::Result<()>;
 
-    /// Delete the entries up to and including `upto` in the background. They are not read again.
+    /// Deletes the entries up to and including `upto` in the background. They are not read again.
     fn forget(&self, upto: u64);
 
-    /// A value beside the entries.
+    /// Returns the metadata value for `key`, if it was ever set.
     fn meta(&self, key: MetaKey) -> io::Result<Option<Vec<u8>>>;
 
-    /// Replace a value beside the entries.
+    /// Replaces the metadata value for `key`.
     fn set_meta(&self, key: MetaKey, value: &[u8]) -> io::Result<()>;
 
-    /// Report to `done` once all writes so far are durable. Returns at once.
+    /// Returns at once, and calls `done` when all writes so far are durable or have failed.
     fn barrier(&self, done: Done);
 }

@@ -1,4 +1,4 @@
-//! The log disk on files whose space is allocated before it is needed.
+//! Stores the Raft log in preallocated segment files.
 //!
 //! Changes are appended to the newest of its [`Segments`]; the positions of all entries are in
 //! memory. Opening the log writes nothing, so a node can start on a full disk. The next file is
@@ -19,34 +19,35 @@ use super::segment::Record;
 use super::segments::{Log, OpenError, Segments};
 use super::space::is_full;
 
-/// A process that was just killed may still hold the lock.
+/// How long to wait for the lock on the log's folder, which a process that was just killed may
+/// still hold.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_RETRY: Duration = Duration::from_millis(100);
 /// How long a write that nobody waits for, such as the commit index, may stay unsynced.
 const IDLE_SYNC: Duration = Duration::from_millis(50);
-/// How often the next file is tried again on a full disk.
+/// The pause between two attempts to create the next segment on a full disk.
 const ALLOCATE_RETRY: Duration = Duration::from_secs(10);
 
-/// A log disk in a folder of its own.
+/// The storage of a Raft log in its own folder of segment files.
 pub(crate) struct FileDisk {
     segments: Arc<Segments>,
     worker: Sender<Job>,
     thread: Option<thread::JoinHandle<()>>,
-    /// The folder; it is locked while it is open.
+    /// The open folder, which stays locked until this handle is closed.
     _lock: File,
 }
 
 enum Job {
     Sync(Done),
-    /// There are writes that nobody waits for.
+    /// A write that nobody waits for must be synced soon.
     Wrote,
-    /// There may be files to free, or the next one to create.
+    /// Old segments may need to be freed, or the next segment created.
     Tidy,
     Stop,
 }
 
 impl FileDisk {
-    /// Open or make the log in the folder `path`.
+    /// Opens or creates the log in the folder `path`.
     pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
         let io = |source| OpenError::Io { path: path.to_owned(), source };
         fs::create_dir_all(path).map_err(io)?;
@@ -156,7 +157,8 @@ impl LogDisk for FileDisk {
 }
 
 impl Drop for FileDisk {
-    /// Releases the lock, so that the folder can be opened again at once.
+    /// Stops the background thread and releases the lock, so that the folder can be opened again at
+    /// once.
     fn drop(&mut self) {
         self.send(Job::Stop);
         if let Some(thread) = self.thread.take()
@@ -167,7 +169,7 @@ impl Drop for FileDisk {
     }
 }
 
-/// The thread that syncs writes, frees old files and creates the next one.
+/// Runs the background thread, which syncs writes, frees old segments and creates the next segment.
 fn run(segments: &Segments, jobs: &Receiver<Job>) {
     let mut sync_at = None;
     let mut tidy_at = Some(Instant::now());

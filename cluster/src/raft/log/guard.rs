@@ -17,16 +17,17 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, Kind};
 use crate::raft::Vote;
 
-/// How often appends are recorded. That takes a write without a sync.
+/// The minimum interval between two updates of the guard file after appends. Each costs a write
+/// without a sync.
 const RECORD_EVERY: Duration = Duration::from_millis(500);
-/// The file fits one sector, so that a write is never torn.
+/// The size of the guard file. It fits into one sector, so that a write is never torn.
 const BYTES: usize = 128;
 
-/// What the log must have at least.
+/// A lower bound for the vote and the length of an intact log.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Least {
     pub(super) vote: Option<Vote>,
-    /// The first index that may be missing.
+    /// The first index that an intact log may lack.
     pub(super) end: u64,
 }
 
@@ -37,14 +38,15 @@ struct Inner {
     recorded: Option<Instant>,
 }
 
-/// The guard's file.
+/// The guard file, which records how far the Raft log must reach, so that lost records are
+/// detected.
 #[derive(Debug)]
 pub(crate) struct Guard {
     inner: Mutex<Inner>,
 }
 
 impl Guard {
-    /// Open or create the guard. A damaged one is replaced.
+    /// Opens or creates the guard file. Damaged content is ignored and later overwritten.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
@@ -70,7 +72,7 @@ impl Guard {
         self.inner.lock().least.clone()
     }
 
-    /// Record a durable vote.
+    /// Records that `vote` is durable in the log.
     pub(super) fn voted(&self, vote: Vote) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.least.vote = Some(vote);
@@ -78,7 +80,8 @@ impl Guard {
         inner.file.sync_data()
     }
 
-    /// Record that entries below `end` are durable. A delay only weakens the guard.
+    /// Records that the entries below `end` are durable. The write may be delayed, which only
+    /// weakens the check.
     pub(super) fn appended(&self, end: u64) {
         let mut inner = self.inner.lock();
         inner.least.end = inner.least.end.max(end);
@@ -90,7 +93,7 @@ impl Guard {
         }
     }
 
-    /// Record that entries from `end` on will be deleted.
+    /// Records that the entries from `end` on will be deleted.
     pub(super) fn truncated(&self, end: u64) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.least.end = inner.least.end.min(end);
@@ -100,7 +103,7 @@ impl Guard {
 }
 
 impl Drop for Inner {
-    /// Record the exact end at a clean stop, so that later damage is detected.
+    /// Records the exact end of the log at a clean stop, so that later damage is detected.
     fn drop(&mut self) {
         if let Err(error) = self.write() {
             tracing::warn!(%error, "the guard file of the Raft log was not written");

@@ -1,4 +1,4 @@
-//! openraft's log storage, on any [`LogDisk`].
+//! Implements openraft's log storage on top of any [`LogDisk`].
 //!
 //! **Invariant:** a vote is returned and an append is reported only after the disk has synced it.
 //! Purged entries are hidden from reads at once and deleted from the disk later. Raft stops at the
@@ -48,11 +48,11 @@ use crate::raft::{Entry, LogId, StorageError, StorageIOError, Types, Vote};
 use crate::state::HostId;
 use crate::tasks::block_in_place;
 
-/// Bytes of log entries read for one append. An append must arrive within one heartbeat, also on a
-/// slow line.
+/// The maximum size of the log entries that are read for one append. An append must arrive within
+/// one heartbeat, even on a slow link.
 pub(crate) const READ_BYTES_MAX: usize = 512 << 10;
 
-/// The first index that is not purged, shared by the store and its readers.
+/// The first log index that is not purged, shared by the store and its readers.
 #[derive(Debug, Default)]
 struct Purged(AtomicU64);
 
@@ -75,12 +75,13 @@ pub(crate) struct LogStore {
     guard: Option<Arc<Guard>>,
     space: Arc<Space>,
     observer: Observer,
-    /// The node whose own leadership is forgotten, see [`Self::without_leadership_of`].
+    /// The node that must not resume its leadership after a restart; see
+    /// [`Self::without_leadership_of`].
     owner: Option<HostId>,
 }
 
 impl LogStore {
-    /// Open the log on `disk`. A missing or damaged entry is an error.
+    /// Opens the log on `disk`, and fails if an entry is missing or damaged.
     pub(crate) fn open(disk: Arc<dyn LogDisk>, guard: Option<Guard>) -> io::Result<Self> {
         let (guard, observer) = (guard.map(Arc::new), Arc::new(|_| ()));
         let (purged, newest, space) = Default::default();
@@ -93,19 +94,19 @@ impl LogStore {
         Ok(store)
     }
 
-    /// Whether there is space for the log.
+    /// Returns the handle that tracks whether the log is waiting for disk space.
     pub(crate) fn space(&self) -> Arc<Space> {
         Arc::clone(&self.space)
     }
 
-    /// Report to `observer` how long each append takes to become durable.
+    /// Makes the log report to `observer` how long each append takes to become durable.
     pub(crate) fn observed(self, observer: &Observer) -> Self {
         Self { observer: Arc::clone(observer), ..self }
     }
 
-    /// Let `node` start as a candidate if it was the leader. openraft would let it go on in the
-    /// same term. But its disk may have been reverted to a snapshot, and then it would write other
-    /// entries under the IDs of those that it has forgotten.
+    /// Makes `node` start as a candidate if it was the leader, although openraft would let it
+    /// continue in the same term. Its disk may have been reverted to a snapshot, and it would then
+    /// write different entries under the IDs of the entries that it has lost.
     pub(crate) fn without_leadership_of(self, node: HostId) -> Self {
         Self { owner: Some(node), ..self }
     }
@@ -159,7 +160,7 @@ impl LogStore {
         self.write(|log| log.disk.set_meta(key, &value)).await
     }
 
-    /// Repeat a write until there is space for it.
+    /// Runs `write`, and repeats it for as long as it fails because the disk is full.
     async fn write(&self, write: impl Fn(&Self) -> io::Result<()>) -> io::Result<()> {
         while let Err(error) = block_in_place(|| write(self)) {
             self.space.wait_for_log(error).await?;
@@ -168,12 +169,12 @@ impl LogStore {
         Ok(())
     }
 
-    /// Change the guard, if there is one.
+    /// Applies `change` to the guard file, if this log has one.
     async fn guard(&self, change: impl Fn(&Guard) -> io::Result<()>) -> io::Result<()> {
         self.write(|log| log.guard.as_deref().map_or(Ok(()), &change)).await
     }
 
-    /// Wait until everything written so far is durable.
+    /// Waits until everything written so far is durable.
     pub(crate) async fn barrier(&self) -> io::Result<()> {
         let (done, wait) = tokio::sync::oneshot::channel();
         self.disk.barrier(Box::new(move |result| {
@@ -194,17 +195,17 @@ impl LogStore {
         found.iter().map(|(index, bytes)| decode_entry(*index, bytes)).collect()
     }
 
-    /// The last entry that is purged.
+    /// Returns the ID of the last entry that was purged from the log.
     pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
         self.meta(MetaKey::Purged)
     }
 
-    /// The first index that is not purged.
+    /// Returns the first log index that is not purged.
     pub(crate) fn first_kept(&self) -> u64 {
         self.purged.first_kept()
     }
 
-    /// The vote that the disk has.
+    /// Returns the vote as it is stored on the disk.
     #[cfg(test)]
     pub(crate) fn stored_vote(&self) -> io::Result<Option<Vote>> {
         self.vote()
@@ -287,7 +288,8 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(vote.map(|vote| Vote { committed: vote.committed && !is_own(&vote), ..vote }))
     }
 
-    /// Does not wait for the disk: with an older index, a restarted node only shows an older state.
+    /// Stores the commit index without waiting for a sync. If the write is lost, a restarted node
+    /// merely shows an older state.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let Some(committed) = committed else { return Ok(()) };
         let value = codec::encode(Kind::Meta, &committed).map_err(io::Error::from);
@@ -341,7 +343,7 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(truncate.await.map_err(|e| StorageIOError::write_logs(&e))?)
     }
 
-    /// Writes the marker and returns; the disk deletes in the background.
+    /// Records the last purged entry and returns. The disk deletes the entries in the background.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let written = self.set_meta(MetaKey::Purged, &upto).await;
         written.map_err(|e| StorageIOError::write_logs(&e))?;
@@ -358,7 +360,7 @@ impl Debug for LogStore {
     }
 }
 
-/// Record the owner of a new disk, and check that of an old one.
+/// Records this fleet and node as the owner of a new log, or checks that they own an existing log.
 pub(crate) fn claim(disk: &dyn LogDisk, fleet: u128, node: HostId) -> io::Result<Claim> {
     let mine = codec::encode(Kind::Meta, &(fleet, node))?;
     match disk.meta(MetaKey::Owner)? {
@@ -369,14 +371,14 @@ pub(crate) fn claim(disk: &dyn LogDisk, fleet: u128, node: HostId) -> io::Result
         }
         None => {
             disk.set_meta(MetaKey::Owner, &mine)?;
-            // Must be durable before `identity.json` records that the log is in use.
+            // The owner must be durable before `identity.json` records that the log is in use.
             synced(disk)?;
             Ok(Claim::New)
         }
     }
 }
 
-/// Block until everything written so far is durable.
+/// Blocks until everything written so far is durable.
 fn synced(disk: &dyn LogDisk) -> io::Result<()> {
     let (done, synced) = std::sync::mpsc::sync_channel(1);
     disk.barrier(Box::new(move |result| {
@@ -385,11 +387,11 @@ fn synced(disk: &dyn LogDisk) -> io::Result<()> {
     synced.recv().map_err(io::Error::other)?
 }
 
-/// The previous owner of a disk.
+/// Whether a log already had an owner when this node claimed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
-    /// It had none.
+    /// The log is new and had no owner.
     New,
-    /// This node.
+    /// The log already belonged to this node.
     Known,
 }

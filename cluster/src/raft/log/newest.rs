@@ -11,7 +11,7 @@ use crate::raft::Entry;
 const ENTRIES_MAX: usize = 4096;
 const BYTES_MAX: usize = 8 << 20;
 
-/// The end of the log: entries without gaps, as the disk has them.
+/// A cache of the last entries of the Raft log, without gaps and identical to those on disk.
 #[derive(Debug, Default)]
 pub(super) struct Newest {
     kept: Mutex<Kept>,
@@ -23,7 +23,7 @@ struct Kept {
     bytes: usize,
 }
 
-/// The size of an entry. Entries without a batch are small.
+/// Returns the size of an entry's batch. Other entries are small, and count as 0.
 fn bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(batch) => batch.bytes(),
@@ -46,7 +46,7 @@ impl Kept {
 }
 
 impl Newest {
-    /// Add appended entries.
+    /// Caches entries that were appended to the log, and evicts the oldest beyond the limits.
     pub(super) fn append(&self, entries: Vec<Entry>) {
         let mut kept = self.kept.lock();
         for entry in entries {
@@ -61,7 +61,7 @@ impl Newest {
         }
     }
 
-    /// Remove the entry `from` and all later ones.
+    /// Removes the entry at index `from` and all later entries.
     pub(super) fn truncate(&self, from: u64) {
         let mut kept = self.kept.lock();
         while kept.last().is_some_and(|last| last >= from) {
@@ -69,7 +69,7 @@ impl Newest {
         }
     }
 
-    /// Remove the entries up to `upto`.
+    /// Removes the entries up to and including `upto`.
     pub(super) fn forget(&self, upto: u64) {
         let mut kept = self.kept.lock();
         while kept.first().is_some_and(|first| first <= upto) {
@@ -77,7 +77,8 @@ impl Newest {
         }
     }
 
-    /// Entries `from..to` up to `bytes_max`, but at least one; `None` if the first is not cached.
+    /// Returns as many of the entries `from..to` as fit into `bytes_max`, but at least one. Returns
+    /// `None` if entry `from` is not cached.
     pub(super) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         let kept = self.kept.lock();
         let skipped = usize::try_from(from.checked_sub(kept.first()?)?).ok()?;

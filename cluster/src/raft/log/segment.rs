@@ -16,24 +16,24 @@ use std::sync::Arc;
 
 use super::disk::MetaKey;
 
-/// The size of a file. There are always at least two.
+/// The size of a segment file. A log has at least two: the current segment and the next.
 const SEGMENT_BYTES: usize = 4 << 20;
-/// With less free space no file is created, so that others can still write.
+/// The free disk space below which no segment is created, so that other files can still be written.
 const FREE_BYTES_MIN: u64 = 2 * SEGMENT_BYTES as u64;
 const HEADER_BYTES: usize = 17;
 const EXTENSION: &str = "log";
-/// One page. Linux caches a file in folios of the size of its writes, and each small append would
-/// later make a whole folio dirty.
+/// One page of zeros, for filling new segments. Linux caches a file in folios of the size of its
+/// writes, so after larger writes each small append would dirty a large folio.
 static ZEROS: [u8; 4096] = [0; 4096];
 
-/// A change of the log.
+/// One change of the Raft log, as it is stored in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Record<'a> {
-    /// The entry with this index. It replaces an earlier one.
+    /// The record stores the entry with this index, replacing any earlier entry with that index.
     Entry(u64, &'a [u8]),
-    /// This entry and all later ones are removed.
+    /// The entry with this index and all later entries are removed.
     Truncate(u64),
-    /// A value beside the entries.
+    /// The record sets a metadata value, such as the vote.
     Meta(MetaKey, &'a [u8]),
     /// The log continues in the next file.
     Next,
@@ -63,7 +63,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The first record in `bytes` with its size and checksum, if it is complete.
+    /// Parses the first record in `bytes`, and returns it with its size and checksum if it is
+    /// intact. `before` is the previous checksum.
     fn read(bytes: &'a [u8], before: u32) -> Option<(Self, usize, u32)> {
         let length = u32::from_be_bytes(*bytes.first_chunk()?);
         let checksum = u32::from_be_bytes(*bytes.get(4..)?.first_chunk()?);
@@ -77,7 +78,8 @@ impl<'a> Record<'a> {
         Some((record, end, checksum))
     }
 
-    /// Append it to `out`. Returns its checksum.
+    /// Appends the encoded record to `out`, and returns its checksum, which continues the checksum
+    /// `before`.
     fn write_to(&self, out: &mut Vec<u8>, before: u32) -> io::Result<u32> {
         let (kind, number, value) = self.fields();
         let length = u32::try_from(value.len()).map_err(io::Error::other)?;
@@ -102,7 +104,7 @@ fn checksum_of(before: u32, length: u32, body: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// The value that the first checksum of a file continues.
+/// Returns the value from which the chain of checksums starts in segment `number`.
 fn start(number: u64) -> u32 {
     crc32fast::hash(&number.to_be_bytes())
 }
@@ -117,16 +119,16 @@ pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) file: Arc<File>,
     path: PathBuf,
-    /// The position of the next record.
+    /// The byte offset at which the next record is written.
     end: usize,
     /// The checksum of the last record.
     checksum: u32,
-    /// The highest index of an entry in it.
+    /// The highest index of any entry in this segment.
     pub(super) last_index: Option<u64>,
 }
 
 impl Segment {
-    /// Create a file with all the space it will need. It is durable when this returns.
+    /// Creates a segment file, preallocates all its space, and makes it durable.
     pub(super) fn create(dir: &Path, number: u64) -> io::Result<Self> {
         let path = path(dir, number);
         let space = rustix::fs::statvfs(dir)?;
@@ -147,7 +149,8 @@ impl Segment {
         match allocate() {
             Ok(file) => Ok(Self::empty(number, path, file)),
             Err(error) => {
-                // Frees the space for others. If this fails, the next start removes the file.
+                // Deleting the incomplete file frees its space. If that fails, the next start
+                // removes it.
                 let _ = fs::remove_file(&path);
                 Err(error)
             }
@@ -159,7 +162,7 @@ impl Segment {
         Self { number, file, path, end: 0, checksum, last_index: None }
     }
 
-    /// Reuse the file and its space for new records, under another number.
+    /// Renames this file to segment `number`, so that new records reuse its space.
     pub(super) fn reuse(self, dir: &Path, number: u64) -> io::Result<Self> {
         let path = path(dir, number);
         fs::rename(&self.path, &path)?;
@@ -167,12 +170,12 @@ impl Segment {
         Ok(Self { number, path, end: 0, checksum: start(number), last_index: None, ..self })
     }
 
-    /// Delete the file.
+    /// Deletes the segment's file.
     pub(super) fn remove(self) -> io::Result<()> {
         fs::remove_file(&self.path)
     }
 
-    /// The files in `dir` with their numbers, in order.
+    /// Returns the numbers and paths of the segments in `dir`, in ascending order.
     pub(super) fn list(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(dir)? {
@@ -188,8 +191,8 @@ impl Segment {
         Ok(files)
     }
 
-    /// Open a file and pass each record to `read`, with the position of its value. Also returns
-    /// whether the log continues in the next file.
+    /// Opens a segment and passes each record to `read`, with the offset of its value. Returns the
+    /// segment, and whether the log continues in the next segment.
     pub(super) fn open(
         number: u64,
         path: PathBuf,
@@ -218,7 +221,7 @@ impl Segment {
         }
     }
 
-    /// Whether all of its space is allocated.
+    /// Returns whether the file has the full size of a segment.
     pub(super) fn is_allocated(&self) -> io::Result<bool> {
         Ok(self.file.metadata()?.len() >= SEGMENT_BYTES as u64)
     }
@@ -227,13 +230,14 @@ impl Segment {
         self.end == 0
     }
 
-    /// Whether there is room for records with values of this size and the end record.
+    /// Returns whether `records` records with `value_bytes` of values in total still fit, along
+    /// with the end record.
     pub(super) fn has_room(&self, records: usize, value_bytes: usize) -> bool {
         self.end + value_bytes + (records + 1) * HEADER_BYTES <= SEGMENT_BYTES
     }
 
-    /// Write records, for which there must be room. Returns the position of the last one's value.
-    /// After a failure, the next write overwrites this one.
+    /// Appends records, which must fit, and returns the offset of the last record's value. After a
+    /// failure, the next write starts at the same offset.
     pub(super) fn write(&mut self, records: &[Record<'_>]) -> io::Result<usize> {
         let mut bytes = Vec::new();
         let (mut checksum, mut last) = (self.checksum, 0);

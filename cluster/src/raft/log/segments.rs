@@ -15,10 +15,10 @@ use super::segment::{Record, Segment};
 /// Why the log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
-    /// Another process has it open.
+    /// Another process has the log open.
     #[error("{0} is in use by another process")]
     Busy(PathBuf),
-    /// The file system refused.
+    /// A file of the log could not be read or written.
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     /// Records are missing or damaged.
@@ -26,38 +26,38 @@ pub(crate) enum OpenError {
     Damaged { path: PathBuf, what: String },
 }
 
-/// All files of a log.
+/// All segment files of a Raft log.
 pub(super) struct Segments {
     dir: PathBuf,
     pub(super) log: Mutex<Log>,
-    /// If both are locked, `log` is locked first.
+    /// The spare segment. Code that needs both locks must lock `log` first.
     next: Mutex<Next>,
     broken: AtomicBool,
 }
 
-/// The file that the log continues in.
+/// The segment in which the log continues when the current segment is full.
 struct Next {
     number: u64,
     ready: Option<Segment>,
 }
 
 pub(super) struct Log {
-    /// Full files, the oldest first.
+    /// The full segments, oldest first.
     old: VecDeque<Segment>,
     newest: Segment,
     pub(super) content: Content,
 }
 
-/// The content of the files.
+/// The in-memory index of the segments: the location of each entry, and the metadata values.
 #[derive(Default)]
 pub(super) struct Content {
     pub(super) entries: BTreeMap<u64, Place>,
     pub(super) meta: BTreeMap<MetaKey, Vec<u8>>,
-    /// Entries before this one are purged.
+    /// The first log index that is not purged.
     pub(super) first_kept: u64,
 }
 
-/// The position of an entry.
+/// The location of a log entry in a segment file.
 pub(super) struct Place {
     pub(super) file: Arc<File>,
     pub(super) at: u64,
@@ -79,12 +79,13 @@ impl Content {
 }
 
 impl Log {
-    /// Read the files in `dir`, or create the first one.
+    /// Reads the segments in `dir`, or creates the first segment if there is none.
     fn open(dir: &Path) -> Result<(Self, Next), OpenError> {
         let io = |source| OpenError::Io { path: dir.to_owned(), source };
         let damaged = |what| OpenError::Damaged { path: dir.to_owned(), what };
         let mut files = Segment::list(dir).map_err(io)?;
-        // A file of purged entries that could not be deleted may still be there.
+        // Segments before a gap in the numbers are ignored: they hold purged entries and could not
+        // be deleted.
         let gap = files.windows(2).rposition(|pair| pair[0].0 + 1 != pair[1].0);
         files.drain(..gap.map_or(0, |gap| gap + 1));
         let (mut old, mut newest, mut spare) = (VecDeque::new(), None, None);
@@ -127,9 +128,10 @@ impl Log {
         Ok((Self { old, newest, content }, next))
     }
 
-    /// The oldest file, if nothing in it is needed.
+    /// Takes the oldest segment out of the log, if nothing in it is still needed.
     fn free(&mut self) -> Option<Segment> {
-        // An empty file does not have the values beside the entries yet.
+        // No segment is freed while the newest is empty, because the newest lacks the metadata
+        // values until its first write.
         let first_kept = self.content.first_kept;
         let is_free = |old: &Segment| old.last_index.is_none_or(|index| index < first_kept);
         let any = !self.newest.is_empty() && self.old.front().is_some_and(is_free);
@@ -138,19 +140,20 @@ impl Log {
 }
 
 impl Segments {
-    /// Read the files in `dir`, or create the first one.
+    /// Reads the segments in `dir`, or creates the first segment if there is none.
     pub(super) fn open(dir: &Path) -> Result<Self, OpenError> {
         let (log, next) = Log::open(dir)?;
         let (log, next) = (Mutex::new(log), Mutex::new(next));
         Ok(Self { dir: dir.to_owned(), log, next, broken: AtomicBool::new(false) })
     }
 
-    /// A write or sync failed: refuse all further writes.
+    /// Marks the log as broken after a failed write or sync, so that it refuses further reads and
+    /// writes.
     pub(super) fn fail(&self) {
         self.broken.store(true, Ordering::Release);
     }
 
-    /// The log, unless a write or sync failed.
+    /// Locks and returns the log, unless an earlier write or sync has failed.
     pub(super) fn usable(&self) -> io::Result<MutexGuard<'_, Log>> {
         if self.broken.load(Ordering::Acquire) {
             return Err(io::Error::other(
@@ -160,7 +163,7 @@ impl Segments {
         Ok(self.log.lock())
     }
 
-    /// Write a record. Returns whether it went into a new file.
+    /// Writes a record, and returns whether that started a new segment.
     pub(super) fn write(&self, log: &mut Log, record: &Record<'_>) -> io::Result<bool> {
         let meta = &log.content.meta;
         let bytes = meta.values().map(Vec::len).sum::<usize>() + record.value().len();
@@ -171,8 +174,7 @@ impl Segments {
         let Log { newest, content, .. } = log;
         let mut records = Vec::new();
         if newest.is_empty() {
-            // Each file begins with the values beside the entries, so that earlier files can be
-            // freed.
+            // Each segment begins with all metadata values, so that earlier segments can be freed.
             records.extend(content.meta.iter().map(|(key, value)| Record::Meta(*key, value)));
         }
         records.push(*record);
@@ -182,14 +184,16 @@ impl Segments {
         Ok(is_full)
     }
 
-    /// Continue in the next file.
+    /// Ends and syncs the current segment, and continues the log in the next segment.
     fn advance(&self, log: &mut Log) -> io::Result<()> {
         let mut next = self.next.lock();
         let number = next.number;
         let ready = next.ready.take().map_or_else(|| Segment::create(&self.dir, number), Ok);
-        // Nothing is lost yet, whatever the error is.
+        // Any error counts as a full disk, because nothing was written and the write can be
+        // repeated.
         let segment = ready.map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
-        // The next file is read only if this one has an end record.
+        // After a restart, the log continues in the next segment only if the current segment has an
+        // end record.
         if let Err(error) = log.newest.write(&[Record::Next]) {
             next.ready = Some(segment);
             return Err(error);
@@ -200,7 +204,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Sync all writes so far, and report it.
+    /// Syncs all writes so far, and passes the result to each callback in `waiting`.
     pub(super) fn sync(&self, waiting: Vec<Done>) {
         // Older files were synced when they were completed.
         let synced = self.usable().map(|log| Arc::clone(&log.newest.file));
@@ -218,7 +222,8 @@ impl Segments {
         }
     }
 
-    /// Free old files and prepare the next one. Returns whether it is ready.
+    /// Frees obsolete segments and prepares the next segment. Returns whether that segment is
+    /// ready.
     pub(super) fn tidy(&self) -> bool {
         while let Some(old) = self.free() {
             let mut next = self.next.lock();
@@ -233,13 +238,14 @@ impl Segments {
         }
         let mut next = self.next.lock();
         if next.ready.is_none() {
-            // A write that needs this file will report the error.
+            // An error is ignored here, because the write that needs this segment will report it.
             next.ready = Segment::create(&self.dir, next.number).ok();
         }
         next.ready.is_some()
     }
 
-    /// The oldest file, if it is not needed and the newer ones are durable.
+    /// Takes the oldest segment out of the log if it is obsolete, and returns it once the newer
+    /// segments are durable.
     fn free(&self) -> Option<Segment> {
         let mut log = self.usable().ok()?;
         let old = log.free()?;

@@ -1,7 +1,7 @@
-//! Waiting for disk space.
+//! Makes writes of the Raft log and of snapshots wait while the disk is full.
 //!
-//! Raft stops at the first storage error. On a full disk it therefore waits: this node neither
-//! votes nor leads until there is space. Reads of the applied state continue.
+//! Raft stops at the first storage error, so a write to a full disk waits instead of failing. This
+//! node neither votes nor leads until there is space. Reads of the applied state continue.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,15 +11,17 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 const LOG_RETRY: Duration = Duration::from_millis(250);
-/// A snapshot is large, and each attempt uses up the remaining space.
+/// The pause before a snapshot is retried on a full disk. It is long, because each attempt uses up
+/// the remaining space.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
 
-/// Whether an error means that the disk is full.
+/// Returns whether an error means that the disk is full or a quota is exceeded.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether the disk of a node has space.
+/// A handle through which Raft's writes wait for disk space, and which shows whether the log is
+/// waiting.
 #[derive(Debug, Default)]
 pub(crate) struct Space {
     log_waits: AtomicBool,
@@ -27,18 +29,19 @@ pub(crate) struct Space {
 }
 
 impl Space {
-    /// Whether Raft waits for space for the log, and must not be called.
+    /// Returns whether a write of the log is waiting for disk space. Raft must not be called
+    /// meanwhile.
     pub(crate) fn log_waits(&self) -> bool {
         self.log_waits.load(Ordering::Acquire)
     }
 
-    /// Wait until Raft has tried again to write to the log.
+    /// Sleeps for the interval at which a blocked write of the log is retried.
     pub(crate) async fn pause(&self) {
         sleep(LOG_RETRY).await;
     }
 
-    /// Wait after a failed write of the log. Returns the error if the disk is not full, or the node
-    /// stops.
+    /// Waits before a failed write of the log is retried. Returns `error` if the disk is not full,
+    /// or if the node stops.
     pub(super) async fn wait_for_log(&self, error: io::Error) -> io::Result<()> {
         if is_full(&error) && !self.log_waits.swap(true, Ordering::AcqRel) {
             tracing::error!(
@@ -50,14 +53,15 @@ impl Space {
         self.wait(error, LOG_RETRY).await
     }
 
-    /// A write of the log succeeded.
+    /// Records that a write of the log has succeeded, so the log no longer waits for space.
     pub(super) fn found_for_log(&self) {
         if self.log_waits() && self.log_waits.swap(false, Ordering::AcqRel) {
             tracing::info!("there is disk space for the Raft log again");
         }
     }
 
-    /// Wait after a snapshot that could not be written.
+    /// Waits before a failed write of a snapshot is retried. Returns `error` if the disk is not
+    /// full, or if the node stops.
     pub(crate) async fn wait_for_snapshot(&self, error: io::Error) -> io::Result<()> {
         if is_full(&error) {
             tracing::error!(%error, "no disk space for a snapshot; it will be tried again");
@@ -76,7 +80,7 @@ impl Space {
         }
     }
 
-    /// The node stops: end all waits with their errors.
+    /// Ends all waits with their errors, because the node is stopping.
     pub(crate) fn stop_waiting(&self) {
         self.stopped.cancel();
     }

@@ -9,17 +9,18 @@ use crate::state::{
 /// What a request has done to one row.
 #[derive(Debug, Clone)]
 pub(in crate::state) struct RowChange {
-    /// The table and the key, if several commands may change the row.
+    /// The table and the key of the row, by which consecutive changes are merged. Changes with
+    /// `None` are never merged.
     row: Option<(&'static str, String)>,
-    /// As a command line.
+    /// The change, written as a command line.
     pub(super) what: String,
-    /// The values that it has replaced, as options of that command line.
+    /// The values that the change has replaced, written as command-line options.
     pub(super) before: Option<String>,
 }
 
 impl RowChange {
-    /// What a command is about to do. `None` if nodes send it by themselves, or if it only applies
-    /// other commands.
+    /// Describes what `command` is about to change. Returns `None` for automatic commands, and for
+    /// commands that only apply other commands.
     pub(in crate::state) fn of(state: &State, command: &Command) -> Option<Self> {
         if command.is_compound() {
             return None;
@@ -33,7 +34,7 @@ impl RowChange {
         Some(Self { row, what: command.summary()?, before: before.filter(|text| !text.is_empty()) })
     }
 
-    /// Merge consecutive changes of a row.
+    /// Merges consecutive changes of the same row into one.
     pub(super) fn merged(mut all: Vec<Self>) -> Vec<Self> {
         all.dedup_by(|next, first| {
             let is_same = first.row.is_some() && first.row == next.row;

@@ -23,34 +23,35 @@ use super::{Command, CommandError, LinkCommand, LinkRequest, Person, Request, St
 use crate::clocks::UnixTime;
 use crate::duration::days;
 
-/// Older records are deleted: audits require a year, privacy laws an end.
+/// How long audit records are kept. Audits require a year, and privacy laws require a limit.
 const AGE_MAX: Duration = days(365);
-/// An event that claims to have waited longer for a quorum comes from a wrong clock.
+/// How far back an event may be dated. An event that seems to have waited longer for a quorum comes
+/// from a wrong clock.
 const DELAY_MAX: Duration = days(30);
 
-/// Who did what.
+/// A record in the audit log of who did what, and when.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
     /// The log index of the request.
     pub index: u64,
-    /// When it happened.
+    /// When the action happened.
     pub at: UnixTime,
-    /// Who did it, according to the host that sent it.
+    /// Who performed the action, according to the host that sent the request.
     pub actor: String,
-    /// The name of that host, according to its certificate.
+    /// The name of the host that sent the request, according to its certificate.
     pub host: Option<String>,
     /// What was done, as a command line if there is one.
     pub what: String,
     /// The values that were replaced or removed.
     pub before: Option<String>,
-    /// Why it was refused; `None` if it was applied.
+    /// Why the action was refused, or `None` if it was applied.
     pub refused: Option<String>,
 }
 
-/// A record with its place in the log.
+/// An audit record with its kind and its position in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// Newer records have higher IDs. All hosts agree on them.
+    /// The ID of the entry, which is the same on all hosts. Newer entries have higher IDs.
     pub id: u64,
     pub kind: AuditKind,
     pub record: AuditRecord,
@@ -58,19 +59,20 @@ pub struct AuditEntry {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct AuditLog {
-    /// The sections bound it.
+    /// All entries, oldest first. The ring has no limit of its own, because each section has a size
+    /// limit.
     entries: Arc<Ring<Arc<AuditEntry>, { usize::MAX }>>,
-    /// The size of `entries`; derived.
+    /// The size of each section, derived from `entries`.
     bytes: BTreeMap<Section, usize>,
 }
 
 impl State {
-    /// The audit log, from the newest to the oldest entry.
+    /// Returns all entries of the audit log, newest first.
     pub fn audit_entries(&self) -> impl Iterator<Item = &AuditEntry> {
         self.audit.iter()
     }
 
-    /// The changes in the audit log, from the newest to the oldest.
+    /// Returns the audit records of changes, newest first.
     pub fn audit(&self) -> impl Iterator<Item = &AuditRecord> {
         let is_change = |entry: &&AuditEntry| entry.kind == AuditKind::Change;
         self.audit.iter().filter(is_change).map(|entry| &entry.record)
@@ -78,7 +80,7 @@ impl State {
 }
 
 impl AuditLog {
-    /// Add the records of a request that `host` sent.
+    /// Adds the audit records for a request that `host` has sent.
     pub(super) fn record(
         &mut self,
         (index, now): (u64, UnixTime),
@@ -132,7 +134,7 @@ impl AuditLog {
         }
     }
 
-    /// Returns the size of the entry's section.
+    /// Appends an entry, and returns the new size of its section in bytes.
     fn push(&mut self, entry: Arc<AuditEntry>) -> usize {
         let bytes = self.bytes.entry(Section::of(&entry)).or_default();
         *bytes += shares::size(&entry);
@@ -140,7 +142,7 @@ impl AuditLog {
         *bytes
     }
 
-    /// Replace or delete each entry.
+    /// Replaces each entry with the result of `change`, or deletes it if that is `None`.
     fn rewrite(&mut self, change: impl Fn(&Arc<AuditEntry>) -> Option<Arc<AuditEntry>>) {
         self.bytes.clear();
         for entry in std::mem::take(&mut self.entries).iter().filter_map(change) {
@@ -148,7 +150,7 @@ impl AuditLog {
         }
     }
 
-    /// Delete old records.
+    /// Deletes the records that are older than `AGE_MAX`.
     pub(super) fn sweep(&mut self, now: UnixTime) {
         let is_old = |entry: &Arc<AuditEntry>| entry.record.at + AGE_MAX <= now;
         if self.entries.iter().any(is_old) {
@@ -156,7 +158,8 @@ impl AuditLog {
         }
     }
 
-    /// Take a person's address out of the searches. Who searched in which domain remains.
+    /// Masks a person's address in the records of searches. The actor and the domain of each search
+    /// remain.
     pub(super) fn erase(&mut self, person: &Person) {
         let erased = |word: &str| {
             let address = Person::addresses_in(word).find(|address| person.has(address))?;
@@ -176,7 +179,7 @@ impl AuditLog {
         });
     }
 
-    /// From the newest to the oldest.
+    /// Returns all entries, newest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = &AuditEntry> {
         self.entries.iter().rev().map(Arc::as_ref)
     }

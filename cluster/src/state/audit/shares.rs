@@ -1,4 +1,5 @@
-//! Which records a full audit log gives up: the oldest of the actor that has the most.
+//! Chooses the records that a full audit log evicts: the oldest records of the actor that uses the
+//! most space.
 //!
 //! Each kind of record has a section of its own, and customers have their own sections, because
 //! they are many. A full section is shared equally among the hosts, and each host's part among its
@@ -10,16 +11,17 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use super::{AuditEntry, AuditKind};
 use crate::state::error::TEXT_BYTES_MAX as REFUSAL_BYTES_MAX;
 
-/// About 30,000 usual records.
+/// The size limit of a section of the audit log, which holds about 30,000 typical records.
 pub(super) const SECTION_BYTES_MAX: usize = 4 << 20;
-/// The section with the operators' changes has room for an `apply` of 100,000 rows.
+/// The size limit of the section with the operators' changes, which has room for an `apply` of
+/// 100,000 rows.
 pub(super) const CHANGES_BYTES_MAX: usize = 16 << 20;
-/// What a record counts for besides its texts.
+/// The fixed size that is charged for each record, in addition to its texts.
 const ENTRY_BYTES: usize = 64;
-/// How the actor of a customer page begins.
+/// The prefix of the actor for actions on a customer page.
 const CUSTOMER: &str = "customer ";
 
-/// Records that compete for space.
+/// A class of audit records that share one size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Section {
     kind: AuditKind,
@@ -40,10 +42,11 @@ impl Section {
     }
 }
 
-/// The bytes that an entry counts for.
+/// Returns the bytes that an entry counts toward the limit of its section.
 pub(super) fn size(entry: &AuditEntry) -> usize {
     let record = &entry.record;
-    // Programs word a refusal differently, and must still delete the same records.
+    // A refusal counts with a fixed size, because program versions word it differently and must
+    // still evict the same records.
     let refused = record.refused.as_ref().map_or(0, |_| REFUSAL_BYTES_MAX);
     ENTRY_BYTES
         + record.actor.len()
@@ -52,22 +55,23 @@ pub(super) fn size(entry: &AuditEntry) -> usize {
         + refused
 }
 
-/// The name in an actor, without the way in which it acted: `jane` in `jane at mx1 (API)`, and
-/// `acme` in `customer acme`.
+/// Returns the bare name in an actor: `jane` in `jane at mx1 (API)`, and `acme` in `customer acme`.
 fn name(actor: &str) -> &str {
     let rest = actor.strip_prefix(CUSTOMER).unwrap_or(actor);
     rest.split(' ').next().unwrap_or(rest)
 }
 
-/// The records of one actor on one host. The greatest loses one: the largest, then the oldest.
+/// The records of one actor on one host. Shares are ordered for eviction: the largest goes first,
+/// and of equal shares the one with the oldest record.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Share {
     bytes: usize,
-    /// IDs and sizes, the oldest first.
+    /// The ID and the size of each record, oldest first.
     records: VecDeque<(Reverse<u64>, usize)>,
 }
 
-/// The IDs to delete from a full section. `entries` are all of the log, the oldest first.
+/// Returns the IDs of the entries to delete from a full section. `entries` is the whole audit log,
+/// oldest first.
 pub(super) fn excess<'a>(
     entries: impl Iterator<Item = &'a AuditEntry>,
     section: Section,
@@ -86,7 +90,8 @@ pub(super) fn excess<'a>(
     }
     let mut total: usize = hosts.iter().map(|(bytes, _)| bytes).sum();
     let mut excess = BTreeSet::new();
-    // An eighth is freed, so that the log is examined once for many records.
+    // An eighth of the section is freed at once, so that the log is not scanned for every new
+    // record.
     while total > section.bytes_max() / 8 * 7
         && let Some((of_host, shares)) = hosts.iter_mut().max_by_key(|(bytes, _)| *bytes)
         && let Some(mut share) = shares.peek_mut()

@@ -1,4 +1,4 @@
-//! Changes of the blacklist.
+//! The commands that change the blacklist.
 
 use std::collections::BTreeSet;
 
@@ -14,41 +14,41 @@ use crate::state::{HostId, Outcome, Person, State, address_of_key, domain_of};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BlacklistCommand {
-    /// Replies of customers' servers about recipients, as one node received them. Each report is
-    /// counted once: a node sends them in order, one at a time.
+    /// A node reports the replies of customers' servers about recipients. Each report is counted
+    /// once, because a node sends its reports in order, one at a time.
     Report {
         /// The node that reports.
         node: HostId,
-        /// Grows with every start of the node.
+        /// A number that grows with every start of the reporting node.
         incarnation: u64,
-        /// Grows with every report of an incarnation.
+        /// A number that grows with every report of the same incarnation.
         sequence: u64,
-        /// The replies.
+        /// The rejections and acceptances that the node has received.
         events: Vec<RecipientEvent>,
     },
-    /// Remove an address from the blacklist by deleting its rejections.
+    /// Removes an address from the blacklist by deleting its rejections.
     Remove { address: String },
-    /// Never list an address.
+    /// Exempts an address from blacklisting.
     Allow {
         address: String,
-        /// The reason, for people.
+        /// The reason for the exemption, as free text.
         reason: String,
-        /// When this ends; `None` is never.
+        /// When the exemption ends, or `None` if it is permanent.
         until: Option<UnixTime>,
     },
-    /// List an address like any other again.
+    /// Ends the exemption of an address, so that it can be blacklisted again.
     Disallow { address: String },
-    /// List no new recipients in a domain, until it is unfrozen.
+    /// Stops blacklisting new recipients in a domain, until it is unfrozen.
     Freeze {
-        /// Lowercase A-label.
+        /// The domain to freeze, in lowercase ASCII (A-labels).
         domain: String,
     },
-    /// List new recipients in a domain again.
+    /// Resumes blacklisting new recipients in a domain.
     Unfreeze {
-        /// Lowercase A-label.
+        /// The domain to unfreeze, in lowercase ASCII (A-labels).
         domain: String,
     },
-    /// Delete everything recorded about a recipient, on request of that person.
+    /// Deletes everything recorded about a recipient, at that person's request.
     Erase(Person),
 }
 
@@ -63,7 +63,7 @@ impl BlacklistCommand {
             Self::Disallow { address } => format!("blacklist disallow {}", address_of_key(address)),
             Self::Freeze { domain } => format!("blacklist freeze {domain}"),
             Self::Unfreeze { domain } => format!("blacklist unfreeze {domain}"),
-            // Without the address: the audit log must not keep it either.
+            // The summary omits the erased address, because the audit log must not keep it either.
             Self::Erase(_) => "forget an address".to_owned(),
         })
     }
@@ -96,8 +96,8 @@ impl BlacklistCommand {
     }
 }
 
-/// Remove an address from the blacklist. The next message causes a callout, if the domain uses
-/// them.
+/// Removes an address from the blacklist and drops its cached callout result. The next message
+/// causes a new callout, if the domain uses callouts.
 pub(in crate::state) fn remove(state: &mut State, address: &str) -> Outcome {
     let had_answer = state.answers.remove(address);
     Ok(state.blacklist.remove(address)?.max(u64::from(had_answer)))
@@ -109,7 +109,8 @@ fn set_frozen(state: &mut State, domain: &str, frozen: bool) -> Outcome {
     blacklist.set_frozen(policies, domain, frozen, now)
 }
 
-/// Returns the number of records about the person.
+/// Deletes the records about `person`, masks the address in audited searches, and returns the
+/// number of deleted records.
 fn erase(state: &mut State, person: &Person) -> u64 {
     let rows = person.domains().flat_map(|name| {
         [Some(name), state.domains.wildcard_over(name).map(|row| row.name.as_str())]

@@ -1,4 +1,4 @@
-//! Applies the replies of customers' servers to the table.
+//! Applies the replies of customers' servers to the blacklist.
 
 use super::leaf::{CLOCK_SKEW, History, Times};
 use super::rules::ReportId;
@@ -6,17 +6,20 @@ use super::{Blacklist, MessageKey, Policies, RecipientEvent, is_address, local_o
 use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, address_of_key, domain_of};
 
-/// Trusted addresses of one domain. A server that accepts any address would have endless ones.
+/// The maximum number of trusted addresses in one domain. Without it, a server that accepts any
+/// address could fill the table.
 pub(super) const TRUSTED_MAX: u64 = 200_000;
 const EVENTS_MAX: usize = 5_000;
 
-/// Whether this is the key of a postmaster, who is never listed (RFC 5321 section 4.5.1).
+/// Returns whether a recipient key stands for a postmaster, who is never blacklisted (RFC 5321
+/// section 4.5.1).
 fn is_postmaster(key: &str) -> bool {
     local_of(&address_of_key(key)) == "postmaster"
 }
 
 impl Blacklist {
-    /// Apply a node's report once. The outcome is the number of events that counted.
+    /// Applies a node's report, unless it was applied before. The outcome is the number of events
+    /// that counted.
     pub(super) fn report(
         &mut self,
         policies: Policies<'_>,
@@ -30,7 +33,8 @@ impl Blacklist {
         if !self.rules.is_new(id) {
             return Ok(0);
         }
-        // Reports and bounces arrive late. An end in the future comes from a wrong clock.
+        // Reports and bounces may arrive after the domain has changed its owner, and then do not
+        // count. An end of ownership in the future comes from a wrong clock.
         let is_of_earlier_period = |address: &str, message: &MessageKey| {
             let ended_at = policies.domains.former.ended_at(domain_of(address));
             UnixTime::from_us(message.accepted_us) < ended_at && ended_at <= now
@@ -58,18 +62,19 @@ impl Blacklist {
         Ok(counted)
     }
 
-    /// Whether another node has already reported this rejection. That happens if a host is lost
-    /// before it records that the message failed, or before it reports that: the host with the copy
-    /// delivers the message again.
+    /// Returns whether another node has already reported this rejection. That happens if a host is
+    /// lost before it records or reports that the message failed, so that the host with the copy
+    /// delivers it again.
     fn has_counted(&self, node: HostId, address: &str, at: UnixTime, message: MessageKey) -> bool {
         let Some(last_at) = self.last_rejection(address) else { return false };
-        // Searching the replies is slow. If the node has accepted the message itself, only a later
-        // rejection can be the same.
+        // Searching the replies is slow, so it is avoided if possible. If the reporting node
+        // accepted the message itself, only a later rejection can be a duplicate.
         let is_possible = message.node != node || last_at > at;
         is_possible && self.notes.has(address, message)
     }
 
-    /// Returns how many rejections of the address count now; `None` if this one does not.
+    /// Records a rejection, and returns how many rejections of the address count now. Returns
+    /// `None` if the rejection is ignored.
     fn count_rejection(
         &mut self,
         policies: Policies<'_>,
@@ -98,7 +103,8 @@ impl Blacklist {
             let is_first = before.rejected.newest() < before.accepted_at;
             let trusted = self.domain_counts(domain).trusted.into();
             self.rules.guard.rejected(domain, is_first, trusted, (at, unfreeze_after));
-            // Only the first one is kept: more would list the address when its trust ends.
+            // In a frozen domain only the first rejection is kept, because more would blacklist the
+            // address when its trust ends.
             if is_frozen && !is_first {
                 return None;
             }
@@ -111,9 +117,9 @@ impl Blacklist {
         Some(history.rejected.as_slice().len())
     }
 
-    /// The server accepted mail for an address that had rejections, or was reported to have some.
-    /// It is trusted from now on only if it was before: a server that keeps changing its mind is
-    /// not.
+    /// Clears the rejections of an address whose server has accepted mail for it, and returns
+    /// whether there were any. Trust is renewed only if the address had it before, since its server
+    /// gives inconsistent answers.
     fn accept(&mut self, policies: Policies<'_>, address: &str, now: UnixTime) -> bool {
         self.rules.guard.accepted(domain_of(address), now, policies.unfreeze_after());
         let Some(before) = self.history(address) else { return false };
@@ -122,7 +128,8 @@ impl Blacklist {
         !before.rejected.is_empty()
     }
 
-    /// The server accepted mail for an address without rejections.
+    /// Records that the server has accepted mail for an address without rejections, which makes the
+    /// address trusted.
     pub(in crate::state) fn record_accepted(
         &mut self,
         policies: Policies<'_>,
@@ -142,7 +149,8 @@ impl Blacklist {
         }
     }
 
-    /// Whether it matters that mail was accepted for an address without rejections.
+    /// Returns whether accepted mail for an address without rejections is worth recording, because
+    /// it would renew trust or affect a frozen domain.
     pub(super) fn wants_accepted(
         &self,
         policies: Policies<'_>,
@@ -162,8 +170,8 @@ impl Blacklist {
         u64::from(self.domain_counts(domain).trusted) < TRUSTED_MAX
     }
 
-    /// A callout found that the server accepts an address. If that was after the last rejection,
-    /// the address is no longer listed.
+    /// Takes an address off the blacklist because a callout at `at` found it valid, unless it was
+    /// rejected again after that.
     pub(in crate::state) fn correct(
         &mut self,
         policies: Policies<'_>,

@@ -6,9 +6,9 @@
 //! recipients are rejected within `blacklist.unfreeze_after`: rejections in it do not count, so no
 //! new recipients are listed, until there was no sign of trouble for that long.
 //!
-//! A sign is the first rejection of a trusted recipient since it accepted mail, so a removed
-//! mailbox is one sign, however many messages it gets. While a frozen domain accepts no mail at
-//! all, every rejection of a trusted recipient is a sign.
+//! A sign of trouble is the first rejection of a trusted recipient since it accepted mail, so a
+//! removed mailbox is one sign, however many messages it gets. While a frozen domain accepts no
+//! mail at all, every rejection of a trusted recipient is a sign.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,18 +22,21 @@ use crate::clocks::UnixTime;
 use crate::state::{CommandError, Outcome};
 
 const DOMAINS_MAX: usize = 100_000;
-/// Signs that freeze a domain of any size.
+/// The number of rejected trusted recipients that freezes a domain of any size.
 const SIGNS_MAX: u64 = 10;
-/// Signs that freeze a small domain. One with fewer than 5 trusted recipients needs more than half.
+/// The number of rejected trusted recipients that freezes a small domain. With fewer than 5 trusted
+/// recipients, more than half of them suffice.
 const SIGNS_FEW: u64 = 3;
-/// The trusted recipients per sign in larger domains, where some mailboxes are removed daily.
+/// The number of trusted recipients for each rejection that it takes to freeze a larger domain,
+/// where some mailboxes are removed daily.
 const TRUSTED_PER_SIGN: u64 = 100;
 
-/// A domain in which rejections do not count.
+/// The state of a frozen domain, in which rejections do not count toward blacklisting.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Freeze {
     since: UnixTime,
-    /// Why it was frozen; `None` is by an operator, who also has to unfreeze it.
+    /// The rejections of trusted recipients that froze the domain. `None` means that an operator
+    /// froze it, and must also unfreeze it.
     signs: Option<Signs>,
 }
 
@@ -45,34 +48,38 @@ pub(crate) struct Signs {
     accepted_at: Option<UnixTime>,
 }
 
-/// A domain in which no new recipients are listed.
+/// A domain in which no new recipients are blacklisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrozenDomain<'a> {
     pub domain: &'a str,
     pub since: UnixTime,
-    /// When it will be unfrozen if there are no more signs; `None` if an operator froze it.
+    /// When the domain is unfrozen unless more trusted recipients are rejected, or `None` if an
+    /// operator froze it.
     pub until: Option<UnixTime>,
-    /// The number of signs; 0 if an operator froze it.
+    /// The number of rejections of trusted recipients that caused or extended the freeze, or 0 if
+    /// an operator froze the domain.
     pub signs: u64,
 }
 
-/// Frozen domains, and those with signs of trouble.
+/// The frozen domains, and the domains that may be frozen soon because their servers have rejected
+/// trusted recipients.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Guard {
     pub(super) frozen: Arc<BTreeMap<String, Freeze>>,
-    /// The times of the newest signs in domains that are not frozen.
+    /// The times at which trusted recipients were recently rejected, for each domain that is not
+    /// frozen.
     pub(super) suspects: Arc<BTreeMap<String, Vec<UnixTime>>>,
     pub(super) guarded: Guarded,
 }
 
-/// What happened so far.
+/// Cumulative counts of the safeguards against blacklisting valid recipients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Guarded {
-    /// Domains frozen.
+    /// How often a domain was frozen automatically.
     pub(super) freezes: u64,
-    /// Rejections that would have listed a recipient if it were not trusted.
+    /// The number of rejections that would have blacklisted a recipient if it were not trusted.
     pub(super) withheld: u64,
-    /// Listings removed because a callout found that the recipient is accepted again.
+    /// The number of recipients that left the blacklist because a callout found them valid again.
     pub(super) corrected: u64,
 }
 
@@ -82,7 +89,8 @@ impl Freeze {
     }
 
     fn holds(&self, at: UnixTime, unfreeze_after: Duration) -> bool {
-        // If it starts in the future, a clock was ahead, and it would hold until then.
+        // An automatic freeze that starts in the future comes from a wrong clock. It is ignored,
+        // since it would last until then.
         let is_started = self.since <= at + CLOCK_SKEW;
         self.until(unfreeze_after).is_none_or(|until| is_started && at < until)
     }
@@ -108,8 +116,9 @@ impl Guard {
         })
     }
 
-    /// A trusted recipient was rejected. `is_first` is whether it was the first time since it
-    /// accepted mail; `trusted` is the number of trusted recipients of the domain.
+    /// Records the rejection of a trusted recipient, which may freeze its domain. `is_first` is
+    /// true for the first rejection since it accepted mail, and `trusted` is the domain's number of
+    /// trusted recipients.
     pub(super) fn rejected(
         &mut self,
         domain: &str,
@@ -149,7 +158,8 @@ impl Guard {
         self.guarded.freezes += 1;
     }
 
-    /// Whether it matters that the domain's server accepted mail.
+    /// Returns whether the domain was frozen automatically and has no accepted mail on record since
+    /// the last rejection that extended the freeze.
     pub(super) fn wants_accepted(
         &self,
         domain: &str,
@@ -161,7 +171,8 @@ impl Guard {
         signs.is_some_and(|signs| signs.accepted_at.is_none_or(|at| at < signs.newest))
     }
 
-    /// The domain's server accepted mail.
+    /// Records that the server of a frozen domain has accepted mail, so that repeated rejections no
+    /// longer extend the freeze.
     pub(super) fn accepted(&mut self, domain: &str, at: UnixTime, unfreeze_after: Duration) {
         if self.wants_accepted(domain, at, unfreeze_after) {
             let freeze = Arc::make_mut(&mut self.frozen).get_mut(domain);
@@ -171,7 +182,7 @@ impl Guard {
         }
     }
 
-    /// An operator freezes a domain until they unfreeze it, or unfreezes it.
+    /// Freezes or unfreezes a domain for an operator. Such a freeze does not expire.
     pub(super) fn set(
         &mut self,
         domain: &str,
@@ -194,7 +205,7 @@ impl Guard {
         Ok(u64::from(before != Some(freeze)))
     }
 
-    /// Delete what has expired.
+    /// Deletes the expired freezes and suspects.
     pub(super) fn sweep(&mut self, now: UnixTime, unfreeze_after: Duration) {
         if self.frozen.values().any(|freeze| !freeze.holds(now, unfreeze_after)) {
             Arc::make_mut(&mut self.frozen).retain(|_, freeze| freeze.holds(now, unfreeze_after));
@@ -208,7 +219,8 @@ impl Guard {
     }
 }
 
-/// How many signs freeze a domain with this many trusted recipients.
+/// Returns how many trusted recipients must be rejected to freeze a domain that has `trusted` of
+/// them.
 fn signs_needed(trusted: u64) -> u64 {
     let share = (trusted / TRUSTED_PER_SIGN).clamp(SIGNS_FEW, SIGNS_MAX);
     share.min(trusted / 2 + 1)

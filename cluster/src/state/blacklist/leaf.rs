@@ -1,4 +1,5 @@
-//! A few addresses with their histories, as one byte string.
+//! Encodes a leaf, one hash bucket of the blacklist: a few addresses with their histories, as one
+//! byte string.
 //!
 //! ```text
 //! record: length of the rest u16 | length of the address, and its top bit, u16 | address |
@@ -10,7 +11,7 @@
 //! An address with one rejection takes its own length and 10 bytes, so ten million of them fit.
 //! Copying a leaf is one `memcpy`.
 //!
-//! **Invariant:** reading any bytes ends and does not panic.
+//! **Invariant:** parsing terminates without a panic, whatever the bytes are.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,11 +19,14 @@ use std::time::Duration;
 use crate::clocks::UnixTime;
 use crate::duration::millis;
 
-/// How many rejections of an address are kept; also the largest threshold.
+/// The number of rejections that are kept for an address, which is also the highest possible
+/// threshold.
 pub(crate) const TIMES_MAX: usize = 10;
-/// How far the clocks of two hosts may differ: one saw a rejection, another made a callout.
+/// The tolerated difference between the clocks of two hosts, for example when one saw a rejection
+/// and the other made a callout.
 pub(crate) const CLOCK_SKEW: Duration = Duration::from_mins(5);
-/// In the length of the address: the time when it last accepted mail follows.
+/// The flag in a record's address length which marks that the time of the last accepted mail
+/// follows the address.
 const ACCEPTED_BIT: u16 = 1 << 15;
 
 /// The times of an address's newest rejections, the oldest first.
@@ -33,14 +37,14 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// A single time.
+    /// Creates a list with the single rejection time `at`.
     pub(crate) fn one(at: UnixTime) -> Self {
         let mut times = Self::default();
         times.push(at);
         times
     }
 
-    /// Add a newer time. The oldest is dropped if there are too many.
+    /// Appends a time that is newer than all others, and drops the oldest if the list is full.
     pub(crate) fn push(&mut self, at: UnixTime) {
         if self.count == TIMES_MAX {
             self.at.rotate_left(1);
@@ -52,7 +56,7 @@ impl Times {
         }
     }
 
-    /// Add a time that may be older than others. The oldest is dropped if there are too many.
+    /// Inserts a time at its sorted position, and drops the oldest if the list is full.
     pub(crate) fn insert(&mut self, at: UnixTime) {
         let mut all = self.as_slice().to_vec();
         all.insert(all.partition_point(|known| *known <= at), at);
@@ -64,7 +68,7 @@ impl Times {
         self.count == 0
     }
 
-    /// The oldest first.
+    /// Returns the times, oldest first.
     pub(crate) fn as_slice(&self) -> &[UnixTime] {
         self.at.get(..self.count).unwrap_or_default()
     }
@@ -73,7 +77,7 @@ impl Times {
         self.as_slice().last().copied()
     }
 
-    /// The `nth` newest, counted from 1.
+    /// Returns the `nth` newest time, where 1 is the newest.
     pub(crate) fn nth_newest(&self, nth: usize) -> Option<UnixTime> {
         let at = self.count.checked_sub(nth)?;
         self.as_slice().get(at).copied()
@@ -83,10 +87,10 @@ impl Times {
 /// The rejections of an address, and when it last accepted mail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct History {
-    /// The rejections that counted.
+    /// The times of the rejections that count toward blacklisting.
     pub(crate) rejected: Times,
-    /// When its server last accepted mail while the address had no rejections. Updated only every
-    /// quarter of a window.
+    /// When the server last accepted mail for the address while it had no rejections. The time is
+    /// refreshed only once per quarter of `blacklist.window`.
     pub(crate) accepted_at: Option<UnixTime>,
 }
 
@@ -95,8 +99,8 @@ impl History {
         self.rejected.is_empty() && self.accepted_at.is_none()
     }
 
-    /// The history as it counts at `now`. Later times are invalid: the clock of a host was
-    /// ahead, perhaps by years, when it recorded them.
+    /// Returns the history without times that are clearly after `now`. A host recorded such times
+    /// while its clock was ahead, perhaps by years.
     pub(crate) fn at(&self, now: UnixTime) -> Self {
         let is_valid = |at: &UnixTime| *at <= now + CLOCK_SKEW;
         let mut rejected = Times::default();
@@ -105,20 +109,20 @@ impl History {
         Self { rejected, accepted_at: self.accepted_at.filter(is_valid) }
     }
 
-    /// The newest of all times.
+    /// Returns the time of the last rejection or acceptance.
     pub(crate) fn newest(&self) -> Option<UnixTime> {
         self.rejected.newest().max(self.accepted_at)
     }
 }
 
-/// One record of a leaf.
+/// An address with its history, as parsed from a leaf.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub(crate) address: &'a str,
     pub(crate) history: History,
 }
 
-/// Records in order of address.
+/// Returns the records of a leaf, in order of address.
 pub(crate) fn records(leaf: &[u8]) -> impl Iterator<Item = Record<'_>> {
     raw_records(leaf).map_while(|raw| {
         let address = std::str::from_utf8(raw.address).ok()?;
@@ -126,7 +130,7 @@ pub(crate) fn records(leaf: &[u8]) -> impl Iterator<Item = Record<'_>> {
     })
 }
 
-/// The history of `address`.
+/// Returns the history of `address`, if the leaf has a record for it.
 pub(crate) fn find(leaf: &[u8], address: &str) -> Option<History> {
     // Most lookups skip several records, which are not parsed.
     let found = raw_records(leaf).find(|raw| raw.address >= address.as_bytes())?;
@@ -160,7 +164,8 @@ fn raw_records(leaf: &[u8]) -> impl Iterator<Item = Raw<'_>> {
     })
 }
 
-/// The leaf with a new history for `address`. An empty history removes the record.
+/// Returns a copy of the leaf with a new history for `address`. An empty history removes the
+/// record.
 pub(crate) fn replace(leaf: &[u8], address: &str, history: &History) -> Vec<u8> {
     let place = raw_records(leaf).find(|raw| raw.address >= address.as_bytes()).map_or(
         leaf.len()..leaf.len(),

@@ -1,18 +1,19 @@
-//! A million short byte strings by number, cheap to share and cheap to change.
+//! Stores the leaves (hash buckets) of the blacklist: an array of a million short byte strings that
+//! is cheap to clone and to change.
 //!
-//! Readers hold a clone of the table while the next changes are applied to another. Were every leaf
-//! an allocation with a count of its owners, each change would have to touch the counts of the
-//! leaves beside it, scattered over hundreds of megabytes. So the table holds plain numbers, which
-//! are copied as bytes are, and the leaves lie in large segments that are owned as a whole:
+//! Readers hold a clone of the table while the next changes are applied to another clone. If every
+//! leaf were reference-counted, each change would have to update the counts of its neighbors,
+//! scattered over hundreds of megabytes. So the table holds plain offsets, which are cheap to copy,
+//! and the leaves lie in large segments that are shared as a whole:
 //!
 //! ```text
 //! segment: records, one after the other
 //! record: number u32 | length u32 | the leaf's bytes | none to seven, so that the next is aligned
 //! ```
 //!
-//! A changed leaf is written anew to the newest segment, and what it was becomes garbage. When
-//! there is too much of that, the leaves of the oldest segment are written again and the segment
-//! goes.
+//! A changed leaf is appended to the newest segment, and its old record becomes garbage. When there
+//! is too much garbage, the live leaves of the oldest segment are appended again and that segment
+//! is freed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,22 +21,24 @@ use std::sync::Arc;
 const ROOT_BITS: u32 = 6;
 const MIDDLE_BITS: u32 = 6;
 const LOW_BITS: u32 = 8;
-/// How many leaves there are.
+/// The number of leaves (hash buckets) in the table.
 pub(super) const LEAVES: usize = 1 << (ROOT_BITS + MIDDLE_BITS + LOW_BITS);
 
 const HEAD_BYTES: usize = 8;
-/// The newest segment is copied when it is written to beside a reader, so it is not too large.
+/// The size of a segment. It is moderate, because a write must copy the newest segment while a
+/// reader shares it.
 const SEGMENT_BYTES: usize = 512 << 10;
-/// Room that segments take beyond half as much again as the leaves in use.
+/// Compaction starts when the segments exceed 1.5 times the size of the live leaves by this many
+/// bytes.
 const SLACK_BYTES: usize = 4 * SEGMENT_BYTES;
 
-/// Records begin at multiples of this, so that their places are short: some are copied for each
-/// change.
+/// The alignment of records in a segment. It keeps their positions small, which matters because
+/// each change copies an array of positions.
 const ALIGN: usize = 8;
 const SEGMENT_PLACES: usize = SEGMENT_BYTES / ALIGN;
 
-/// Where a leaf's record is, counted over all slots in units of [`ALIGN`]. An empty leaf is
-/// nowhere.
+/// The position of a leaf's record, counted across all segment slots in units of [`ALIGN`]. An
+/// empty leaf has the position `NOWHERE`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Place(u32);
 
@@ -59,21 +62,23 @@ impl Place {
 type Low = Arc<[Place; 1 << LOW_BITS]>;
 type Middle = Arc<[Low; 1 << MIDDLE_BITS]>;
 
-/// See the module.
+/// A copy-on-write array of byte strings, with a three-level tree that indexes their positions in
+/// shared segments.
 #[derive(Debug, Clone)]
 pub(super) struct Leaves {
     root: Arc<[Middle; 1 << ROOT_BITS]>,
-    /// What all nodes start as, known by their address: most of a small table is skipped by that.
+    /// The shared empty nodes with which the tree starts. Iteration recognizes them by pointer, and
+    /// so skips most of a small table.
     empty: (Low, Middle),
     segments: Arc<Segments>,
-    /// Bytes of the records of all leaves.
+    /// The total size in bytes of the records of all live leaves.
     used: usize,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Segments {
     slots: Vec<Arc<Vec<u8>>>,
-    /// Slots that hold a segment, the oldest first; the last one is written to.
+    /// The slots that hold a segment, oldest first. New records go to the last.
     order: VecDeque<u32>,
     free: Vec<u32>,
 }
@@ -87,19 +92,19 @@ impl Default for Leaves {
     }
 }
 
-/// The way from the root to a leaf.
+/// Returns the child indexes that lead from the root of the tree to leaf `number`.
 fn steps(number: usize) -> [usize; 3] {
     let step = |shift: u32, bits: u32| (number >> shift) % (1 << bits);
     [step(LOW_BITS + MIDDLE_BITS, ROOT_BITS), step(LOW_BITS, MIDDLE_BITS), step(0, LOW_BITS)]
 }
 
 impl Leaves {
-    /// A leaf's bytes; none when nothing is in it, or there is no such leaf.
+    /// Returns the bytes of leaf `number`, which are empty if the leaf has no records.
     pub(super) fn get(&self, number: usize) -> &[u8] {
         self.segments.read(self.place(number))
     }
 
-    /// Put other bytes in place of a leaf's.
+    /// Replaces the bytes of leaf `number`, and compacts segments if there is too much garbage.
     pub(super) fn set(&mut self, number: usize, leaf: &[u8]) {
         let Ok(name) = u32::try_from(number % LEAVES) else { return };
         self.used -= size(self.get(number).len());
@@ -110,7 +115,7 @@ impl Leaves {
             Arc::make_mut(&mut self.segments).append(name, leaf)
         };
         self.put(number, place);
-        // Each segment that goes makes more room than its leaves take again, sooner or later.
+        // One pass over all segments removes all garbage, even if some segments free nothing.
         for _ in 0..self.segments.order.len() {
             if self.segments.room() <= self.used + self.used / 2 + SLACK_BYTES {
                 break;
@@ -119,7 +124,7 @@ impl Leaves {
         }
     }
 
-    /// Leaves that hold something, with their numbers, in order.
+    /// Returns the nonempty leaves with their numbers, in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &[u8])> {
         let (low, middle) = &self.empty;
         let number = |a: usize, b: usize, c: usize| (((a << MIDDLE_BITS) + b) << LOW_BITS) + c;
@@ -145,7 +150,7 @@ impl Leaves {
         Arc::make_mut(low)[c] = place;
     }
 
-    /// Write the leaves of the oldest segment again, and drop it.
+    /// Copies the live leaves of the oldest segment to the newest segment, and frees the oldest.
     fn move_oldest(&mut self) {
         let segments = Arc::make_mut(&mut self.segments);
         let Some((slot, segment)) = segments.take_oldest() else { return };
@@ -171,7 +176,7 @@ impl Segments {
         leaf.unwrap_or_default()
     }
 
-    /// Bytes that all segments take.
+    /// Returns the memory that is allocated for all segments, in bytes.
     fn room(&self) -> usize {
         self.order.len() * SEGMENT_BYTES
     }
@@ -187,7 +192,7 @@ impl Segments {
         };
         let Some(segment) = self.slots.get_mut(slot as usize) else { return NOWHERE };
         if Arc::get_mut(segment).is_none() {
-            // A reader has it. The copy has room for all of a segment from the beginning.
+            // A reader shares the segment, so it is copied, with the capacity of a full segment.
             let mut copy = Vec::with_capacity(SEGMENT_BYTES);
             copy.extend_from_slice(segment);
             *segment = Arc::new(copy);
@@ -221,12 +226,14 @@ impl Segments {
     }
 }
 
-/// What a leaf of this length takes in a segment.
+/// Returns the bytes that a leaf of `length` bytes occupies in a segment, with its header and
+/// padding.
 fn size(length: usize) -> usize {
     if length == 0 { 0 } else { (HEAD_BYTES + length).next_multiple_of(ALIGN) }
 }
 
-/// Name and length of the first record, and what follows its head.
+/// Parses the header of the first record. Returns the leaf's number, its length, and the bytes
+/// after the header.
 fn head(records: &[u8]) -> Option<(u32, usize, &[u8])> {
     let (name, rest) = records.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;

@@ -1,4 +1,5 @@
-//! Recipients that are rejected at RCPT because of too many rejections.
+//! The blacklist: recipients that the fleet refuses at RCPT because their servers have rejected
+//! them too often.
 //!
 //! The table records, for each address, the times of its newest rejections, and when its server
 //! last accepted mail for it. Whether an address is listed is derived from these times and the
@@ -45,19 +46,19 @@ use crate::state::text::ADDRESS_BYTES_MAX;
 /// The reply of a customer's server about a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecipientEvent {
-    /// It rejected the recipient permanently as unknown.
+    /// The server rejected the recipient permanently as unknown.
     Rejected {
         /// The [`recipient_key`](crate::recipient_key) of the canonical address.
         address: String,
         at: UnixTime,
-        /// The start of the reply, for people.
+        /// The start of the server's reply, for display.
         reply: String,
         /// The message that was rejected.
         message: MessageKey,
     },
-    /// It accepted mail for the recipient.
+    /// The server accepted mail for the recipient.
     Accepted {
-        /// As in `Rejected`.
+        /// The [`recipient_key`](crate::recipient_key) of the canonical address.
         address: String,
     },
 }
@@ -65,63 +66,64 @@ pub enum RecipientEvent {
 /// Identifies a message in the whole fleet, like its queue ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MessageKey {
-    /// The ID of the node that accepted it.
+    /// The ID of the node that accepted the message.
     pub node: HostId,
-    /// When: microseconds since 1970, UTC. No two messages of a node have the same time.
+    /// When the message was accepted, in microseconds since 1970, UTC. No two messages of a node
+    /// have the same time.
     pub accepted_us: u64,
 }
 
-/// Why an address is never listed.
+/// An exemption that keeps an address off the blacklist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exemption {
-    /// The reason, for people.
+    /// The reason for the exemption, as free text.
     pub reason: String,
-    /// When it ends; `None` is never.
+    /// When the exemption ends, or `None` if it is permanent.
     pub until: Option<UnixTime>,
 }
 
-/// Everything about an address.
+/// Everything that the blacklist knows about one address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BlacklistEntry {
     /// The times of the newest rejections that count, the oldest first.
     pub rejections: Vec<UnixTime>,
-    /// The replies to the newest of them, the oldest first. Older ones may be gone.
+    /// The server's replies for `rejections`, oldest first. Older replies may have been dropped.
     pub notes: Vec<RejectionNote>,
-    /// When its listing ends or ended.
+    /// When the blacklisting of the address ends or ended.
     pub listed_until: Option<UnixTime>,
-    /// When its trust ends or ended.
+    /// When the address stops or stopped being trusted because of accepted mail.
     pub trusted_until: Option<UnixTime>,
-    /// Why it is never listed.
+    /// The exemption that keeps the address off the blacklist, if there is one.
     pub exemption: Option<Exemption>,
 }
 
-/// A recipient with rejections.
+/// A recipient that its server has rejected, whether or not it is blacklisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RejectedRecipient<'a> {
-    /// The address, in the form of [`RecipientEvent`].
+    /// The recipient key of the address, as in [`RecipientEvent`].
     pub address: &'a str,
-    /// When it was rejected last.
+    /// When the recipient was last rejected.
     pub last_at: UnixTime,
-    /// The number of rejections that count.
+    /// The number of rejections that count toward blacklisting.
     pub times: usize,
-    /// When its listing ends, if it is listed now.
+    /// When the blacklisting of the recipient ends, or `None` if it is not blacklisted now.
     pub listed_until: Option<UnixTime>,
 }
 
-/// The size of the table, and what happened so far.
+/// The size of the blacklist, and cumulative counts of its safeguards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlacklistCounts {
-    /// Addresses with rejections that may still count.
+    /// The number of addresses with rejections that may still count.
     pub tracked: u64,
-    /// Addresses that are or were trusted.
+    /// The number of addresses that are or were trusted because they accepted mail.
     pub trusted: u64,
-    /// Addresses that are exempt, or were lately.
+    /// The number of addresses that are exempt from blacklisting, or were recently.
     pub exempt: u64,
-    /// Domains frozen because trusted recipients were rejected.
+    /// How often a domain was frozen because trusted recipients were rejected.
     pub freezes: u64,
-    /// Rejections that would have listed a recipient if it were not trusted.
+    /// The number of rejections that would have blacklisted a recipient if it were not trusted.
     pub withheld: u64,
-    /// Listings removed because a callout found that the recipient is accepted again.
+    /// The number of recipients that left the blacklist because a callout found them valid again.
     pub corrected: u64,
 }
 

@@ -1,8 +1,9 @@
 //! The replies with which addresses were rejected, for people who ask why an address is listed.
 //!
-//! Only the newest are kept, so that a dictionary attack cannot exhaust memory. First rejections of
-//! an address and later ones are kept apart: an attack on random addresses drops only the former.
-//! There is no index, so adding a reply is cheap, and a lookup reads all of them.
+//! Only the newest replies are kept, so that a dictionary attack cannot exhaust memory. First
+//! rejections of an address and later ones are kept apart, so an attack on random addresses
+//! displaces only the former. There is no index, so adding a reply is cheap, and a lookup reads all
+//! of them.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,17 +18,17 @@ const FIRST_MAX: usize = 20_000;
 const LATER_MAX: usize = 40_000;
 const REPLY_BYTES_MAX: usize = 120;
 
-/// The reply of a rejection.
+/// The reply with which a server rejected a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RejectionNote {
     pub at: UnixTime,
-    /// The ID of the node that received it.
+    /// The ID of the node that received the reply.
     pub node: HostId,
     /// The start of the reply.
     pub reply: String,
 }
 
-/// A reply with its address.
+/// A stored rejection reply, with the address and the message that it concerns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Noted {
     address: Box<str>,
@@ -37,14 +38,15 @@ struct Noted {
     message: MessageKey,
 }
 
-/// A chunk of one of the two rings.
+/// A chunk of replies in a snapshot, from the ring of either first or later rejections.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NotesChunk {
     later: bool,
     rows: Vec<Noted>,
 }
 
-/// See the module.
+/// The newest rejection replies, in two ring buffers: one for the first rejection of each address,
+/// and one for later rejections.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Notes {
     first: Ring<Noted, FIRST_MAX>,
@@ -52,7 +54,8 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    /// The replies of an address's rejections at these times, the oldest first. Some may be gone.
+    /// Returns the replies that are still stored for the rejections of `address` at `times`, oldest
+    /// first.
     pub(super) fn get(&self, address: &str, times: &Times) -> Vec<RejectionNote> {
         let notes = self.first.iter().chain(self.later.iter());
         let wanted = notes.filter(|noted| {
@@ -64,12 +67,13 @@ impl Notes {
             reply: noted.reply.as_ref().to_owned(),
         };
         let mut notes: Vec<RejectionNote> = wanted.map(note).collect();
-        // Nodes do not report in order.
+        // The replies need sorting, because the reports of different nodes arrive out of order.
         notes.sort_by_key(|note| note.at);
         notes
     }
 
-    /// `is_first` is whether no other rejection of the address counts.
+    /// Stores the reply of a rejection. `is_first` is true if no other rejection of the address
+    /// counts.
     pub(super) fn add(
         &mut self,
         address: &str,
@@ -85,20 +89,20 @@ impl Notes {
         };
     }
 
-    /// Whether there is a reply about this message for the address.
+    /// Returns whether a rejection of `message` for `address` is stored.
     pub(super) fn has(&self, address: &str, message: MessageKey) -> bool {
         let mut notes = self.first.iter().chain(self.later.iter());
         notes.any(|noted| noted.message == message && noted.address.as_ref() == address)
     }
 
-    /// Delete expired replies, by address and time.
+    /// Deletes the replies for whose address and time `has_expired` returns true.
     pub(super) fn sweep(&mut self, has_expired: impl Fn(&str, UnixTime) -> bool) {
         let matches = |noted: &Noted| has_expired(&noted.address, noted.at);
         self.first.remove(matches);
         self.later.remove(matches);
     }
 
-    /// Delete the replies about some addresses. Returns their number.
+    /// Deletes the replies whose address `is_meant` selects, and returns their number.
     pub(super) fn erase(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
         let matches = |noted: &Noted| is_meant(&noted.address);
         self.first.remove(matches) + self.later.remove(matches)

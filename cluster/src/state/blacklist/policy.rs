@@ -7,7 +7,7 @@ use crate::clocks::UnixTime;
 use crate::state::domains::Domains;
 use crate::state::settings::{Settings, blacklist};
 
-/// The fleet's settings, parsed once instead of at each lookup.
+/// The fleet's blacklist settings, parsed once instead of at each lookup.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::state) struct DefaultPolicy {
     policy: Policy,
@@ -35,7 +35,7 @@ impl Default for DefaultPolicy {
     }
 }
 
-/// The fleet's settings, and those of single domains.
+/// The fleet's blacklist settings, with the domains whose options may override them.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::state) struct Policies<'a> {
     pub(in crate::state) default: DefaultPolicy,
@@ -43,7 +43,8 @@ pub(in crate::state) struct Policies<'a> {
 }
 
 impl Policies<'_> {
-    /// The policy for a domain.
+    /// Returns the blacklist policy of a domain: the fleet's settings, overridden by the domain's
+    /// options.
     pub(super) fn of(&self, domain: &str) -> Policy {
         let mut policy = self.default.policy;
         if let Some(own) = self.domains.get(domain).map(|row| &row.options) {
@@ -56,7 +57,8 @@ impl Policies<'_> {
         policy
     }
 
-    /// How long a frozen domain must be without signs of trouble to be unfrozen.
+    /// Returns how long a domain stays frozen after the last sign that its server rejects valid
+    /// recipients.
     pub(super) fn unfreeze_after(&self) -> Duration {
         self.default.unfreeze_after
     }
@@ -65,7 +67,7 @@ impl Policies<'_> {
 /// The blacklist settings of a domain.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Policy {
-    /// Rejections do not count, and no recipient is listed.
+    /// Whether the blacklist is disabled for the domain, so that rejections do not count.
     pub(super) is_off: bool,
     threshold: usize,
     window: Duration,
@@ -73,7 +75,7 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    /// When the listing of an address with this history ends or ended.
+    /// Returns when the blacklisting of an address with this history ends or ended.
     ///
     /// An address that was trusted at its last rejection is not listed: its server changed its mind
     /// about a working mailbox, and may do so again.
@@ -83,28 +85,30 @@ impl Policy {
         is_listed.then(|| newest + self.hold)
     }
 
-    /// Whether these rejections list an address that is not trusted.
+    /// Returns whether these rejections are enough to blacklist an address that is not trusted.
     pub(super) fn is_over_threshold(&self, rejected: &Times) -> bool {
         let ends = rejected.newest().zip(rejected.nth_newest(self.threshold));
         !self.is_off && ends.is_some_and(|(newest, nth)| newest - nth < self.window)
     }
 
-    /// Whether an address is trusted: it accepted mail within the window before `at`.
+    /// Returns whether an address is trusted, which means that it accepted mail within the window
+    /// before `at`.
     pub(super) fn trusts(&self, history: &History, at: UnixTime) -> bool {
         self.trusted_until(history).is_some_and(|until| at < until)
     }
 
-    /// When the trust in an address with this history ends or ended.
+    /// Returns when the trust in an address with this history ends or ended.
     pub(super) fn trusted_until(&self, history: &History) -> Option<UnixTime> {
         history.accepted_at.map(|at| at + self.window)
     }
 
-    /// Whether accepted mail should be recorded again: the last record is missing or old.
+    /// Returns whether the time of the last accepted mail is missing or old enough to be recorded
+    /// again.
     pub(super) fn is_stale(&self, history: &History, now: UnixTime) -> bool {
         history.accepted_at.is_none_or(|at| at + self.window / 4 <= now)
     }
 
-    /// How long a history may matter.
+    /// Returns how long a history can affect the blacklist after its newest event.
     pub(super) fn retention(&self) -> Duration {
         self.window.max(self.hold)
     }

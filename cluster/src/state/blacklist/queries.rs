@@ -21,33 +21,34 @@ pub struct BlacklistView<'a> {
 }
 
 impl<'a> BlacklistView<'a> {
-    /// The incarnation and the sequence number of a node's last report. Reports with lower ones are
-    /// ignored.
+    /// Returns the incarnation and the sequence number of a node's last report. Only reports with a
+    /// higher pair are applied.
     pub fn last_report(&self, node: HostId) -> Option<(u64, u64)> {
         self.table.rules.last_report(node)
     }
 
-    /// Whether an address is listed at `now`.
+    /// Returns whether an address is blacklisted at `now`.
     pub fn is_listed(self, address: &str, now: UnixTime) -> bool {
         self.table.is_listed(self.policies, address, now)
     }
 
-    /// Whether an address has rejections, so that mail accepted for it has to be reported.
+    /// Returns whether an address has rejections, so that mail accepted for it must be reported.
     pub fn has_rejections(self, address: &str) -> bool {
         self.last_rejection(address).is_some()
     }
 
-    /// The time of the newest rejection that counts.
+    /// Returns the time of the newest recorded rejection of `address`.
     pub fn last_rejection(self, address: &str) -> Option<UnixTime> {
         self.table.last_rejection(address)
     }
 
-    /// Whether it matters that mail was accepted for an address without rejections.
+    /// Returns whether accepted mail for an address without rejections is worth recording, because
+    /// it would renew trust or affect a frozen domain.
     pub fn wants_accepted(self, address: &str, now: UnixTime) -> bool {
         self.table.wants_accepted(self.policies, address, now)
     }
 
-    /// Everything about an address; `None` if there is nothing.
+    /// Returns all that the blacklist knows about an address, or `None` if it knows nothing.
     pub fn entry(self, address: &str, now: UnixTime) -> Option<BlacklistEntry> {
         let history = self.table.history_at(address, now);
         let exemption = self.table.rules.exemption(address, now).cloned();
@@ -65,7 +66,7 @@ impl<'a> BlacklistView<'a> {
         })
     }
 
-    /// Listed addresses with the end of their listing, in no useful order.
+    /// Returns the blacklisted addresses with the end of each listing, in no particular order.
     pub fn listed(self, now: UnixTime) -> impl Iterator<Item = (&'a str, UnixTime)> {
         self.table.records().filter_map(move |record| {
             let until = self.listed_until(&record, now)?;
@@ -73,8 +74,8 @@ impl<'a> BlacklistView<'a> {
         })
     }
 
-    /// Recipients of these domains (lowercase A-labels) with rejections, in no useful order. Reads
-    /// the whole table, unless the domains have none.
+    /// Returns the recipients with rejections in `domains` (lowercase A-labels), in no particular
+    /// order. This reads the whole table, unless the domains have no such recipients.
     pub fn rejected_in(
         self,
         domains: &'a BTreeSet<&str>,
@@ -94,29 +95,30 @@ impl<'a> BlacklistView<'a> {
         })
     }
 
-    /// When the listing of an address ends, if it is listed at `now`.
+    /// Returns when the listing of an address ends, if it is blacklisted at `now`.
     fn listed_until(self, record: &Record<'_>, now: UnixTime) -> Option<UnixTime> {
         let policy = self.policies.of(domain_of(record.address));
         let until = policy.listed_until(&record.history.at(now))?;
         (now < until && !self.table.is_allowed(record.address, now)).then_some(until)
     }
 
-    /// Whether a domain has recipients that accepted mail recently, and so can be frozen.
+    /// Returns whether a domain has recipients that accepted mail recently, and so can be frozen
+    /// automatically.
     pub fn has_trusted(self, domain: &str) -> bool {
         self.table.domain_counts(domain).trusted > 0
     }
 
-    /// The size of the table, and what happened so far.
+    /// Returns the size of the blacklist, and cumulative counts of its safeguards.
     pub fn counts(self) -> BlacklistCounts {
         self.table.counts()
     }
 
-    /// Addresses that are never listed, in order.
+    /// Returns the addresses that are exempt from blacklisting, in sorted order.
     pub fn allowed(self, now: UnixTime) -> impl Iterator<Item = (&'a str, &'a Exemption)> {
         self.table.rules.exemptions(now)
     }
 
-    /// Domains in which no new recipients are listed, in order.
+    /// Returns the domains in which no new recipients are blacklisted, in order of name.
     pub fn frozen(self, now: UnixTime) -> impl Iterator<Item = FrozenDomain<'a>> {
         self.table.rules.guard.frozen(now, self.policies.unfreeze_after())
     }
@@ -133,12 +135,13 @@ impl Blacklist {
         self.history(address)?.rejected.newest()
     }
 
-    /// Whether an address is never listed.
+    /// Returns whether an address is exempt from blacklisting at `now`.
     pub(in crate::state) fn is_allowed(&self, address: &str, now: UnixTime) -> bool {
         self.rules.exemption(address, now).is_some()
     }
 
-    /// Whether mail was accepted for an address in this time, and nothing rejected since.
+    /// Returns whether mail was accepted for an address within the last `period`, and none was
+    /// rejected since.
     pub(in crate::state) fn accepted_within(
         &self,
         address: &str,

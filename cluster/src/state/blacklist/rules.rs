@@ -17,22 +17,24 @@ pub(super) type ReportId = (HostId, u64, u64);
 const EXEMPT_MAX: usize = 100_000;
 const REASON_BYTES_MAX: usize = 200;
 
-/// The last report of a node.
+/// The incarnation and the sequence number of a node's last report, by which duplicates are
+/// detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Report {
     incarnation: u64,
     sequence: u64,
 }
 
-/// See the module.
+/// The small tables of the blacklist: exemptions, the last report of each node, and frozen domains.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Rules {
     exemptions: Arc<BTreeMap<String, Exemption>>,
     reports: Arc<BTreeMap<HostId, Report>>,
     pub(super) guard: Guard,
-    /// A secret of the fleet, so that attackers cannot choose the leaf of an address.
+    /// The fleet's secret hash seed, which keeps attackers from choosing the leaf (hash bucket) of
+    /// an address.
     pub(super) seed: u64,
-    /// The leaf at which the next sweep begins.
+    /// The number of the leaf at which the next sweep for expired records begins.
     pub(super) sweep_at: u64,
 }
 
@@ -52,7 +54,8 @@ impl Exemption {
 }
 
 impl Rules {
-    /// Whether this report is new. Records it.
+    /// Records a report as its node's last, unless it is a duplicate or older. Returns whether it
+    /// was new.
     pub(super) fn is_new(&mut self, (node, incarnation, sequence): ReportId) -> bool {
         let report = Report { incarnation, sequence };
         let is_new = self.reports.get(&node).is_none_or(|last| report > *last);
@@ -87,7 +90,8 @@ impl Rules {
     ) -> Outcome {
         let exempt = Arc::make_mut(&mut self.exemptions);
         let Some(exemption) = exemption else {
-            // It is kept for a while: rejections from before its end may be reported late.
+            // The ended exemption is kept for a while, because rejections from before its end may
+            // be reported late.
             let ended = exempt.get_mut(address).filter(|exemption| exemption.holds(now));
             return Ok(ended.map_or(0, |exemption| {
                 exemption.until = Some(now);
@@ -107,7 +111,7 @@ impl Rules {
         Ok(1)
     }
 
-    /// Everything, in parts.
+    /// Returns the content of all these tables, split into parts for a snapshot.
     pub(super) fn parts(&self) -> impl Iterator<Item = RulesPart> {
         let core = RulesPart::Core {
             reports: Arc::clone(&self.reports),
@@ -133,7 +137,8 @@ impl Rules {
         }
     }
 
-    /// Delete what concerns these domains, whose addresses `is_meant` recognizes.
+    /// Deletes the exemptions, freezes and suspects of `domains`. `is_meant` returns whether an
+    /// address is in one of them.
     pub(super) fn forget(&mut self, domains: &[String], is_meant: impl Fn(&str) -> bool) {
         if self.exemptions.keys().any(|address| is_meant(address)) {
             Arc::make_mut(&mut self.exemptions).retain(|address, _| !is_meant(address));
@@ -144,7 +149,7 @@ impl Rules {
         }
     }
 
-    /// Delete what has expired.
+    /// Deletes the expired exemptions, freezes and suspects.
     pub(super) fn sweep(&mut self, policies: Policies<'_>, now: UnixTime) {
         self.guard.sweep(now, policies.unfreeze_after());
         let has_expired = |address: &String, exemption: &Exemption| {

@@ -14,18 +14,22 @@ use crate::clocks::UnixTime;
 use crate::state::collections::{Sharded, hash};
 use crate::state::{Outcome, domain_of};
 
-/// Addresses in the table. Above that, an old one makes room for each new one.
+/// The maximum number of addresses in the table. At the limit, each new address evicts an old one.
 const RECORDS_MAX: u64 = 12_000_000;
-/// Rejected addresses of one domain, about 76 MB. Above that, one of them makes room for a new one.
+/// The maximum number of rejected addresses in one domain, about 76 MB. At the limit, each new
+/// address evicts another of that domain.
 const DOMAIN_TRACKED_MAX: u32 = 1_000_000;
-/// Leaves in which that one is searched. At the limit, each has about one address of the domain.
+/// The number of leaves that are searched for an address to evict from a full domain. At the limit,
+/// each leaf has about one address of the domain.
 const SEARCHED_LEAVES: usize = 16;
-/// A leaf has about 10 addresses; many more only if an attacker can choose their leaf.
+/// The size at which a leaf (hash bucket) is full. A leaf has about 10 addresses, and many more
+/// only if an attacker can predict their hashes.
 const LEAF_BYTES_MAX: usize = 8 << 10;
-/// Leaves to check in each tick, once a minute: all of them in about four hours.
+/// The number of leaves that each tick sweeps. At one tick a minute, a full pass takes about four
+/// hours.
 const SWEPT_LEAVES: usize = LEAVES / 240;
 
-/// Counts of addresses, in a domain or in all.
+/// The numbers of all, of rejected and of trusted addresses, in one domain or in the whole table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Counts {
     pub(super) records: u32,
@@ -42,7 +46,7 @@ impl Counts {
         }
     }
 
-    /// Replace a history that was counted as `before`.
+    /// Updates the counts for a history whose contribution changes from `before` to `after`.
     fn change(&mut self, before: Self, after: Self) {
         self.records = self.records + after.records - before.records;
         self.tracked = self.tracked + after.tracked - before.tracked;
@@ -50,7 +54,7 @@ impl Counts {
     }
 }
 
-/// The capacity of the table; smaller in tests.
+/// The size limits of the table, which tests can lower.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Capacity {
     pub(super) records: u64,
@@ -58,7 +62,8 @@ pub(super) struct Capacity {
     pub(super) leaves: usize,
 }
 
-/// See the module `blacklist`.
+/// The blacklist table: the rejections and accepted mail of each address, with replies, exemptions
+/// and frozen domains.
 #[derive(Debug, Clone)]
 pub(in crate::state) struct Blacklist {
     leaves: Leaves,
@@ -96,14 +101,16 @@ impl Blacklist {
         leaf::find(self.leaves.get(self.leaf_of(address)), address)
     }
 
-    /// What counts of the history at `now`.
+    /// Returns the history of `address` without times that are clearly after `now`, or `None` if
+    /// nothing remains.
     pub(super) fn history_at(&self, address: &str, now: UnixTime) -> Option<History> {
         let history = self.history(address)?.at(now);
         (!history.is_empty()).then_some(history)
     }
 
-    /// When the table or the leaf is full, one address of the leaf makes room for a new one:
-    /// preferably one with a single rejection, of the domain with the most addresses, the oldest.
+    /// Evicts a record from the leaf of `address` if that leaf or the table is full. Eviction
+    /// prefers at most one rejection, then the domain with the most addresses, then the oldest
+    /// record.
     fn make_room(&mut self, address: &str) {
         let bytes = self.leaves.get(self.leaf_of(address));
         let has_room =
@@ -123,8 +130,9 @@ impl Blacklist {
         }
     }
 
-    /// When a domain has too many rejected addresses, one of them makes room for a new one: one
-    /// with the fewest rejections, the oldest. So guesses do not free what is blacklisted.
+    /// Evicts a rejected address if the domain of `address` has too many. Eviction prefers the
+    /// fewest rejections and then the oldest, so that guessed addresses do not displace blacklisted
+    /// ones.
     fn make_room_in_domain(&mut self, address: &str) {
         let (domain, first) = (domain_of(address), self.leaf_of(address));
         if self.domain_counts(domain).tracked < self.capacity.of_domain {
@@ -146,12 +154,13 @@ impl Blacklist {
         self.domains.get(&key).map(|row| row.value).unwrap_or_default()
     }
 
-    /// Without the seed, an attacker cannot find two domains with the same key.
+    /// Returns the seeded hash under which a domain is counted. An attacker who lacks the seed
+    /// cannot find collisions.
     fn domain_key(&self, domain: &str) -> u64 {
         hash(self.rules.seed, domain.as_bytes())
     }
 
-    /// Replace the history of an address. This is the only function that changes a leaf, so the
+    /// Replaces the history of an address. This is the only function that changes a leaf, so the
     /// counts always match. `before` must be the recorded history.
     pub(super) fn put(&mut self, address: &str, before: &History, after: &History) {
         if before.is_empty() && !after.is_empty() {
@@ -183,31 +192,31 @@ impl Blacklist {
         }
     }
 
-    /// The number of an address's leaf.
+    /// Returns the number of the leaf to which `address` hashes.
     fn leaf_of(&self, address: &str) -> usize {
         let hash = hash(self.rules.seed, address.as_bytes());
         (hash >> 40) as usize % self.capacity.leaves
     }
 
-    /// Set the secret of a new fleet.
+    /// Sets the secret hash seed of a new fleet.
     pub(in crate::state) fn set_seed(&mut self, seed: u64) {
         self.rules.seed = seed;
     }
 
-    /// Delete the rejections of an address. Returns whether there were any.
+    /// Deletes the rejections of an address, and returns whether there were any.
     pub(super) fn clear(&mut self, address: &str) -> bool {
         let Some(history) = self.history(address) else { return false };
         self.put(address, &history, &History { rejected: Times::default(), ..history });
         !history.rejected.is_empty()
     }
 
-    /// Unlist an address by deleting its rejections.
+    /// Takes an address off the blacklist by deleting its rejections.
     pub(super) fn remove(&mut self, address: &str) -> Outcome {
         check_address(address)?;
         Ok(u64::from(self.clear(address)))
     }
 
-    /// Never list an address, or, with `None`, treat it like any other again.
+    /// Exempts an address from blacklisting, or ends its exemption if `exemption` is `None`.
     pub(super) fn set_exemption(
         &mut self,
         address: &str,
@@ -222,7 +231,7 @@ impl Blacklist {
         Ok(changed)
     }
 
-    /// An operator freezes or unfreezes a domain.
+    /// Freezes or unfreezes a domain at an operator's request.
     pub(super) fn set_frozen(
         &mut self,
         policies: Policies<'_>,
@@ -233,12 +242,14 @@ impl Blacklist {
         self.rules.guard.set(domain, frozen, (now, policies.unfreeze_after()))
     }
 
-    /// Delete everything about some addresses except exemptions. Returns the number of records.
+    /// Deletes the histories and replies of the addresses that `is_meant` selects, but not their
+    /// exemptions. Returns the number of deleted records.
     pub(super) fn erase(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
         self.notes.erase(&is_meant) + self.delete(is_meant)
     }
 
-    /// Delete everything about these domains. It reads the whole table, unless they have no row.
+    /// Deletes everything about `domains`. This reads the whole table, unless they have no address
+    /// in it.
     pub(in crate::state) fn forget_domains(&mut self, mut domains: Vec<String>) {
         if domains.is_empty() {
             return;
@@ -254,7 +265,7 @@ impl Blacklist {
         self.rules.forget(&domains, is_meant);
     }
 
-    /// Delete the histories of some addresses. Returns their number.
+    /// Deletes the histories of the addresses that `is_meant` selects, and returns their number.
     fn delete(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
         let before = self.clone();
         let meant = before.records().filter(|record| is_meant(record.address));
@@ -263,8 +274,8 @@ impl Blacklist {
             .count()
     }
 
-    /// Delete what no longer matters, in a part of the table. Returns true when the last part is
-    /// done, every few hours. Then old replies are deleted too.
+    /// Deletes the expired records in the next part of the table. When a full pass ends, every few
+    /// hours, this also deletes old replies and returns true.
     pub(in crate::state) fn sweep(&mut self, policies: Policies<'_>, now: UnixTime) -> bool {
         self.rules.sweep(policies, now);
         let first = usize::try_from(self.rules.sweep_at).unwrap_or(0);
@@ -287,7 +298,7 @@ impl Blacklist {
         is_done
     }
 
-    /// The small tables, as a snapshot stores them.
+    /// Returns the small tables of the blacklist, split into parts for a snapshot.
     pub(in crate::state) fn rules(&self) -> impl Iterator<Item = RulesPart> {
         self.rules.parts()
     }

@@ -1,4 +1,4 @@
-//! Changes of certificates.
+//! The commands that change the certificates of MX names.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,37 +9,37 @@ use crate::state::{CommandError, Outcome, State};
 /// How many TTLs a key must be in DNS before its certificate is used.
 const TTLS_BEFORE_USE: u32 = 2;
 
-/// A change of certificates.
+/// A command that changes the certificates of MX names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateCommand {
-    /// Add a certificate, or replace the one with the same ID.
+    /// Adds a certificate, or replaces the certificate with the same ID.
     Put(Certificate),
-    /// Remove a certificate.
+    /// Removes the waiting certificate with an ID, or else the certificate in use.
     Remove {
-        /// Its [`Certificate::id`].
+        /// The [`Certificate::id`] of the certificate to remove.
         name: String,
     },
-    /// Why the ACME server issued no certificate for an MX name.
+    /// Records why the ACME server issued no certificate for an MX name.
     Fault {
-        /// The MX name.
+        /// The MX name for which a certificate was requested.
         name: String,
-        /// The reason; `None` if there is no problem any more.
+        /// The reason for the failure, or `None` if the problem is solved.
         text: Option<String>,
     },
-    /// Whether the key of a waiting certificate is in all TLSA records of its names.
+    /// Records whether the key of a waiting certificate is in the TLSA records of all its names.
     KeyInDns {
         /// The certificate's ID.
         name: String,
         key_hash: [u8; 32],
-        /// Whether it is.
+        /// Whether the TLSA records of all names have the key.
         is_in_dns: bool,
     },
-    /// DNS has no TLSA records of these MX names any more.
+    /// Records that DNS no longer has TLSA records for these MX names.
     KeysOutOfDns { names: Vec<String> },
-    /// Use a certificate that was waiting.
+    /// Puts a waiting certificate into use.
     Activate {
-        /// Its [`Certificate::id`].
+        /// The [`Certificate::id`] of the waiting certificate.
         name: String,
         key_hash: [u8; 32],
     },
@@ -81,7 +81,8 @@ fn put(state: &mut State, at: u64, new: &Certificate) -> Outcome {
     Ok(1)
 }
 
-/// Removes the waiting certificate first, then the one in use.
+/// Removes the waiting certificate with the ID `name`, or the certificate in use if none is
+/// waiting.
 fn remove(state: &mut State, at: u64, name: &str) -> Outcome {
     if state.certificates.remove_waiting(name) {
         return Ok(1);
@@ -151,7 +152,8 @@ fn require_waiting<'a>(
     })
 }
 
-/// Keep the key of a certificate in DNS for one more TTL: a host that lags behind may still use it.
+/// Keeps the key of a replaced or removed certificate in DNS for one more TTL, because a host that
+/// lags behind may still use it.
 fn keep_former_key(state: &mut State, name: &str) {
     let Some(old) = state.certificates.get(name) else { return };
     let Some(until) = state.certificates().tlsa_expired_at(old, 1) else { return };
@@ -160,7 +162,7 @@ fn keep_former_key(state: &mut State, name: &str) {
     state.certificates.add_former_key(key, state.clock);
 }
 
-/// Waiting certificates that can be used now.
+/// Returns an `Activate` command for each waiting certificate that can be used now.
 pub(in crate::state) fn due(
     state: &State,
     now: UnixTime,

@@ -14,34 +14,35 @@ use crate::clocks::UnixTime;
 use crate::state::settings::{Tlsa, mx};
 use crate::state::{CommandError, Fault, MxName, NameStage, State};
 
-/// The certificates of MX names.
+/// A read-only view of the certificates of MX names, and of their TLSA keys.
 #[derive(Debug, Clone, Copy)]
 pub struct CertificatesView<'a> {
     pub(in crate::state) state: &'a State,
 }
 
 impl<'a> CertificatesView<'a> {
-    /// The certificates in use, in order of their first name.
+    /// Returns the certificates in use, in order of their first name.
     pub fn iter(self) -> impl Iterator<Item = &'a Certificate> {
         self.state.certificates.iter()
     }
 
-    /// Certificates that wait until senders know their key, in the same order.
+    /// Returns the certificates that wait until senders know their keys, in order of their first
+    /// name.
     pub fn waiting(self) -> impl Iterator<Item = &'a NextCertificate> {
         self.state.certificates.waiting()
     }
 
-    /// The log index of the last change of a certificate in use.
+    /// Returns the log index of the last change of a certificate in use.
     pub fn version(self) -> u64 {
         self.state.certificates.version()
     }
 
-    /// Why the ACME server issued no certificate for a name.
+    /// Returns why the ACME server issued no certificate for the MX name `name`.
     pub fn fault(self, name: &str) -> Option<&'a Fault> {
         self.state.certificates.fault(name)
     }
 
-    /// Why a waiting certificate cannot be used at `now`; `None` if it can.
+    /// Returns why a waiting certificate cannot be used at `now`, or `None` if it can.
     pub fn why_waiting(self, next: &NextCertificate, now: UnixTime) -> Option<CommandError> {
         let name = &next.certificate.id();
         let is_published = next.starts_at.is_some_and(|starts_at| starts_at <= now);
@@ -53,15 +54,15 @@ impl<'a> CertificatesView<'a> {
         self.check_replacement(name, Some(&next.certificate), now).err()
     }
 
-    /// Whether senders may have TLSA records of the certificate's names without its key.
+    /// Returns whether senders may have TLSA records for the certificate's names that lack its key.
     pub(super) fn must_wait(self, certificate: &Certificate, now: UnixTime) -> bool {
         let names = self.names_with_tlsa(now).filter(|row| certificate.covers(&row.name));
         let mut keys = names.map(|row| self.keys_in_use(&row.name).collect::<Vec<_>>());
         keys.any(|keys| !keys.is_empty() && !keys.contains(&certificate.key_hash))
     }
 
-    /// Refuse to replace the certificate of `name`, or to remove it, if a name with TLSA records
-    /// would have no certificate left.
+    /// Refuses to replace or remove the certificate `name` if an MX name with TLSA records would
+    /// have no certificate left.
     pub(super) fn check_replacement(
         self,
         name: &str,
@@ -86,8 +87,8 @@ impl<'a> CertificatesView<'a> {
         )))
     }
 
-    /// When the TLSA records that the certificate's names have in DNS now have left all caches,
-    /// with a margin of `ttls` TTLs; `None` if there are none.
+    /// Returns when the present TLSA records of the certificate's names will have left all caches,
+    /// allowing `ttls` TTLs. Returns `None` if there are no such records.
     pub(super) fn tlsa_expired_at(self, certificate: &Certificate, ttls: u32) -> Option<UnixTime> {
         let now = self.state.clock;
         let names = self.names_with_tlsa(now).filter(|row| certificate.covers(&row.name));
@@ -102,7 +103,8 @@ impl<'a> CertificatesView<'a> {
         self.iter().filter(move |row| row.covers(name)).map(|row| row.key_hash)
     }
 
-    /// Waiting certificates that need an operator or another change, not only time.
+    /// Returns the waiting certificates that will not become usable without an operator or another
+    /// change.
     pub fn stuck(self, now: UnixTime) -> impl Iterator<Item = &'a NextCertificate> {
         let is_stuck = move |next: &&NextCertificate| {
             self.why_waiting(next, now).is_some() && !self.has_date(next, now)
@@ -110,7 +112,7 @@ impl<'a> CertificatesView<'a> {
         self.waiting().filter(is_stuck)
     }
 
-    /// Whether a waiting certificate can be used after a known time.
+    /// Returns whether a waiting certificate becomes usable at a known time.
     fn has_date(self, next: &NextCertificate, now: UnixTime) -> bool {
         if let Some(starts_at) = next.starts_at {
             return starts_at > now;
@@ -120,8 +122,8 @@ impl<'a> CertificatesView<'a> {
         !self.publishes_tlsa() && until.is_some_and(|until| until < UnixTime::MAX)
     }
 
-    /// Names for which the ACME server should issue a certificate, but they have none that is
-    /// valid, or the last request failed.
+    /// Returns the MX names that use ACME, but have no valid certificate or whose last request
+    /// failed.
     pub fn missing(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
         let is_managed = self.uses_acme();
         self.state.names.iter().filter(move |row| {
@@ -130,19 +132,19 @@ impl<'a> CertificatesView<'a> {
         })
     }
 
-    /// Names whose TLSA records senders may have.
+    /// Returns the MX names for which senders may have TLSA records, from DNS or from a cache.
     pub fn names_with_tlsa(self, now: UnixTime) -> impl Iterator<Item = &'a MxName> {
         let publishes = self.publishes_tlsa();
         self.state.names.iter().filter(move |row| row.may_have_tlsa(publishes, now))
     }
 
-    /// Names whose TLSA records should be removed from DNS, but may still be there.
+    /// Returns the MX names whose TLSA records should be removed from DNS, but may still be there.
     pub fn names_with_old_tlsa(self) -> impl Iterator<Item = &'a MxName> {
         let publishes = self.publishes_tlsa();
         self.state.names.iter().filter(move |row| !publishes && row.tlsa_until == UnixTime::MAX)
     }
 
-    /// Whether a new name is not published yet because the ACME server has to issue its first
+    /// Returns whether a new MX name stays unpublished until the ACME server has issued its first
     /// certificate.
     pub fn awaits_first(self, row: &MxName, now: UnixTime) -> bool {
         let is_new = row.stage == NameStage::Planned && row.observed_host.is_none();
@@ -151,7 +153,7 @@ impl<'a> CertificatesView<'a> {
         is_managed && is_new && is_coming && !self.is_certified(&row.name, now)
     }
 
-    /// Whether the ACME server issues certificates for all names.
+    /// Returns whether an ACME server is configured to issue certificates for all MX names.
     fn uses_acme(self) -> bool {
         self.state.settings.get(mx::ACME_DIRECTORY).is_some()
     }
@@ -160,8 +162,8 @@ impl<'a> CertificatesView<'a> {
         self.iter().any(|certificate| certificate.ends_at > now && certificate.covers(name))
     }
 
-    /// The keys for a name's TLSA records: of the certificates in use, those that wait, and those
-    /// that were replaced a moment ago. Empty while the name has no certificate.
+    /// Returns the key hashes for the TLSA records of `name`, from its active, waiting and recently
+    /// replaced certificates. The set is empty while the name has no certificate in use.
     pub fn tlsa_keys(self, name: &str, now: UnixTime) -> BTreeSet<[u8; 32]> {
         let mut keys: BTreeSet<[u8; 32]> = self.keys_in_use(name).collect();
         if keys.is_empty() {
@@ -176,7 +178,8 @@ impl<'a> CertificatesView<'a> {
     }
 }
 
-/// Called after a change of the setting mx.tlsa; `published` is its effect before.
+/// Updates waiting certificates and MX names if `mx.tlsa` has changed. `published` is whether TLSA
+/// records were published before.
 pub(in crate::state) fn tlsa_setting_changed(state: &mut State, published: bool) {
     let publishes = state.certificates().publishes_tlsa();
     if publishes == published {

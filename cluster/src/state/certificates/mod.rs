@@ -27,50 +27,51 @@ const KEY_BYTES_MAX: usize = 16 << 10;
 /// The object identifier `rsaEncryption` in DER (RFC 8017 appendix A.1).
 const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
 
-/// A certificate with its key.
+/// A TLS certificate for MX names, with its encrypted private key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// The lowercase host names that it is valid for, with `*.` for a wildcard.
+    /// The lowercase hostnames for which the certificate is valid, with `*.` for a wildcard.
     pub names: Vec<String>,
-    /// The chain as PEM, leaf first.
+    /// The certificate chain in PEM, leaf first.
     pub chain_pem: String,
-    /// The key as PEM, sealed by [`crate::Cluster::seal`] for the first name.
+    /// The private key in PEM, encrypted by [`crate::Cluster::seal`] with the first name as
+    /// associated data.
     pub sealed_key: Vec<u8>,
-    /// SHA-256 of the public key, as in a TLSA record (RFC 7671 section 5.1).
+    /// The SHA-256 hash of the public key, as in a TLSA record (RFC 7671 section 5.1).
     pub key_hash: [u8; 32],
     /// When the leaf certificate expires.
     pub ends_at: UnixTime,
 }
 
 impl Certificate {
-    /// What identifies it: its first name, and whether its key is RSA. A name can have an RSA
-    /// certificate for old senders beside a faster one.
+    /// Returns the certificate's ID: its first name, with a suffix if its key is RSA. A name can
+    /// thus have an RSA certificate for old senders besides a faster certificate.
     pub fn id(&self) -> String {
         Self::id_of(self.names.first().map_or("", String::as_str), self.is_rsa())
     }
 
-    /// The ID of the certificate with this first name.
+    /// Returns the ID of a certificate with the first name `name` and this type of key.
     pub fn id_of(name: &str, is_rsa: bool) -> String {
         if is_rsa { format!("{name} (RSA)") } else { name.to_owned() }
     }
 
-    /// Whether its key is RSA.
+    /// Returns whether the certificate has an RSA key.
     pub fn is_rsa(&self) -> bool {
         let Ok(der) = CertificateDer::from_pem_slice(self.chain_pem.as_bytes()) else {
             return false;
         };
         webpki::EndEntityCert::try_from(&der).is_ok_and(|leaf| {
-            // The algorithm follows the headers of two sequences.
+            // The algorithm's OID is near the start, after the headers of two DER sequences.
             leaf.subject_public_key_info().windows(RSA.len()).take(8).any(|bytes| bytes == RSA)
         })
     }
 
-    /// The context that its key is sealed for.
+    /// Returns the associated data with which the private key is sealed, which is the first name.
     pub fn about(&self) -> &[u8] {
         self.names.first().map_or(&[], |name| name.as_bytes())
     }
 
-    /// Whether it is valid for `name`, directly or by a wildcard.
+    /// Returns whether the certificate is valid for `name`, directly or by a wildcard.
     pub fn covers(&self, name: &str) -> bool {
         cover(&self.names, name)
     }
@@ -84,11 +85,12 @@ fn cover(names: &[String], name: &str) -> bool {
     names.iter().any(matches)
 }
 
-/// A certificate whose key senders may not know yet from TLSA records.
+/// A certificate that waits to be used until senders know its key from TLSA records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextCertificate {
     pub certificate: Certificate,
-    /// When all senders know its key. `None` until all authoritative servers have the key.
+    /// When all senders know the certificate's key, or `None` until all authoritative name servers
+    /// have it.
     pub starts_at: Option<UnixTime>,
 }
 
@@ -97,26 +99,26 @@ pub struct NextCertificate {
 pub(crate) struct FormerKey {
     names: Vec<String>,
     key_hash: [u8; 32],
-    /// How long it stays in DNS.
+    /// The time until which the key stays in the TLSA records.
     until: UnixTime,
 }
 
 /// The certificates in use, those that wait, and former keys.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Certificates {
-    /// By [`Certificate::id`].
+    /// The certificates in use, by [`Certificate::id`].
     rows: Arc<BTreeMap<String, Arc<Certificate>>>,
-    /// The log index of the last change.
+    /// The log index of the last change of a certificate in use.
     version: u64,
-    /// By MX name: why the ACME server issued no certificate.
+    /// The reason why the ACME server issued no certificate, for each MX name where that happened.
     faults: Arc<BTreeMap<String, Fault>>,
-    /// By [`Certificate::id`].
+    /// The certificates that wait for their keys to reach TLSA records, by [`Certificate::id`].
     waiting: Arc<BTreeMap<String, Arc<NextCertificate>>>,
     former_keys: Arc<Vec<FormerKey>>,
 }
 
 impl Certificates {
-    /// The certificates in use, in order of name.
+    /// Returns the certificates in use, in order of their IDs.
     fn iter(&self) -> impl Iterator<Item = &Certificate> {
         self.rows.values().map(Arc::as_ref)
     }
@@ -145,7 +147,7 @@ impl Certificates {
         self.faults.get(name)
     }
 
-    /// Visit all sealed keys with their contexts.
+    /// Calls `visit` with the associated data and the sealed bytes of each private key.
     pub(super) fn visit_secrets(&mut self, visit: &mut dyn FnMut(&[u8], &mut Vec<u8>)) {
         let mut visit_one = |certificate: &mut Certificate| {
             let about = certificate.about().to_vec();
@@ -159,7 +161,7 @@ impl Certificates {
         }
     }
 
-    /// Use a certificate instead of the one of the same name, and of one that waits.
+    /// Puts a certificate into use, replacing any active or waiting certificate with the same ID.
     fn put(&mut self, at: u64, new: &Certificate) -> Result<(), CommandError> {
         let name = self.check_room(new)?;
         self.remove_waiting(&name);
@@ -169,7 +171,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// Keep a certificate until senders know its key.
+    /// Stores a certificate as waiting, until senders know its key from TLSA records.
     fn wait(&mut self, new: &Certificate) -> Result<(), CommandError> {
         let name = self.check_room(new)?;
         let has_same_key = |next: &&NextCertificate| {
@@ -184,7 +186,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// Returns the ID of the certificate.
+    /// Checks that the table has room for the certificate `new`, and returns its ID.
     fn check_room(&self, new: &Certificate) -> Result<String, CommandError> {
         let name = new.id();
         let is_replaced = self.rows.contains_key(&name) || self.waiting.contains_key(&name);
@@ -203,19 +205,20 @@ impl Certificates {
         Ok(())
     }
 
-    /// Returns whether one was waiting.
+    /// Removes the waiting certificate with the ID `name`, and returns whether there was one.
     fn remove_waiting(&mut self, name: &str) -> bool {
         self.waiting.contains_key(name) && Arc::make_mut(&mut self.waiting).remove(name).is_some()
     }
 
-    /// Set when senders know the key of a waiting certificate.
+    /// Sets the time from which senders know the key of a waiting certificate.
     fn set_usable_from(&mut self, name: &str, starts_at: Option<UnixTime>) {
         if let Some(next) = Arc::make_mut(&mut self.waiting).get_mut(name) {
             Arc::make_mut(next).starts_at = starts_at;
         }
     }
 
-    /// Check again whether senders know the keys of waiting certificates.
+    /// Clears the start times of all waiting certificates, so that their keys must be confirmed in
+    /// DNS again.
     fn reset_usable_from(&mut self) {
         for next in Arc::make_mut(&mut self.waiting).values_mut() {
             Arc::make_mut(next).starts_at = None;
@@ -231,7 +234,8 @@ impl Certificates {
         keys.push(key);
     }
 
-    /// Record why a name has no certificate. The outcome is the number of changes.
+    /// Records why the MX name `name` got no certificate, or clears the fault if `text` is `None`.
+    /// Returns the number of changes.
     fn record_fault(&mut self, name: &str, text: Option<&str>, now: UnixTime) -> u64 {
         let mut fault = self.faults.get(name).cloned();
         if !Fault::record(&mut fault, text, now) {
@@ -245,7 +249,7 @@ impl Certificates {
         1
     }
 
-    /// Delete the faults of names that were removed.
+    /// Deletes the ACME faults of MX names that were removed.
     fn retain_faults(&mut self, is_in_use: impl Fn(&str) -> bool) {
         if !self.faults.keys().all(|name| is_in_use(name)) {
             Arc::make_mut(&mut self.faults).retain(|name, _| is_in_use(name));
@@ -292,7 +296,7 @@ impl Certificates {
     }
 }
 
-/// Check a certificate. Returns its first name.
+/// Checks the names, size and expiry of a certificate, and returns its first name.
 fn check(certificate: &Certificate, now: UnixTime) -> Result<&str, CommandError> {
     let names = &certificate.names;
     let is_valid = |name: &String| {

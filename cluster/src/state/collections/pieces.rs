@@ -1,13 +1,14 @@
-//! Rows grouped for snapshots.
+//! Splits the rows of a table into pieces for snapshots.
 
 use serde::Serialize;
 
 use crate::codec;
 
-/// A piece ends with the row that reaches this size, so writing and reading need little memory.
+/// The target size of a piece, which ends with the row that reaches it. Small pieces let snapshots
+/// be written and read with little memory.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Cut the rows of a table into pieces by their encoded size.
+/// Splits the rows of a table into pieces of about `PIECE_BYTES` encoded bytes.
 pub(crate) fn in_pieces<T: Serialize>(
     mut rows: impl Iterator<Item = T>,
 ) -> impl Iterator<Item = Vec<T>> {
@@ -16,7 +17,7 @@ pub(crate) fn in_pieces<T: Serialize>(
         while bytes < PIECE_BYTES
             && let Some(row) = rows.next()
         {
-            // The writer of the piece reports a row that cannot be encoded.
+            // An encoding error is ignored here, because it is reported when the piece is written.
             bytes += codec::size(&row).unwrap_or(PIECE_BYTES);
             piece.push(row);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 const CHUNK: usize = 128;
 
-/// Keeps at least the newest `MAX` items. The oldest are dropped in chunks.
+/// A ring buffer that keeps at least the newest `MAX` items, and drops the oldest in chunks.
 #[derive(Debug, Clone)]
 pub(crate) struct Ring<T, const MAX: usize> {
     chunks: VecDeque<Arc<Vec<T>>>,
@@ -18,7 +18,7 @@ impl<T, const MAX: usize> Default for Ring<T, MAX> {
 }
 
 impl<T: Clone, const MAX: usize> Ring<T, MAX> {
-    /// Add an item. Returns the chunk that was dropped for it.
+    /// Appends an item, and returns the oldest chunk if that was dropped to make room.
     pub(crate) fn push(&mut self, item: T) -> Option<Arc<Vec<T>>> {
         match self.chunks.back_mut() {
             Some(last) if last.len() < CHUNK => Arc::make_mut(last).push(item),
@@ -28,12 +28,12 @@ impl<T: Clone, const MAX: usize> Ring<T, MAX> {
         if full { self.chunks.pop_front() } else { None }
     }
 
-    /// From the oldest to the newest.
+    /// Returns the items, oldest first.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &T> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
-    /// Remove the items for which `matches` is true. Returns their number.
+    /// Removes the items for which `matches` is true, and returns their number.
     pub(crate) fn remove(&mut self, matches: impl Fn(&T) -> bool) -> usize {
         let mut removed = 0;
         for chunk in self.chunks.iter_mut().filter(|chunk| chunk.iter().any(&matches)) {
@@ -45,12 +45,13 @@ impl<T: Clone, const MAX: usize> Ring<T, MAX> {
         removed
     }
 
-    /// The chunks. A copy with the same chunks drops items at the same time.
+    /// Returns the items in their chunks. A ring that is restored from the same chunks drops the
+    /// same items at the same time.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &Arc<Vec<T>>> {
         self.chunks.iter()
     }
 
-    /// Add a chunk from [`Self::chunks`].
+    /// Appends a chunk that [`Self::chunks`] has returned, to restore a ring.
     pub(crate) fn push_chunk(&mut self, chunk: Vec<T>) {
         self.chunks.push_back(Arc::new(chunk));
     }

@@ -21,7 +21,7 @@ const REST_BITS: u32 = 64 - BRANCH_BITS - LEAF_BITS;
 
 /// A key of a [`Sharded`] map.
 pub(crate) trait ShardKey: Ord {
-    /// The same on every node and in every version.
+    /// Returns the hash of the key, which must be the same on every node and in every version.
     fn shard_hash(&self, seed: u64) -> u64;
 }
 
@@ -43,7 +43,7 @@ impl ShardKey for CompactString {
     }
 }
 
-/// A key that is a hash itself.
+/// A `u64` key must already be a hash, and is used unchanged.
 impl ShardKey for u64 {
     fn shard_hash(&self, _seed: u64) -> u64 {
         *self
@@ -57,14 +57,15 @@ impl ShardKey for u128 {
     }
 }
 
-/// The finalizer of splitmix64: every bit of the input changes half of the output.
+/// Applies the finalizer of splitmix64, in which every input bit changes about half of the output
+/// bits.
 pub(crate) fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)
 }
 
-/// A hash of bytes, keyed by a seed; the same on every node and in every version.
+/// Hashes `bytes`, keyed by `seed`. The result is the same on every node and in every version.
 #[expect(clippy::cast_possible_truncation, reason = "both halves of the product are used")]
 pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     let key = u128::from(seed.rotate_left(32) | 0x9e37_79b9_7f4a_7c15);
@@ -93,7 +94,7 @@ type Slot<K, V> = (u64, Row<K, V>);
 type Leaf<K, V> = Arc<[Slot<K, V>]>;
 type Branch<K, V> = Arc<Vec<Leaf<K, V>>>;
 
-/// See the module.
+/// A copy-on-write hash map for millions of rows, whose clones share all unchanged leaves.
 #[derive(Debug)]
 pub(crate) struct Sharded<K, V> {
     root: Arc<Vec<Branch<K, V>>>,
@@ -116,13 +117,13 @@ impl<K, V> Default for Sharded<K, V> {
 }
 
 impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
-    /// An empty map for keys that strangers choose. Without the seed they cannot fill a single
-    /// leaf, which each change would have to copy.
+    /// Creates an empty map for untrusted keys. An attacker who lacks the seed cannot crowd keys
+    /// into one leaf, which each change would have to copy.
     pub(crate) fn seeded(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
 
-    /// Whether one is a clone of the other, and neither was changed since.
+    /// Returns whether one map is a clone of the other, and neither has changed since.
     pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.root, &other.root)
     }
@@ -139,7 +140,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         leaf.get(at).map(|(_, row)| row)
     }
 
-    /// Insert a row. Returns the one that it replaces.
+    /// Inserts a row, and returns the row that it replaces.
     pub(crate) fn put(&mut self, key: K, version: u64, value: V) -> Option<Row<K, V>> {
         let hash = key.shard_hash(self.seed);
         let leaf = self.leaf_mut(hash)?;
@@ -173,7 +174,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         Some(row)
     }
 
-    /// Change a row's value where it is; whether there is one. Its version stays.
+    /// Changes a row's value in place, keeping its version. Returns whether the row exists.
     pub(crate) fn change<Q>(&mut self, key: &Q, change: impl FnOnce(&mut V)) -> bool
     where
         K: Borrow<Q>,
@@ -188,7 +189,8 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         true
     }
 
-    /// All rows in order of key. It sorts them, so use it for lists and snapshots only.
+    /// Returns all rows in order of key. Each call sorts them, so use it only for listings and
+    /// snapshots.
     pub(crate) fn sorted(&self) -> Vec<&Row<K, V>> {
         let mut rows = Vec::with_capacity(self.len);
         for branch in self.root.iter() {
@@ -203,7 +205,8 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         rows
     }
 
-    /// The first `count` rows in order of key among those that are wanted. It sorts only these.
+    /// Returns the first `count` rows that `is_wanted` accepts, in order of key. Only the returned
+    /// rows are sorted.
     pub(crate) fn first(
         &self,
         count: usize,
@@ -219,7 +222,7 @@ impl<K: ShardKey + Clone, V: Clone> Sharded<K, V> {
         rows
     }
 
-    /// Rows of the largest leaf.
+    /// Returns the number of rows in the largest leaf.
     #[cfg(test)]
     pub(crate) fn leaf_rows_max(&self) -> usize {
         self.root.iter().flat_map(|b| b.iter()).map(|leaf| leaf.len()).max().unwrap_or(0)
@@ -238,7 +241,7 @@ fn place(hash: u64) -> (usize, usize) {
     (branch as usize, leaf as usize)
 }
 
-/// The position of the key, or where to insert it.
+/// Returns the position of `key` in a leaf, or `Err` with the position at which to insert it.
 fn find<K, V, Q>(leaf: &[Slot<K, V>], hash: u64, key: &Q) -> Result<usize, usize>
 where
     K: Borrow<Q>,

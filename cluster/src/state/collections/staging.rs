@@ -7,15 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::{CommandError, Outcome};
 
-/// The share of one customer, in imports and in their rows.
+/// The maximum number of unfinished imports of one customer. `ROWS_MAX` limits their rows.
 const IMPORTS_MAX: usize = 16;
 const ROWS_MAX: usize = 1_000_000;
-/// All customers together have this many shares, which bounds the memory.
+/// The factor by which the limits for all customers together exceed the limits for one. It bounds
+/// the memory.
 const SHARES: usize = 4;
-/// An import without a new part for this many ticks is dropped: about an hour.
+/// The number of ticks without a new part, about an hour, after which an import is dropped.
 const ABANDONED_TICKS: u64 = 60;
-/// An import without a new part for this many ticks is dropped if there is no room for another one:
-/// a minute at least. The parts of an import follow each other within seconds.
+/// The number of ticks without a new part, at least a minute, after which an import may be dropped
+/// to make room. The parts of an active import arrive within seconds.
 const IDLE_TICKS: u64 = 2;
 
 #[derive(Debug, Clone)]
@@ -25,8 +26,8 @@ struct Import<T> {
     parts: Vec<Arc<Vec<T>>>,
 }
 
-/// Unfinished imports. Their age is the number of [`Self::tick`]s since the last part. A time would
-/// not do: when the fleet's clock is set forward, all running imports would be old at once.
+/// The unfinished imports. Their age is counted in [`Self::tick`]s since the last part, because
+/// with timestamps, a forward jump of the fleet's clock would expire all of them at once.
 #[derive(Debug, Clone)]
 pub(crate) struct Staging<T> {
     open: Arc<BTreeMap<u128, Import<T>>>,
@@ -48,7 +49,7 @@ pub(crate) struct Staged<T> {
 }
 
 impl<T: Clone + PartialEq> Staging<T> {
-    /// A minute has passed: drop abandoned imports.
+    /// Ages all imports by one tick, which is a minute, and drops the abandoned ones.
     pub(crate) fn tick(&mut self) {
         if self.open.is_empty() {
             return;
@@ -59,18 +60,20 @@ impl<T: Clone + PartialEq> Staging<T> {
         });
     }
 
-    /// Add part number `part`, counted from 0. The outcome is its number of rows.
+    /// Adds part number `part`, counted from 0, to an import. The outcome is the part's number of
+    /// rows.
     pub(crate) fn stage(&mut self, customer: &str, import: u128, part: u32, rows: &[T]) -> Outcome {
         let open = Arc::make_mut(&mut self.open);
 
         let existing = open.get(&import).and_then(|import| import.parts.get(part as usize));
         if let Some(existing) = existing {
-            // A retry.
+            // The part is already staged, so this is a retry and must have the same rows.
             let other = "this import began with other rows; start it again with another ID";
             let same = existing.as_slice() == rows;
             return if same { Ok(rows.len() as u64) } else { Err(CommandError::conflict(other)) };
         }
-        // Checked before the import is created: a snapshot has no imports without parts.
+        // The part number is checked before the import is created, because a snapshot cannot store
+        // an import without parts.
         if open.get(&import).map_or(0, |import| import.parts.len()) != part as usize {
             return Err(CommandError::conflict("a part of the import is missing; start it again"));
         }
@@ -84,7 +87,7 @@ impl<T: Clone + PartialEq> Staging<T> {
         Ok(rows.len() as u64)
     }
 
-    /// Return the rows of a complete import, and delete it.
+    /// Removes an import, and returns its rows if it has exactly `parts` parts.
     pub(crate) fn finish(&mut self, import: u128, parts: u32) -> Result<Vec<T>, CommandError> {
         let gone = || CommandError::not_found("the import has expired; start it again");
         let import = Arc::make_mut(&mut self.open).remove(&import).ok_or_else(gone)?;
@@ -94,7 +97,7 @@ impl<T: Clone + PartialEq> Staging<T> {
         Ok(import.parts.iter().flat_map(|part| part.iter().cloned()).collect())
     }
 
-    /// Drop an import whose request has been decided.
+    /// Drops any staged parts of an import whose request has been applied or refused.
     pub(crate) fn abandon(&mut self, import: u128) {
         if self.open.contains_key(&import) {
             Arc::make_mut(&mut self.open).remove(&import);
@@ -120,8 +123,8 @@ impl<T: Clone + PartialEq> Staging<T> {
     }
 }
 
-/// Drop idle imports, the oldest first, until `rows` more rows of `import` fit: into the share of
-/// a customer, or into those of all.
+/// Drops idle imports, oldest first, until `rows` more rows of `import` fit into the limits of
+/// `customer`, or into the total limits if that is `None`.
 fn make_room<T>(
     open: &mut BTreeMap<u128, Import<T>>,
     import: u128,

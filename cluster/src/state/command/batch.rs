@@ -7,7 +7,7 @@ use crate::state::{
     RecipientsCommand, RowKey, SenderCommand, SettingCommand, SourceCommand, State,
 };
 
-/// A command that can be part of a batch. A batch cannot, so decoding never recurses.
+/// A command that can be part of a batch. Batches cannot be nested, so decoding never recurses.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Edit {
@@ -56,7 +56,8 @@ pub(super) fn summary(edits: &[Edit]) -> String {
     commands(edits).filter_map(|command| command.summary()).collect::<Vec<_>>().join("; ")
 }
 
-/// An expected version is that of the first row.
+/// Returns the row that a batch's expected version refers to, which is the row of its first
+/// command.
 pub(super) fn row(edits: &[Edit]) -> Option<RowKey<'_>> {
     match edits.first()? {
         Edit::Customer(command) => command.row(),
@@ -71,15 +72,20 @@ pub(super) fn since(edits: &[Edit]) -> u16 {
     commands(edits).map(|command| command.since()).fold(0, u16::max)
 }
 
-/// The outcome is the number of commands.
+/// Applies the commands of a batch in order, until one is refused. The outcome is the number of
+/// commands.
 pub(in crate::state) fn apply(state: &mut State, at: u64, edits: &[Edit]) -> Outcome {
     commands(edits).try_for_each(|command| state.change(at, &command).map(drop))?;
     Ok(edits.len() as u64)
 }
 
 impl State {
-    /// Apply a command to this copy of the state, to find out whether the fleet would refuse it.
-    /// A refused command changes nothing.
+    /// Applies a command to this copy of the state, to find out whether the fleet would refuse it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the refusal if the command needs a newer cluster version, or breaks a rule or a
+    /// budget of its table. The tables are then unchanged.
     pub fn try_out(&mut self, command: &Command) -> Result<(), CommandError> {
         self.hosts.check_version(command.since())?;
         self.ended.clear();
@@ -87,8 +93,8 @@ impl State {
         self.change(self.applied_index, command).map(drop)
     }
 
-    /// Refuse a command that would exceed a budget, before it is proposed. Everything else is
-    /// decided when it is applied, and so is a request `id` that was applied before.
+    /// Refuses a command that would exceed a budget, before it is proposed. All other refusals, and
+    /// retries of an applied request `id`, are left to the state machine.
     pub(crate) fn check_budget(&self, id: u128, command: &Command) -> Result<(), CommandError> {
         if self.requests.outcome(id).is_some() {
             return Ok(());

@@ -9,26 +9,26 @@ use super::{ConnectionsView, HostShare, LEASE, SERVERS_MAX, equal, in_service, l
 use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, State};
 
-/// Servers in one command.
+/// The maximum number of servers that one command reports on.
 pub const CONNECTION_REPORTS_MAX: usize = 500;
 
-/// What a host needs of the connections to a server.
+/// A host's report of how many connections to one server it needs and holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionReport {
     /// An address that identifies the server.
     pub server: SocketAddr,
-    /// The limit for the whole fleet.
+    /// The maximum number of connections from the whole fleet to the server.
     pub limit: u32,
     /// The connections that the host needs for its backlog; 0 if it has none.
     pub wanted: u32,
-    /// From now on, the host has no more connections than this.
+    /// The number of connections that the host promises not to exceed from now on.
     pub held: u32,
-    /// The log index of the change after which the host decided that. If it has received
-    /// connections since, `held` is ignored.
+    /// The log index of the share on which the host based `held`. If the share has changed since,
+    /// `held` is ignored.
     pub since: u64,
 }
 
-/// Apply the reports of a host.
+/// Applies a host's reports, and redistributes the connections to each reported server.
 pub(in crate::state) fn report(
     state: &mut State,
     at: u64,
@@ -50,7 +50,7 @@ pub(in crate::state) fn report(
         }
         let mut shares = row.unwrap_or_else(|| equal(state, report.server, report.limit));
         shares.retain(|share| state.hosts.get(share.host).is_some());
-        // Hosts that came into service since then have no connections yet.
+        // Hosts that came into service after the row was created start without connections.
         for id in in_service.iter().chain([&host]) {
             if shares.iter().all(|share| share.host != *id) {
                 let seen_at = state.clock;
@@ -88,7 +88,8 @@ fn apply(
     }
 }
 
-/// Give free connections to the hosts that should have more, and store the row if it is needed.
+/// Gives free connections to the hosts that are below their target. Stores the server's row, or
+/// deletes it if the shares are equal again.
 fn distribute(state: &mut State, server: SocketAddr, mut shares: Vec<HostShare>, at: u64) {
     let targets = ConnectionsView { state }.targets(server, &shares);
     let held = shares.iter().fold(0_u32, |all, share| all.saturating_add(share.held));

@@ -1,4 +1,4 @@
-//! Connections to customers' servers that the hosts share.
+//! Divides the fleet's connections to each customer's server among the hosts.
 //!
 //! The limit of connections to a server applies to the whole fleet. Usually each host has an equal
 //! share, and there is no row. A host with a backlog reports that it needs more. Then there is a
@@ -28,26 +28,25 @@ use super::State;
 use crate::clocks::UnixTime;
 use crate::state::HostId;
 
-/// Servers with a row.
+/// The maximum number of servers whose connections can be shared unequally at once.
 const SERVERS_MAX: usize = 10_000;
-/// Hosts repeat their reports while there is a row. One that is silent for this time, in
-/// milliseconds, has no connections.
+/// The time without a report after which a host loses its share of a server's connections. Hosts
+/// repeat their reports while the server has a row.
 const LEASE: Duration = Duration::from_mins(3);
 
-/// The connections of one host to one server.
+/// One host's share of the connections to one server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostShare {
-    /// The ID of the host.
     pub host: HostId,
-    /// The limit that it last reported.
+    /// The fleet-wide connection limit for the server that this host last reported.
     pub limit: u32,
-    /// Connections that it may have.
+    /// The number of connections that the host may have open.
     pub held: u32,
-    /// Connections that it needs for its backlog; 0 if it has none.
+    /// The number of connections that the host needs for its backlog, or 0 without a backlog.
     pub wanted: u32,
     /// The log index of the last change of `held`.
     pub since: u64,
-    /// When the host last reported, or received its share. The epoch if there is no row.
+    /// When the host last reported or received its share, or the epoch if the server has no row.
     pub seen_at: UnixTime,
 }
 
@@ -57,16 +56,17 @@ impl HostShare {
     }
 }
 
-/// What a host may use of the connections to a server.
+/// A host's current and target share of the connections to a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionShare {
-    /// What the table contains for the host.
+    /// The share that the replicated state grants the host now.
     pub current: HostShare,
-    /// The connections that it should have. If it holds more, it closes some and reports that.
+    /// The number of connections that the host should have. If it holds more, it closes some and
+    /// reports that.
     pub target: u32,
-    /// The connections that it has while no host needs more than the others.
+    /// The number of connections that the host has while no host needs more than the others.
     pub equal: u32,
-    /// Another host has a backlog for the same server.
+    /// Whether another host has a backlog for the same server.
     pub others_wait: bool,
 }
 
@@ -86,20 +86,20 @@ impl Connections {
     }
 }
 
-/// Queries about shared connections.
+/// A read-only view of how the hosts share the connections to customers' servers.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectionsView<'a> {
     pub(super) state: &'a State,
 }
 
 impl ConnectionsView<'_> {
-    /// The servers whose connections are not shared equally.
+    /// Returns the servers whose connections are not shared equally.
     pub fn servers(&self) -> impl Iterator<Item = SocketAddr> {
         self.state.connections.rows.keys().copied()
     }
 
-    /// The share of a host. `limit` applies to the whole fleet, unless hosts with a backlog
-    /// reported another one.
+    /// Returns the share of `host` in the connections to `server`. `limit` is the limit for the
+    /// whole fleet, unless hosts with a backlog have reported another.
     pub fn share(&self, server: SocketAddr, host: HostId, limit: u32) -> ConnectionShare {
         let equal = equal_share(server, limit, host, in_service(self.state));
         let Some(shares) = self.state.connections.rows.get(&server) else {
@@ -123,7 +123,7 @@ fn in_service(state: &State) -> impl Iterator<Item = HostId> {
     state.hosts.iter().filter(|host| host.is_in_service()).map(|host| host.id)
 }
 
-/// The shares while no host needs more than the others.
+/// Returns the shares that the hosts in service have while none needs more than the others.
 fn equal(state: &State, server: SocketAddr, limit: u32) -> Vec<HostShare> {
     let share = |host| {
         let held = equal_share(server, limit, host, in_service(state));
@@ -132,7 +132,8 @@ fn equal(state: &State, server: SocketAddr, limit: u32) -> Vec<HostShare> {
     in_service(state).map(share).collect()
 }
 
-/// The strictest limit that a host with a backlog has reported. Others may not know the latest.
+/// Returns the lowest limit that a host with a backlog has reported. Idle hosts may have an
+/// outdated limit, so they count only if no host has a backlog.
 fn limit_of(shares: &[HostShare]) -> u32 {
     let needing = shares.iter().filter(|share| share.wanted > 0).map(|share| share.limit).min();
     needing.or_else(|| shares.iter().map(|share| share.limit).min()).unwrap_or(0)

@@ -1,4 +1,4 @@
-//! How many connections each host should have. Pure arithmetic.
+//! Computes how many connections to a server each host should have.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -8,13 +8,14 @@ use crate::clocks::UnixTime;
 use crate::state::HostId;
 use crate::state::collections::hash;
 
-/// If more hosts need connections than there are, they take turns of this length.
+/// The length of the turns that hosts take if more of them need a connection than the limit allows.
 const TURN: Duration = Duration::from_secs(10);
-/// From this number of connections for each host on, each keeps one although others need more, so
-/// that its next message does not have to wait for them.
+/// The number of connections per host from which one is reserved for each host, even if others need
+/// more. An idle host's next message then does not wait for a share.
 const RESERVE_FROM: u32 = 6;
 
-/// Split `total`: as equal as the needs allow. What cannot be divided goes to the first.
+/// Divides `total` as equally as `needs` allow (max-min fairness). An indivisible remainder goes to
+/// the first needs.
 fn split(total: u32, needs: &[u32]) -> Vec<u32> {
     let (mut parts, mut left) = (vec![0; needs.len()], total);
     loop {
@@ -34,8 +35,8 @@ fn split(total: u32, needs: &[u32]) -> Vec<u32> {
     }
 }
 
-/// The order in which hosts receive indivisible connections. It differs between servers, so that no
-/// host receives all of them.
+/// Returns the sort key that decides which hosts get leftover connections. The order differs
+/// between servers, so that no host gets all leftovers.
 fn rank(server: SocketAddr, host: HostId) -> (u64, HostId) {
     let mut bytes = [0; 18];
     match server.ip() {
@@ -46,7 +47,7 @@ fn rank(server: SocketAddr, host: HostId) -> (u64, HostId) {
     (hash(host.into(), &bytes), host)
 }
 
-/// The connections of a host while none needs more than the others.
+/// Returns the number of connections that `host` has while no host needs more than the others.
 pub(super) fn equal_share(
     server: SocketAddr,
     limit: u32,
@@ -66,8 +67,8 @@ pub(super) fn equal_share(
     }
 }
 
-/// The connections that each host should have, in the order of `shares`. First those that need some
-/// receive them, then all that are in service.
+/// Returns the connections that each host should have, in the order of `shares`. After any reserve,
+/// hosts with a backlog are served first, and the rest is split among all hosts in service.
 pub(super) fn targets(
     server: SocketAddr,
     limit: u32,

@@ -1,47 +1,46 @@
-//! Changes of customers.
+//! The commands that add, change and remove customers.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Customer, CustomerStatus};
 use crate::state::{CommandError, Outcome, RowKey, State, mta_sts, names};
 
-/// A change of a customer.
+/// A command that adds, changes or removes a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CustomerCommand {
     Add(Customer),
-    /// Change a customer's name or contacts.
+    /// Changes a customer's name or contacts.
     Set {
         /// The customer's ID.
         id: String,
-        /// The new name.
+        /// The new display name, or `None` to keep the name.
         name: Option<String>,
-        /// The new list of contact addresses.
+        /// The new list of contact addresses, or `None` to keep the list.
         contacts: Option<Vec<String>>,
     },
-    /// Suspend or resume a customer.
+    /// Suspends or resumes a customer.
     SetStatus {
         /// The customer's ID.
         id: String,
-        /// The new status.
         status: CustomerStatus,
     },
-    /// Remove a customer that has no domains.
+    /// Removes a customer that has no domains.
     Remove {
         /// The customer's ID.
         id: String,
     },
-    /// Assign the MX names that the customer puts in its MX records.
+    /// Assigns the MX names that the customer puts in its MX records.
     AssignNames {
         /// The customer's ID.
         id: String,
-        /// The names, in order of preference.
+        /// The MX names, in order of preference.
         names: Vec<String>,
     },
 }
 
 impl CustomerCommand {
-    /// Name and contacts as options of a command line.
+    /// Formats a name and contacts as command-line options, for the audit log.
     pub(in crate::state) fn options(
         name: Option<&String>,
         contacts: Option<&Vec<String>>,

@@ -21,18 +21,18 @@ const CONTACT_BYTES_MAX: usize = 320;
 /// An organization whose domains the fleet relays for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Customer {
-    /// Short and permanent: lowercase letters, digits and hyphens.
+    /// The customer's short, permanent ID, made of lowercase letters, digits and hyphens.
     pub id: String,
-    /// The name for people.
+    /// The customer's display name.
     pub name: String,
     /// Mail addresses that receive our notifications.
     pub contacts: Vec<String>,
-    /// Whether mail is accepted for its domains.
+    /// Whether mail is accepted for the customer's domains.
     pub status: CustomerStatus,
 }
 
 impl Customer {
-    /// Whether setting these contacts would change nothing.
+    /// Returns whether the customer already has exactly these contacts, ignoring duplicates.
     pub(super) fn has_contacts(&self, contacts: &[String]) -> bool {
         contacts.len() <= CONTACTS_MAX && without_duplicates(contacts) == self.contacts
     }
@@ -42,10 +42,11 @@ impl Customer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CustomerStatus {
-    /// It is.
+    /// Mail for the customer's domains is accepted.
     #[default]
     Active,
-    /// It is rejected temporarily (4xx). Queued mail is still delivered.
+    /// New mail for the customer's domains is rejected temporarily (4xx). Queued mail is still
+    /// delivered.
     Suspended,
 }
 
@@ -54,27 +55,29 @@ pub enum CustomerStatus {
 pub struct Customers {
     rows: Sharded<Arc<str>, Arc<Customer>>,
     owners: Sharded<Arc<str>, OwnerId>,
-    /// The newest one, whose customer may have been removed.
+    /// The owner ID that was assigned last. Its customer may have been removed since.
     pub(super) last_owner: OwnerId,
 }
 
 impl Customers {
-    /// The customer with this ID.
+    /// Returns the customer with this ID.
     pub fn get(&self, id: &str) -> Option<&Customer> {
         self.rows.get(id).map(|row| row.value.as_ref())
     }
 
-    /// What the data of the customer with this ID carries. Without such a customer, no data has it.
+    /// Returns the owner ID that marks the mail and records of customer `id`. For an unknown
+    /// customer, returns an ID that no data has.
     pub fn owner(&self, id: &str) -> OwnerId {
         self.owners.get(id).map(|row| row.value).unwrap_or_default()
     }
 
-    /// All customers, in order of ID.
+    /// Returns all customers, in order of ID.
     pub fn iter(&self) -> impl Iterator<Item = &Customer> {
         self.rows.sorted().into_iter().map(|row| row.value.as_ref())
     }
 
-    /// The first `count` wanted customers whose IDs follow `after`, in order.
+    /// Returns the first `count` customers that `is_wanted` accepts and whose IDs sort after
+    /// `after`.
     pub fn page(
         &self,
         after: &str,
@@ -85,17 +88,22 @@ impl Customers {
         rows.into_iter().map(|row| row.value.as_ref())
     }
 
-    /// The version of a customer's row for [`super::Request::expected_version`]; 0 without a row.
+    /// Returns the version of a customer's row for [`super::Request::expected_version`], or 0 if
+    /// there is no such customer.
     pub fn version(&self, id: &str) -> u64 {
         self.rows.get(id).map_or(0, |row| row.version)
     }
 
-    /// Whether there is such a customer, and mail is accepted for it.
+    /// Returns whether the customer exists and is not suspended.
     pub(super) fn is_active(&self, id: &str) -> bool {
         self.get(id).is_some_and(|customer| customer.status == CustomerStatus::Active)
     }
 
-    /// The customer, or an error that explains how to add it.
+    /// Returns the customer with this ID, which must exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no such customer, with a message that explains how to add it.
     pub fn require(&self, id: &str) -> Result<&Customer, CommandError> {
         self.get(id).ok_or_else(|| {
             CommandError::not_found(format!(
@@ -150,7 +158,7 @@ impl Customers {
         Ok(1)
     }
 
-    /// Rows with their versions, in order, as a snapshot stores them.
+    /// Returns the customers with their row versions and owner IDs, in order of ID, for a snapshot.
     pub(super) fn rows(&self) -> impl Iterator<Item = (u64, OwnerId, Customer)> {
         self.rows
             .sorted()
@@ -166,7 +174,7 @@ impl Customers {
     }
 }
 
-/// Contacts that differ only in case are the same mailbox, which should get one notification.
+/// Removes duplicate contacts, ignoring case, so that each mailbox gets only one notification.
 fn without_duplicates(contacts: &[String]) -> Vec<String> {
     let mut unique: Vec<String> = Vec::new();
     for contact in contacts.iter().take(CONTACTS_MAX + 1) {

@@ -3,21 +3,21 @@
 //! **Invariant:** the target of an alias exists, is neither an alias nor a wildcard, and has the
 //! same customer.
 //!
-//! It holds after each command. So the aliases of a domain move to another customer with it, and a
-//! series of commands reaches any valid state in this order:
+//! The invariant holds after each command. So the aliases of a domain move to another customer with
+//! it, and a series of commands reaches any valid state in this order:
 //!
-//! 1. Remove the aliases that go.
-//! 2. Add and change the domains that are no aliases in the end.
+//! 1. Remove the obsolete aliases.
+//! 2. Add and change the domains that will not be aliases.
 //! 3. Change the aliases that stay, and then add the others. A target that becomes an alias has no
 //!    aliases of its own by then.
-//! 4. Remove the other domains that go.
+//! 4. Remove the other obsolete domains.
 
 use super::{Domain, Domains, ReturnPath};
 use crate::state::CommandError;
 use crate::state::text::some_of;
 
 impl Domains {
-    /// Check a row that is added or changed, against its target and its aliases.
+    /// Checks that a new or changed alias has a valid target, and no aliases of its own.
     pub(super) fn check_aliases(&self, row: &Domain) -> Result<(), CommandError> {
         let Domain { name, customer, .. } = row;
         let Some(target) = row.alias_of() else { return Ok(()) };
@@ -35,14 +35,14 @@ impl Domains {
         Err(CommandError::conflict(refuse(&why)))
     }
 
-    /// The aliases of a domain, in order of name.
+    /// Returns the aliases of the domain `name`, in order of name.
     pub fn aliases_of(&self, name: &str) -> Vec<&str> {
         let target = self.targets.get(name).and_then(|_| self.get(name));
         let rows = target.into_iter().flat_map(|target| self.of_customer(&target.customer));
         rows.filter(|row| row.alias_of() == Some(name)).map(|row| row.name.as_str()).collect()
     }
 
-    /// Fail if a domain has aliases. `action` completes the sentence "NAME cannot ...".
+    /// Fails if a domain has aliases. `action` completes the error message "NAME cannot ...".
     pub(super) fn check_no_aliases(&self, name: &str, action: &str) -> Result<(), CommandError> {
         let aliases = self.aliases_of(name);
         if aliases.is_empty() {
@@ -54,7 +54,7 @@ impl Domains {
         )))
     }
 
-    /// Update the counts for a row that was put into the table.
+    /// Adds a row that enters the table to the derived counts and budgets.
     pub(super) fn count_in(&mut self, row: &Domain) {
         self.budgets.add(row);
         self.below.count(row, 1);
@@ -66,7 +66,7 @@ impl Domains {
         }
     }
 
-    /// The same for a row that was removed or replaced.
+    /// Subtracts a removed or replaced row from the derived counts and budgets.
     pub(super) fn count_out(&mut self, row: &Domain) {
         self.budgets.remove(row);
         self.below.count(row, -1);

@@ -1,7 +1,8 @@
 //! Each customer's budget of bytes for its domains, with their sender rules and recipient lists.
 //!
-//! Every host keeps these in memory and writes them into each snapshot. What else belongs to a
-//! customer has a small fixed size, or is learned and has shares of its own.
+//! Every host keeps domains, sender rules and recipient lists in memory and writes them into each
+//! snapshot. A customer's other data has a small fixed size, or is learned and has limits of its
+//! own.
 
 use compact_str::CompactString;
 
@@ -11,14 +12,15 @@ use crate::state::collections::Sharded;
 use crate::state::settings::customer::BUDGET_MIB;
 use crate::state::{CommandError, Settings};
 
-/// What a row takes in memory besides its encoded values.
+/// The memory that a domain's row takes in addition to its encoded values.
 const ROW_BYTES: u64 = 256;
-/// The same for a sender rule.
+/// The memory that a sender rule takes in addition to its encoded values.
 const RULE_BYTES: u64 = 64;
-/// The limit of all customers together, so that a snapshot stays small enough to be sent.
+/// The budget of all customers together, in MiB. It keeps a snapshot small enough to be sent.
 const ALL_MIB_MAX: u64 = 2048;
 
-/// The bytes that customers use. Derived from the rows, the lists and the settings.
+/// The bytes that each customer uses of its budget, derived from the domains, the recipient lists
+/// and the settings.
 #[derive(Debug, Clone)]
 pub(in crate::state) struct Budgets {
     budget_mib: u64,
@@ -40,18 +42,19 @@ impl Budgets {
         self.budget_mib = settings.get(BUDGET_MIB);
     }
 
-    /// Check that a row may replace another one.
+    /// Checks that replacing the row `old` with `new` stays within the budgets.
     pub(super) fn check_row(&self, old: Option<&Domain>, new: &Domain) -> Result<(), CommandError> {
         let freed = old.filter(|old| old.customer == new.customer).map_or(0, |old| self.size(old));
         self.check(&new.customer, self.size(new).saturating_sub(freed))
     }
 
-    /// Check that a domain may have a recipient list of this size.
+    /// Checks that a recipient list of `bytes` bytes for this domain stays within the budgets.
     pub(super) fn check_list(&self, row: &Domain, bytes: u64) -> Result<(), CommandError> {
         self.check(&row.customer, bytes.saturating_sub(self.list(row)))
     }
 
-    /// Only growth is refused, so a customer beyond a lowered budget can still clean up.
+    /// Checks that `growth` more bytes fit into the customer's budget and the total budget. Only
+    /// growth is refused, so a customer beyond a lowered budget can still clean up.
     fn check(&self, customer: &str, growth: u64) -> Result<(), CommandError> {
         let exceeds = |used: u64, mib: u64| growth > 0 && used + growth > mib << 20;
         let what = "the domains, sender rules and recipient lists";

@@ -8,28 +8,28 @@ use super::options::{OptionTexts, version_needed};
 use super::{Claim, Domain, SenderRules};
 use crate::state::{CommandError, Route, SenderRule};
 
-/// New values for a [`Domain`]. The others stay as they are.
+/// A partial update of a [`Domain`]. Values that it does not mention stay as they are.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DomainChange {
     pub customer: Option<String>,
-    /// Why a new customer gets the name.
+    /// The grounds on which the new customer gets the domain, if `customer` changes.
     pub claim: Claim,
-    /// Where its mail goes.
+    /// The new route for the domain's mail, or `None` to keep the route.
     pub route: Option<Route>,
-    /// As [`super::DomainOptions::set`] takes them.
+    /// The new values of options by name, as the texts that [`super::DomainOptions::set`] takes.
     pub options: OptionTexts,
-    /// Patterns and their new rules; `None` removes one.
+    /// Sender patterns with their new rules. `None` removes the rule of a pattern.
     pub senders: Vec<(String, Option<SenderRule>)>,
 }
 
 impl DomainChange {
-    /// The change of one option.
+    /// Creates a change that only sets the option `name` to `text`.
     pub fn option(name: &str, text: &str) -> Self {
         Self { options: [(name.to_owned(), text.to_owned())].into(), ..Self::default() }
     }
 
-    /// Only the values that differ, so that the change does not undo what somebody else changes at
-    /// the same time.
+    /// Returns the change from `old` to `new`. It has only the values that differ, so that it does
+    /// not undo concurrent changes of other values.
     pub fn between(old: &Domain, new: &Domain) -> Self {
         let is_moved = old.customer != new.customer;
         let kept = if is_moved { &SenderRules::new() } else { &old.senders };
@@ -45,13 +45,14 @@ impl DomainChange {
         }
     }
 
-    /// All values of a domain that are no defaults.
+    /// Returns the change that sets a domain's customer, its route, and all other values that
+    /// differ from the defaults.
     pub(in crate::state) fn of(row: &Domain) -> Self {
         let bare = Domain::new(&row.name, "", Route::Mx);
         Self { route: Some(row.route.clone()), ..Self::between(&bare, row) }
     }
 
-    /// The row with these values.
+    /// Returns a copy of the row `old` with this change applied.
     pub(in crate::state) fn applied_to(&self, old: &Domain) -> Result<Domain, CommandError> {
         let mut row = old.clone();
         if let Some(customer) = &self.customer {
@@ -70,14 +71,14 @@ impl DomainChange {
         Ok(row)
     }
 
-    /// The cluster version that it needs.
+    /// Returns the cluster version that the options in this change need.
     pub(in crate::state) fn since(&self) -> u16 {
         version_needed(&self.options)
     }
 }
 
 impl fmt::Display for DomainChange {
-    /// As options of a command line.
+    /// Formats the change as command-line options.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(customer) = &self.customer {
             write!(f, " --customer {customer}")?;

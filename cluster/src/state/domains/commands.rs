@@ -1,4 +1,4 @@
-//! Changes of domains.
+//! The commands that add, change and remove domains.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,27 +7,26 @@ use super::ownership::end_period;
 use super::{Domain, DomainChange, ReturnPath};
 use crate::state::{CommandError, Outcome, State};
 
-/// A change of domains.
+/// A command that adds, changes or removes a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DomainCommand {
-    /// Add a domain to a customer.
+    /// Adds a domain to a customer.
     Add(Domain),
-    /// Change a domain.
+    /// Changes the customer, route, options or sender rules of a domain.
     Set {
-        /// The domain.
+        /// The name of the domain to change.
         name: String,
-        /// The new values.
         change: DomainChange,
     },
-    /// Remove a domain.
+    /// Removes a domain that has no aliases.
     Remove {
-        /// The domain.
+        /// The name of the domain to remove.
         name: String,
     },
-    /// Give a domain's customer the mail that was queued for earlier owners of the name.
+    /// Gives a domain's customer the mail that was queued for earlier owners of the name.
     HandOver {
-        /// The domain.
+        /// The name of the domain whose queued mail is handed over.
         name: String,
     },
 }
@@ -42,7 +41,7 @@ impl DomainCommand {
         }
     }
 
-    /// The cluster version that it needs.
+    /// Returns the cluster version that the options in this command need.
     pub(in crate::state) fn since(&self) -> u16 {
         match self {
             Self::Add(row) => version_needed(&row.options.own()),
@@ -89,7 +88,8 @@ fn add(state: &mut State, at: u64, row: &Domain) -> Outcome {
     put(state, at, row.clone()).inspect(|_| state.sources.forget_domain(name))
 }
 
-/// A domain that moves to another customer takes its aliases along.
+/// Applies `change` to the domain `name`. If the domain moves to another customer, its aliases move
+/// too.
 fn set(state: &mut State, at: u64, name: &str, change: &DomainChange) -> Outcome {
     let old = state.domains.require(name)?;
     let row = change.applied_to(old)?;

@@ -13,18 +13,18 @@ use super::{Domain, Domains, wildcard_parent};
 use crate::state::settings::service;
 use crate::state::{OwnerId, Route, State, domain_of};
 
-/// The parents of all wildcards that would match a name, the longest first.
+/// Returns the parent domains whose wildcards would match `name`, longest first.
 pub(super) fn parents(name: &str) -> impl Iterator<Item = &str> {
     let parents = name.match_indices('.').filter_map(|(dot, _)| name.get(dot + 1..));
     parents.filter(|parent| parent.contains('.'))
 }
 
-/// The key of a recipient in the blacklist and in the results of callouts. `address` is canonical,
-/// and `row` is the name of the row that matches it.
+/// Returns the key of a recipient in the blacklist and in the results of callouts. `address` is
+/// canonical, and `row` is the name of the domain row that matches it.
 ///
-/// It is the address, or `jane@shop@*.acme.test` for `jane@shop.acme.test` in `*.acme.test`. So
-/// [`domain_of`] a key is always the name of a row: policies, limits and access belong to that row,
-/// whichever rows are added later.
+/// The key is the address itself, except under a wildcard: `jane@shop.acme.test` in `*.acme.test`
+/// becomes `jane@shop@*.acme.test`. So [`domain_of`] a key is always the name of a row, whose
+/// policies, limits and access apply, whichever rows are added later.
 pub fn recipient_key(address: String, row: &str) -> String {
     let start = wildcard_parent(row).and_then(|to| address.strip_suffix(to)?.strip_suffix('.'));
     match start {
@@ -33,7 +33,7 @@ pub fn recipient_key(address: String, row: &str) -> String {
     }
 }
 
-/// The address that a [`recipient_key`] stands for.
+/// Returns the address that a [`recipient_key`] stands for.
 pub fn address_of_key(key: &str) -> Cow<'_, str> {
     match (key.rsplit_once('@'), wildcard_parent(domain_of(key))) {
         (Some((start, _)), Some(parent)) => Cow::Owned(format!("{start}.{parent}")),
@@ -42,12 +42,12 @@ pub fn address_of_key(key: &str) -> Cow<'_, str> {
 }
 
 impl Domain {
-    /// Whether it matches subdomains.
+    /// Returns whether this row is a wildcard, which matches subdomains.
     pub fn is_wildcard(&self) -> bool {
         wildcard_parent(&self.name).is_some()
     }
 
-    /// The domain whose recipients receive its mail, if it is an alias.
+    /// Returns the target domain that receives this domain's mail, if this domain is an alias.
     pub fn alias_of(&self) -> Option<&str> {
         match &self.route {
             Route::Alias(target) => Some(target),
@@ -57,12 +57,14 @@ impl Domain {
 }
 
 impl Domains {
-    /// The row whose route and options apply: the target of an alias, or the row itself.
+    /// Returns the row whose route and options apply: the target if `row` is an alias, and
+    /// otherwise `row` itself.
     pub fn target<'a>(&'a self, row: &'a Domain) -> &'a Domain {
         row.alias_of().and_then(|target| self.get(target)).unwrap_or(row)
     }
 
-    /// The longest wildcard that matches a domain. A domain has at most 127 labels.
+    /// Returns the longest wildcard that matches `domain`. This takes one lookup per label, and a
+    /// domain has at most 127.
     pub(in crate::state) fn wildcard_over(&self, domain: &str) -> Option<&Domain> {
         if self.wildcards == 0 {
             return None;
@@ -77,30 +79,33 @@ impl Domains {
 }
 
 impl State {
-    /// The row that matches the domain of an address (lowercase A-label). It may be an alias.
+    /// Returns the row that matches the domain of an address (lowercase A-label), exactly or as a
+    /// wildcard. The row may be an alias.
     pub fn row_of(&self, domain: &str) -> Option<&Domain> {
         let wildcard = || self.domains.wildcard_over(domain).filter(|_| !self.is_own(domain));
         self.domains.get(domain).or_else(wildcard)
     }
 
-    /// The row whose route and options apply to the domain of an address. It is no alias.
+    /// Returns the row whose route and options apply to the domain of an address, following any
+    /// alias.
     pub fn target_of(&self, domain: &str) -> Option<&Domain> {
         self.row_of(domain).map(|row| self.domains.target(row))
     }
 
-    /// The row for mail that was queued for the row `name` of this owner. If that was removed, a
-    /// wildcard of the same owner takes its place.
+    /// Returns the row that routes mail which was queued for the domain `name` of `owner`. If that
+    /// domain was removed, a wildcard of the same owner takes its place.
     pub fn row_of_queue(&self, name: &str, owner: Option<OwnerId>) -> Option<&Domain> {
         match self.domains.get(name) {
             Some(row) => row.takes_mail_of(owner).then_some(row),
-            // This host may not know the row yet.
+            // No removal of the name is known, so this host may just not have applied its addition
+            // yet.
             None if !self.domains.was_owned(name) => None,
             None => self.row_of(name).filter(|row| Some(row.owner) == owner),
         }
     }
 
-    /// Whether this is the service's domain, the domain of its test messages, an MX name or the
-    /// name of a host.
+    /// Returns whether `domain` is the service's domain, the domain of its test messages, an MX
+    /// name or the name of a host.
     fn is_own(&self, domain: &str) -> bool {
         self.settings.service_domain() == Some(domain)
             || self.settings.get(service::TEST_DOMAIN) == Some(domain)

@@ -36,16 +36,16 @@ use super::{CommandError, Outcome};
 /// The table of domains.
 #[derive(Debug, Clone, Default)]
 pub struct Domains {
-    /// `CompactString` stores nearly every name in the row itself.
+    /// The domains by name. `CompactString` stores nearly every name inline, without an allocation.
     rows: Sharded<CompactString, Arc<Domain>>,
-    /// The rows in order of name, once somebody has needed that. To sort 100,000 takes 50 ms.
+    /// A lazily filled cache of the rows in order of name. Sorting 100,000 rows takes 50 ms.
     sorted: Arc<OnceLock<Vec<Arc<Domain>>>>,
     /// The names of each customer's domains. Derived from the rows.
     owned: Sharded<CompactString, Arc<BTreeSet<CompactString>>>,
-    /// Who had names before.
+    /// The former owners of domain names.
     pub(super) former: ownership::FormerOwners,
     below: overlap::RowsBelow,
-    /// The number of wildcards. Like the next two, it is derived from `rows`.
+    /// The number of wildcard domains. Like `with_verp` and `targets`, it is derived from `rows`.
     wildcards: usize,
     /// The number of domains with VERP return paths.
     with_verp: usize,
@@ -55,40 +55,42 @@ pub struct Domains {
 }
 
 impl Domains {
-    /// The row of exactly this name (lowercase A-label). For the domain of an address, see
-    /// [`State::row_of`](super::State::row_of).
+    /// Returns the row with exactly this name (lowercase A-label). For the domain of an address,
+    /// see [`State::row_of`](super::State::row_of).
     pub fn get(&self, name: &str) -> Option<&Domain> {
         self.rows.get(name).map(|row| row.value.as_ref())
     }
 
-    /// The options of the row with this name; the defaults if there is none.
+    /// Returns the options of the domain `name`, or the defaults if there is no such row.
     pub fn options(&self, name: &str) -> &DomainOptions {
         static DEFAULTS: LazyLock<DomainOptions> = LazyLock::new(DomainOptions::default);
         self.get(name).map_or_else(|| &*DEFAULTS, |row| &row.options)
     }
 
-    /// Whether mail for the row with this name leaves with a VERP return path.
+    /// Returns whether mail for the domain `name` is relayed with a VERP return path.
     pub fn uses_verp(&self, name: &str) -> bool {
         self.any_uses_verp() && self.options(name).return_path == ReturnPath::Verp
     }
 
-    /// The same for any row.
+    /// Returns whether any domain uses VERP return paths.
     pub fn any_uses_verp(&self) -> bool {
         self.with_verp > 0
     }
 
-    /// All domains, in order of name.
+    /// Returns all domains, in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &Domain> {
         let sort = || self.rows.sorted().into_iter().map(|row| Arc::clone(&row.value)).collect();
         self.sorted.get_or_init(sort).iter().map(Arc::as_ref)
     }
 
-    /// Whether it is certain that no row has changed since an earlier state. Cheap.
+    /// Returns whether it is certain, from a cheap pointer comparison, that no row has changed
+    /// since `earlier`.
     pub fn has_same_rows(&self, earlier: &Self) -> bool {
         self.rows.is_clone_of(&earlier.rows)
     }
 
-    /// The first `count` wanted domains whose names follow `after`, in order.
+    /// Returns the first `count` domains that `is_wanted` accepts and whose names sort after
+    /// `after`.
     pub fn page(
         &self,
         after: &str,
@@ -99,18 +101,19 @@ impl Domains {
         rows.into_iter().map(|row| row.value.as_ref())
     }
 
-    /// A customer's domains, in order of name.
+    /// Returns a customer's domains, in order of name.
     pub fn of_customer<'a>(&'a self, customer: &'a str) -> impl Iterator<Item = &'a Domain> {
         let names = self.owned.get(customer).into_iter().flat_map(|row| row.value.iter());
         names.filter_map(|name| self.get(name))
     }
 
-    /// Whether it is certain that no domain has changed hands since an earlier state. Cheap.
+    /// Returns whether it is certain, from a cheap pointer comparison, that no customer has gained
+    /// or lost a domain since `earlier`.
     pub fn has_same_owners(&self, earlier: &Self) -> bool {
         self.owned.is_clone_of(&earlier.owned)
     }
 
-    /// The customers that have gained or lost a domain since an earlier state.
+    /// Returns the customers that have gained or lost a domain since the table `earlier`.
     pub fn customers_changed_since<'a>(&'a self, earlier: &'a Self) -> BTreeSet<&'a str> {
         if self.has_same_owners(earlier) {
             return BTreeSet::new();
@@ -122,12 +125,14 @@ impl Domains {
             .collect()
     }
 
-    /// A domain's row as it is now, for a reader that needs it longer than its view.
+    /// Returns a shared pointer to a domain's row, for a reader that needs the row longer than its
+    /// view of the state.
     pub fn shared(&self, domain: &Domain) -> Option<Arc<Domain>> {
         self.rows.get(domain.name.as_str()).map(|row| Arc::clone(&row.value))
     }
 
-    /// The version of a domain's row for [`super::Request::expected_version`]; 0 if there is none.
+    /// Returns the version of a domain's row for [`super::Request::expected_version`], or 0 if
+    /// there is no such row.
     pub fn version(&self, name: &str) -> u64 {
         self.rows.get(name).map_or(0, |row| row.version)
     }
@@ -148,13 +153,14 @@ impl Domains {
         Ok(1)
     }
 
-    /// Give a domain's row a new version, because its recipient list changed.
+    /// Gives a domain's row the new version `at`, because its recipient list has changed.
     pub(super) fn touch(&mut self, at: u64, name: &str) -> Outcome {
         let domain = self.require(name)?.clone();
         self.put(at, domain)
     }
 
-    /// Count the new size of a domain's recipient list, if its customer's budget allows that.
+    /// Charges the new size of a domain's recipient list to its customer's budget, or fails if that
+    /// would exceed the budget.
     pub(super) fn resize_list(&mut self, name: &str, bytes: u64) -> Result<(), CommandError> {
         self.budgets.check_list(self.require(name)?, bytes)?;
         self.restore_list(name, bytes);
@@ -198,7 +204,7 @@ impl Domains {
         }
     }
 
-    /// Rows with their versions, in order, as a snapshot stores them.
+    /// Returns the domains with their row versions, in order of name, for a snapshot.
     pub(super) fn rows(&self) -> impl Iterator<Item = (u64, Domain)> {
         self.rows.sorted().into_iter().map(|row| (row.version, Domain::clone(&row.value)))
     }

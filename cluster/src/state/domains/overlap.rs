@@ -1,4 +1,4 @@
-//! Keeps a customer from taking another one's mail by adding a name.
+//! Keeps a customer from capturing another customer's mail by adding an overlapping domain.
 //!
 //! An exact name wins over a wildcard, and MX records only show that a domain uses the fleet, not
 //! whose it is. So a name that overlaps another customer's needs a stronger [`Claim`].
@@ -14,10 +14,12 @@ use crate::duration::days;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, OwnerId, State};
 
-/// How long the MX records of a name that was given up may still lead here for its former owner.
+/// How long a domain stays reserved after its owner has given it up, because its MX records may
+/// still bring that owner's mail here.
 const RESERVED_FOR: Duration = days(90);
 
-/// The number of rows below each parent: of all owners, and of each one. Derived from the rows.
+/// The number of rows below each parent domain, in total and for each owner. The counts are derived
+/// from the rows.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RowsBelow(Sharded<CompactString, u32>);
 
@@ -41,7 +43,8 @@ fn keys(parent: &str, owner: OwnerId) -> [String; 2] {
 }
 
 impl Domains {
-    /// How a name would overlap those of other owners; `None` if it would not.
+    /// Returns a description of how `name` would overlap the domains of other owners, or `None` if
+    /// it would not.
     pub fn overlap(&self, name: &str, owner: OwnerId) -> Option<String> {
         let parent = wildcard_parent(name);
         let above = self.wildcard_over(parent.unwrap_or(name)).filter(|row| row.owner != owner);
@@ -53,7 +56,8 @@ impl Domains {
         (all > own + u32::from(itself)).then(|| format!("{name} covers domains of other customers"))
     }
 
-    /// Whether another owner has given up a name that overlaps this one since a time.
+    /// Returns whether another owner has given up a domain that overlaps `name`, at or after
+    /// `since`.
     fn was_given_up(&self, name: &str, owner: OwnerId, since: UnixTime) -> bool {
         let below = wildcard_parent(name).into_iter().flat_map(|parent| {
             self.former.rows().filter(move |(other, _)| parents(other).any(|one| one == parent))
@@ -64,10 +68,11 @@ impl Domains {
 }
 
 impl State {
-    /// Check that a customer may get a name that it does not have.
+    /// Checks that `claim` entitles a customer to a domain name that it does not have yet.
     ///
     /// # Errors
-    /// If that needs a stronger claim. The text names the TXT record.
+    /// Fails if the name overlaps another customer's or was recently given up, and `claim` is too
+    /// weak for that. The message names the TXT record that would prove ownership.
     pub fn check_claim(
         &self,
         name: &str,
@@ -75,7 +80,8 @@ impl State {
         claim: Claim,
     ) -> Result<(), CommandError> {
         let (domains, owner) = (&self.domains, self.customers.owner(customer));
-        // To name a row and its next customer is no order of a free name.
+        // The reservation applies only to free names, not to an existing domain that moves to
+        // another customer.
         let is_reserved = || {
             domains.get(name).is_none()
                 && domains.was_given_up(name, owner, self.clock - RESERVED_FOR)
@@ -100,12 +106,14 @@ impl State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
     pub name: String,
-    /// It names the customer, so that a record that is left over does not count for the next one.
+    /// The text of the record. It names the customer, so that a leftover record does not count for
+    /// the next customer.
     pub text: String,
 }
 
 impl Proof {
-    /// The owner of a domain controls its subdomains, so a wildcard has the name of its parent.
+    /// Returns the DNS name of the TXT record for `domain`. A wildcard uses its parent's record,
+    /// because the owner of a domain controls its subdomains.
     pub fn name_for(domain: &str) -> String {
         format!("_mxfleet.{}", wildcard_parent(domain).unwrap_or(domain))
     }
@@ -115,7 +123,7 @@ impl Proof {
     }
 }
 
-/// As a line of a zone file.
+/// Formats the record as a line of a zone file.
 impl std::fmt::Display for Proof {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}. IN TXT \"{}\"", self.name, self.text)

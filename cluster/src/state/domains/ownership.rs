@@ -15,12 +15,15 @@ use crate::duration::days;
 use crate::state::collections::Sharded;
 use crate::state::{OwnerId, State};
 
-/// How long a former owner is remembered. Its contacts may keep their addresses for months.
+/// How long the former owner of a domain is remembered. Its contacts may keep their addresses for
+/// months.
 const RETENTION: Duration = days(400);
-/// Former owners of one name. More only occur in tests of a provisioning system.
+/// The most former owners that are remembered for one domain. More only occur in tests of a
+/// provisioning system.
 const OWNERS_MAX: usize = 16;
 
-/// Who had each name, and until when; the oldest first.
+/// The former owners of each domain name, oldest first, with the time at which their ownership
+/// ended.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct FormerOwners(Sharded<CompactString, Vec<(OwnerId, UnixTime)>>);
 
@@ -29,13 +32,14 @@ impl FormerOwners {
         self.0.get(name).map_or(&[], |row| &row.value)
     }
 
-    /// Those of a name, and of the wildcards that match it.
+    /// Returns the former owners of the domain `name` and of the wildcards that match it.
     pub(super) fn over(&self, name: &str) -> Vec<(OwnerId, UnixTime)> {
         let wildcards = parents(name).flat_map(|parent| self.of(&format!("*.{parent}")));
         wildcards.chain(self.of(name)).copied().collect()
     }
 
-    /// When the last period of a name ended; the epoch if none has.
+    /// Returns when the last period of ownership of the domain `name` ended, or the epoch if none
+    /// has.
     pub(in crate::state) fn ended_at(&self, name: &str) -> UnixTime {
         self.of(name).last().map_or(UnixTime::EPOCH, |(_, at)| *at)
     }
@@ -69,32 +73,34 @@ impl FormerOwners {
 }
 
 impl Domains {
-    /// Whether a customer has given up exactly this name.
+    /// Returns whether exactly this domain name has a former owner. Matching wildcards do not
+    /// count.
     pub fn was_owned(&self, name: &str) -> bool {
         !self.former.of(name).is_empty()
     }
 
-    /// The owners that have given up this name, or a wildcard that matches it.
+    /// Returns the former owners of the domain `name` and of the wildcards that match it.
     pub fn former_owners(&self, name: &str) -> impl Iterator<Item = OwnerId> + use<> {
         self.former.over(name).into_iter().map(|(owner, _)| owner)
     }
 }
 
-/// A name leaves its owner: it is removed, or another customer gets it.
+/// Ends the ownership of the domain `name` by `owner`, and deletes what the state knows about the
+/// domain. Runs when a domain is removed or goes to another customer.
 pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
-    // Without `..`, so that a new table cannot be forgotten.
+    // The pattern below has no `..`, so that a new table of the state cannot be forgotten here.
     #[rustfmt::skip]
     let State {
         domains, recipient_lists, answers, known, incidents, outages, surveyed, ended, request_time,
-        // It has no index by domain, so it is searched once for all names in `ended`.
+        // The blacklist has no index by domain, so it is searched once for all names in `ended`.
         blacklist: _,
-        // It is public, and follows the row.
+        // The MTA-STS policy needs no deletion: it is public, and follows the row of the domain.
         mta_sts: _,
-        // A tombstone carries its owner, and is restored for no other one.
+        // Tombstones can stay: each records its owner, and is restored for no other owner.
         sources: _,
-        // Only admins read it.
+        // The audit log can stay, because only admins read it.
         audit: _, changes: _,
-        // These have nothing about a domain.
+        // The remaining fields hold nothing about a domain.
         customers: _, senders: _, default_policy: _, filters: _, return_paths: _, connections: _,
         settings: _, hosts: _, authserv_ids: _, names: _, assignments: _, usages: _, traffic: _,
         certificates: _, migrations: _, notices: _, links: _, notifications: _, operators: _,

@@ -1,63 +1,66 @@
-//! The row of a domain.
+//! A domain as the replicated state stores it, and the validation of its values.
 
 use serde::{Deserialize, Serialize};
 
 use super::{DomainOptions, MtaStsMode, SenderRules, senders};
 use crate::state::{CommandError, OwnerId, Route, is_host_name};
 
-/// What the name of a wildcard begins with.
+/// The prefix of the name of a wildcard domain.
 pub(super) const WILDCARD: &str = "*.";
 
-/// The domain whose subdomains a wildcard matches; `None` if this is not the name of a wildcard.
+/// Returns `acme.test` for the wildcard `*.acme.test`, or `None` if `name` is not a wildcard.
 pub fn wildcard_parent(name: &str) -> Option<&str> {
     name.strip_prefix(WILDCARD)
 }
 
-/// A domain of a customer.
+/// A domain for which the fleet relays mail, with its customer, route and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Domain {
-    /// Lowercase A-label without a trailing dot. With `*.` before it, it matches all subdomains.
+    /// The domain name in lowercase A-labels, without a trailing dot. With the prefix `*.`, it
+    /// matches all subdomains.
     pub name: String,
-    /// The ID of its customer.
+    /// The ID of the customer that owns the domain.
     pub customer: String,
-    /// Where its mail goes.
+    /// The route to the servers that receive the domain's mail.
     pub route: Route,
     pub options: DomainOptions,
     /// Senders and clients that are allowed or blocked.
     pub senders: SenderRules,
-    /// That of its customer; the state machine sets it. With the name, it identifies a period of
-    /// ownership.
+    /// The owner ID of the domain's customer, which the state machine sets. Together with the
+    /// domain name, it identifies a period of ownership.
     pub owner: OwnerId,
-    /// Why the customer got the name.
+    /// The grounds on which the customer got the domain.
     pub claim: Claim,
     /// Whether an admin has handed over the mail that was queued for earlier owners.
     pub inherits_mail: bool,
 }
 
-/// Why a customer gets a name.
+/// The grounds on which a customer gets a domain, which decide whether it may overlap the domains
+/// of other customers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Claim {
-    /// Provisioning asks for it, and so perhaps anybody. The name must neither overlap another
-    /// customer's, nor one that another customer has given up lately.
+    /// A provisioning system requests the domain, so anybody may have ordered it. The name must not
+    /// overlap a domain that another customer has, or has given up recently.
     Order,
-    /// An admin asks for it. The name must not overlap another customer's.
+    /// An admin requests the domain. The name must not overlap a domain of another customer.
     #[default]
     Admin,
-    /// An admin has allowed an overlap.
+    /// An admin has allowed the domain to overlap a domain of another customer.
     Override,
     /// A TXT record in the domain names the customer.
     TxtRecord,
 }
 
 impl Domain {
-    /// A domain whose options have their defaults.
+    /// Creates a domain with default options and no sender rules.
     pub fn new(name: &str, customer: &str, route: Route) -> Self {
         let (options, senders, owner, claim, inherits_mail) = Default::default();
         let (name, customer) = (name.to_owned(), customer.to_owned());
         Self { name, customer, route, options, senders, owner, claim, inherits_mail }
     }
 
-    /// Give it to a customer. What the former one has entered does not go with it.
+    /// Gives the domain to `customer`, and deletes the sender rules of the former customer. Does
+    /// nothing if the customer is the same.
     pub fn transfer(&mut self, customer: &str, claim: Claim) {
         if self.customer != customer {
             customer.clone_into(&mut self.customer);
@@ -66,12 +69,19 @@ impl Domain {
         }
     }
 
-    /// Whether it receives mail that was queued for its name and this owner.
+    /// Returns whether the domain receives mail that was queued while it belonged to `owner`.
     pub fn takes_mail_of(&self, owner: Option<OwnerId>) -> bool {
         owner == Some(self.owner) || self.inherits_mail
     }
 
-    /// Whether its own values are valid. The fleet may still refuse it because of other rows.
+    /// Validates the domain's own values. The fleet may still refuse the domain because of other
+    /// rows.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is not in lowercase A-label form, or if the route, an option or the sender
+    /// rules are invalid. Also fails for an alias of a wildcard, and for a wildcard that covers a
+    /// top-level domain or has an MTA-STS policy.
     pub fn check(&self) -> Result<(), CommandError> {
         let name = &self.name;
         let parent = wildcard_parent(name);

@@ -8,10 +8,10 @@ use ipnet::IpNet;
 use crate::state::CommandError;
 use crate::state::senders::{RuleTable, SenderRule, pattern};
 
-/// Senders of one domain with rules of their own.
+/// The most sender rules that one domain may have.
 const SENDERS_MAX: usize = 1000;
 
-/// The rules of a domain by their patterns; see [`crate::sender_pattern`].
+/// The sender rules of a domain, keyed by pattern; see [`crate::sender_pattern`].
 pub type SenderRules = BTreeMap<String, SenderRule>;
 
 pub(super) fn check(rules: &SenderRules) -> Result<(), CommandError> {

@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 /// An SMTP extension that a server may announce without supporting it properly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Extension {
-    /// Several commands in one packet (RFC 2920).
+    /// PIPELINING sends several commands in one packet (RFC 2920).
     Pipelining,
-    /// The size of the message in MAIL (RFC 1870).
+    /// SIZE declares the size of the message in MAIL (RFC 1870).
     Size,
-    /// The declaration of 8-bit text (RFC 6152).
+    /// 8BITMIME declares 8-bit text (RFC 6152).
     EightBitMime,
-    /// Internationalized addresses and header fields (RFC 6531).
+    /// SMTPUTF8 allows internationalized addresses and header fields (RFC 6531).
     SmtpUtf8,
-    /// The parameters of delivery status notifications (RFC 3461).
+    /// DSN adds the parameters of delivery status notifications (RFC 3461).
     Dsn,
-    /// Encryption (RFC 3207).
+    /// STARTTLS encrypts the connection (RFC 3207).
     StartTls,
-    /// All extensions: the server gets HELO.
+    /// EHLO stands for all extensions: if it is disabled, the server gets HELO.
     Ehlo,
 }
 
@@ -40,46 +40,46 @@ impl fmt::Display for Extension {
     }
 }
 
-/// A set of extensions.
+/// A set of SMTP extensions, stored as a bit mask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Extensions(u8);
 
 impl Extensions {
-    /// Whether the set contains an extension.
+    /// Returns whether the set contains `extension`.
     pub fn contains(self, extension: Extension) -> bool {
         self.0 & (1 << extension as u8) != 0
     }
 
-    /// The set with one more extension.
+    /// Returns the set with `extension` added.
     #[must_use]
     pub fn with(self, extension: Extension) -> Self {
         Self(self.0 | (1 << extension as u8))
     }
 
-    /// The set without this extension.
+    /// Returns the set with `extension` removed.
     #[must_use]
     pub fn except(self, extension: Extension) -> Self {
         Self(self.0 & !(1 << extension as u8))
     }
 
-    /// The extensions of both sets.
+    /// Returns the union of this set and `others`.
     #[must_use]
     pub fn and(self, others: Self) -> Self {
         Self(self.0 | others.0)
     }
 
-    /// The extensions, in a constant order.
+    /// Returns the extensions in the set, in a fixed order.
     pub fn iter(self) -> impl Iterator<Item = Extension> {
         ALL.into_iter().map(|(extension, _)| extension).filter(move |one| self.contains(*one))
     }
 
-    /// Whether it has none.
+    /// Returns whether the set contains no extension.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 }
 
-/// The text is not a list of extensions.
+/// The error for a text that is not a list of SMTP extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "extensions are `none`, or some of pipelining, size, 8bitmime, smtputf8, dsn, starttls and \
@@ -90,7 +90,7 @@ pub struct NoExtension;
 impl FromStr for Extensions {
     type Err = NoExtension;
 
-    /// Parse `pipelining,dsn` or `none`.
+    /// Parses a list such as `pipelining,dsn`, or `none`.
     fn from_str(text: &str) -> Result<Self, NoExtension> {
         if text.trim().eq_ignore_ascii_case("none") {
             return Ok(Self::default());
@@ -114,20 +114,20 @@ impl fmt::Display for Extensions {
     }
 }
 
-/// How a domain's servers are addressed.
+/// The options for SMTP sessions with a domain's servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SmtpOptions {
     /// Extensions that are not used, even if the servers announce them.
     pub without: Extensions,
-    /// Begin with the TLS handshake on any port.
+    /// Whether connections begin with the TLS handshake, on any port.
     pub implicit_tls: bool,
     /// The most recipients in one transaction.
     pub recipients_max: Option<u32>,
-    /// Send the address of the original client with XCLIENT.
+    /// Whether to send the address of the original client with XCLIENT.
     pub xclient: bool,
-    /// Send the address of the original client with the PROXY protocol.
+    /// Whether to send the address of the original client with the PROXY protocol.
     pub proxy_protocol: bool,
-    /// Present the host's certificate in the TLS handshake.
+    /// Whether to present the host's certificate in the TLS handshake.
     pub client_certificate: bool,
 }
 

@@ -10,24 +10,24 @@ use crate::clocks::UnixTime;
 use crate::state::names::edit;
 use crate::state::{CommandError, HostId, MxName, Outcome, State};
 
-/// A step of a failover.
+/// A command that records a host's health for failover, or moves its MX names away or back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailoverCommand {
-    /// A host has this health from now on.
+    /// Records that `host` has this health from now on.
     Observe { host: String, health: Health },
-    /// Point names of a lost host to other hosts, until it is healthy again.
+    /// Points MX names of a lost host to other hosts, until it is healthy again.
     Leave {
         host: String,
-        /// Names and their new hosts.
+        /// Pairs of an MX name and the name of its new host.
         moves: Vec<(String, String)>,
     },
-    /// Point the names that have left a host to it again.
+    /// Points the MX names that failover moved away from `host` back to it.
     Return { host: String },
 }
 
 impl FailoverCommand {
-    /// The step in words, for the audit log and the log; `None` if it moves no name.
+    /// Describes the command for the audit log and the log. Returns `None` if it moves no MX name.
     pub fn summary(&self) -> Option<String> {
         match self {
             Self::Observe { .. } => None,
@@ -99,7 +99,8 @@ fn give_back(state: &mut State, host: &str) -> Outcome {
     for name in names {
         let Some(row) = state.names.get(&name) else { continue };
         let (home, here) = (row.home, row.desired_host_at(now));
-        // A move that was scheduled before the loss may have given it another home.
+        // A move that was scheduled before the host was lost may have given the MX name another
+        // home host.
         let has_moved_on = home != id && here == Some(home);
         if home == id {
             state.failovers.release(&name); // it may have left a second lost host meanwhile
@@ -111,7 +112,8 @@ fn give_back(state: &mut State, host: &str) -> Outcome {
     Ok(changed)
 }
 
-/// Point a name to a host now. Its home and a move that is scheduled for later stay.
+/// Points an MX name to `host` now, but keeps its home host and any move that is scheduled for
+/// later.
 fn redirect(row: &mut MxName, host: HostId, now: UnixTime) {
     match row.pending.clone().filter(|pending| pending.starts_at > now) {
         Some(later) => row.point_until(Some(host), &later, now),
@@ -119,7 +121,7 @@ fn redirect(row: &mut MxName, host: HostId, now: UnixTime) {
     }
 }
 
-/// The ID of a host that can receive names.
+/// Returns the ID of `host`, or an error if it cannot receive MX names.
 fn require_available(state: &State, host: &str) -> Result<HostId, CommandError> {
     let id = state.hosts.require_target(host)?.id;
     match state.is_out(id) {

@@ -1,4 +1,5 @@
-//! Decides when names leave a host and when they return. Pure.
+//! Decides when failover moves MX names away from a host, and when they return. The code does no
+//! I/O and reads no clock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,28 +10,30 @@ use crate::duration::days;
 use crate::state::settings::mx;
 use crate::state::{Fleet, Host, HostId, MxName, State};
 
-/// The longest time for which an unstable host must be healthy before its names return.
+/// The longest time for which an unstable host must be healthy before its MX names return.
 const PROBATION_MAX: Duration = days(1);
 
-/// What failover does next with a name.
+/// What failover does next with an MX name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailoverWait {
-    /// Its host is lost, and it leaves at this time if another host can take it.
+    /// The MX name points to a lost host, and leaves it at the time `at` if another host can take
+    /// the name.
     Leaves { host: HostId, at: UnixTime },
-    /// It has left a host that is not healthy yet.
+    /// The MX name has left `host`, and waits for it to become healthy.
     Recovery { host: HostId },
-    /// It returns to a host at this time.
+    /// The MX name returns to `host` at the time `at`.
     Returns { host: HostId, at: UnixTime },
 }
 
-/// The failover of MX names.
+/// A view of the replicated state that computes the next steps in the failover of MX names.
 #[derive(Debug, Clone, Copy)]
 pub struct FailoversView<'a> {
     pub(in crate::state) state: &'a State,
 }
 
 impl FailoversView<'_> {
-    /// The steps that are due at `now`. `up` are the hosts that answer the leader.
+    /// Returns the failover commands that are due at `now`. `up` holds the hosts that answer the
+    /// leader.
     pub(crate) fn due(self, up: &BTreeSet<HostId>, now: UnixTime) -> Vec<FailoverCommand> {
         let (mut observed, mut moving) = (Vec::new(), None);
         for host in self.state.hosts.iter() {
@@ -38,7 +41,8 @@ impl FailoversView<'_> {
             let row = self.state.failovers.rows.get(&host.id);
             match row.filter(|row| row.is_watched()) {
                 Some(row) if row.health == health => {
-                    // One host at a time, because each plan depends on the result of the last.
+                    // Only the MX names of one host move at a time, because each plan depends on
+                    // the result of the last.
                     moving = moving.or_else(|| self.moves(host, row, up, now));
                 }
                 None if health != Health::Lost => {}
@@ -50,7 +54,7 @@ impl FailoversView<'_> {
         observed.into_iter().chain(moving).collect()
     }
 
-    /// What failover does next with a name; `None` if nothing.
+    /// Returns what failover does next with an MX name, or `None` if nothing is planned.
     pub fn wait(self, name: &MxName, now: UnixTime) -> Option<FailoverWait> {
         let (after, rows) = (self.after()?, &self.state.failovers.rows);
         let host = name.desired_host_at(now)?;
@@ -68,8 +72,8 @@ impl FailoversView<'_> {
         })
     }
 
-    /// The setting `mx.failover_after` in milliseconds; `None` if names do not move by themselves.
-    /// They also do not if only an operator can confirm a change of DNS.
+    /// Returns the setting `mx.failover_after`. Returns `None` if failover is off, or if only an
+    /// operator can confirm a change of DNS.
     fn after(self) -> Option<Duration> {
         let settings = &self.state.settings;
         let is_manual =
@@ -86,7 +90,7 @@ impl FailoversView<'_> {
         }
     }
 
-    /// The step that moves names from or to this host, if it is due.
+    /// Returns the command that moves MX names from or to `host`, if one is due.
     fn moves(
         self,
         host: &Host,
@@ -105,7 +109,8 @@ impl FailoversView<'_> {
     }
 
     fn leave(self, host: &Host, up: &BTreeSet<HostId>, now: UnixTime) -> Option<FailoverCommand> {
-        // The planner reads all customers, and a host may be lost for days.
+        // Planning is skipped if no MX name points to the host: the planner reads all customers,
+        // and a host may be lost for days.
         self.state.names.iter().find(|name| name.desired_host_at(now) == Some(host.id))?;
         let is_healthy = |host: &Host| self.health(host, up) == Health::Healthy;
         let plan = Fleet::to_fail_over(self.state, is_healthy, now).fail_over(&host.name)?;
@@ -118,8 +123,9 @@ fn leaves_at(row: &Failover, after: Duration) -> UnixTime {
     row.since + after
 }
 
-/// A host must be healthy for twice `mx.failover_after`. That time doubles whenever it is lost
-/// again soon after a return, so that names do not follow a host that keeps failing.
+/// Returns when MX names move back to a healthy host: after twice `mx.failover_after`. The wait
+/// doubles whenever the host is lost again soon after a return, so that names do not follow a host
+/// that keeps failing.
 fn returns_at(row: &Failover, after: Duration) -> UnixTime {
     let probation = after.saturating_mul(2_u32.saturating_pow(row.returns.saturating_add(1)));
     row.since + probation.min(PROBATION_MAX)

@@ -3,7 +3,8 @@
 //! The leader records since when a host is lost or healthy, so that these times survive a change of
 //! the leader and any host can show them. `due.rs` decides what follows from them.
 //!
-//! **Invariant:** a name returns only if failover moved it, and no operator has pointed it since.
+//! **Invariant:** an MX name returns to a host only if failover moved it away, and no operator has
+//! pointed it anywhere since.
 
 mod commands;
 mod due;
@@ -21,37 +22,38 @@ use super::{HostId, Hosts};
 use crate::clocks::UnixTime;
 use crate::duration::days;
 
-/// A host that is lost again within this time after its names have returned counts as unstable.
+/// A host that is lost again within this time after its MX names have returned counts as unstable.
 const UNSTABLE_FOR: Duration = days(1);
 
 /// The condition of a host that is or was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
-    /// No host can reach it, or it cannot accept mail.
+    /// No other host can reach the host, or it cannot accept mail.
     Lost,
-    /// It is not lost, but does not answer the leader or is out of service.
+    /// The host is not lost, but does not answer the leader or is out of service.
     Unready,
-    /// It is in service and answers the leader.
+    /// The host is in service and answers the leader.
     Healthy,
 }
 
-/// What is known about a host that is or was lost.
+/// The failover state of a host that is or was lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failover {
     health: Health,
-    /// Since when it has that health.
+    /// When the health of the host last changed.
     since: UnixTime,
-    /// The MX names that have left it, and return to it.
+    /// The MX names that failover has moved away from the host, and will move back.
     names: BTreeSet<String>,
-    /// How often names have returned to it since it was last stable.
+    /// How often MX names have returned to the host since it was last stable.
     returns: u32,
-    /// When they last did.
+    /// When MX names last returned to the host.
     returned_at: UnixTime,
 }
 
 impl Failover {
-    /// Whether anything depends on the health of the host.
+    /// Returns whether failover must track the host's health: the host is lost, or MX names wait to
+    /// return to it.
     fn is_watched(&self) -> bool {
         self.health == Health::Lost || !self.names.is_empty()
     }
@@ -61,28 +63,30 @@ impl Failover {
     }
 }
 
-/// The hosts that are lost, or were lately.
+/// The failover state of the hosts that are lost, or were lost recently.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Failovers {
     rows: Arc<BTreeMap<HostId, Failover>>,
 }
 
 impl Failovers {
-    /// The name stays where it is, or is being pointed.
+    /// Cancels the return of the MX name to any host that it has left, so that failover does not
+    /// move it back.
     pub(super) fn release(&mut self, name: &str) {
         for row in Arc::make_mut(&mut self.rows).values_mut() {
             row.names.remove(name);
         }
     }
 
-    /// The fleet's time was set back to `now`.
+    /// Caps all recorded times at `now`, after the fleet's time was set back.
     pub(super) fn set_back(&mut self, now: UnixTime) {
         for row in Arc::make_mut(&mut self.rows).values_mut() {
             (row.since, row.returned_at) = (row.since.min(now), row.returned_at.min(now));
         }
     }
 
-    /// Delete the rows that no longer matter.
+    /// Deletes the rows of removed hosts, and of stable hosts that are neither lost nor waiting for
+    /// MX names.
     pub(super) fn sweep(&mut self, hosts: &Hosts, now: UnixTime) {
         Arc::make_mut(&mut self.rows).retain(|id, row| {
             hosts.get(*id).is_some() && (row.is_watched() || row.is_unstable(now))

@@ -1,4 +1,5 @@
-//! Which addresses a host can have: those that clients can reach, and no other host has.
+//! Validates the IP addresses of a host: clients must be able to reach them, and no other host may
+//! have them.
 
 use std::net::IpAddr;
 
@@ -7,13 +8,14 @@ use crate::state::names::ADDRESSES_MAX;
 use crate::state::{CommandError, HostId, MxName};
 
 impl Hosts {
-    /// The host of a name, if DNS does not answer the host's current addresses yet.
+    /// Returns the host that an MX name points to, if DNS does not have that host's current
+    /// addresses yet.
     pub fn readdressed(&self, name: &MxName) -> Option<&Host> {
         let host = self.get(name.observed_host?)?;
         (name.desired_host().is_some() && !name.has_addresses(&host.addresses)).then_some(host)
     }
 
-    /// Check the addresses that DNS is to publish for the host `id`.
+    /// Validates the addresses that DNS will publish for the host `id`.
     pub(super) fn check_addresses(
         &self,
         id: HostId,
@@ -41,7 +43,7 @@ impl Hosts {
     }
 }
 
-/// Why clients elsewhere cannot reach this address.
+/// Returns why remote clients cannot use `ip`, or `None` if they can.
 fn unusable(ip: IpAddr) -> Option<String> {
     let why = match ip {
         IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => {

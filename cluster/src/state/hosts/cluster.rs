@@ -1,4 +1,4 @@
-//! Changes of the cluster's membership, version and keys.
+//! Commands that change the cluster's membership, version and keys.
 
 use std::collections::BTreeMap;
 
@@ -8,88 +8,87 @@ use super::{Host, HostState, NewHost, Presence};
 use crate::clocks::UnixTime;
 use crate::state::{CommandError, HostId, Outcome, State};
 
-/// A change of the cluster.
+/// A command that changes the cluster's membership, version or keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClusterCommand {
-    /// Start a new fleet with its first host.
+    /// Starts a new fleet with its first host.
     Bootstrap {
         host: NewHost,
-        /// A secret of the fleet that keys its hash tables.
+        /// The secret seed of the hash tables in the replicated state.
         seed: u64,
     },
-    /// Issue a token with which one host of this name can join.
+    /// Issues a token with which one host named `name` can join.
     IssueToken {
-        /// SHA-256 of the secret in the token.
+        /// The SHA-256 hash of the secret in the join token.
         hash: [u8; 32],
-        /// The host's name.
+        /// The name of the host that may join with the token.
         name: String,
         /// When the token expires.
         expires_at: UnixTime,
     },
-    /// Add a host that has a token; the outcome is its ID.
+    /// Adds a host that has a join token. The outcome is the ID of the new host.
     Join {
-        /// SHA-256 of the secret in the token.
+        /// The SHA-256 hash of the secret in the join token.
         token: [u8; 32],
         host: NewHost,
     },
-    /// Update a host's address and version, which it reports at its start.
+    /// Updates a host's address and version, which the host reports when it starts.
     Announce {
-        /// The host's ID.
         id: HostId,
-        /// Where other nodes reach it.
+        /// The `address:port` at which other nodes reach the host.
         address: String,
-        /// The version of its program.
+        /// The version of mxfleet that the host runs.
         version: String,
-        /// The newest cluster version that it understands.
+        /// The newest cluster version that the host understands.
         protocol_version: u16,
     },
-    /// Prefer a host as a voter, or not.
+    /// Sets whether a host is preferred as a Raft voter.
     PreferVoter {
-        /// The host.
+        /// The name of the host.
         name: String,
-        /// Whether it is preferred.
         preferred: bool,
     },
-    /// Remove a host for good. Its certificate is rejected from then on.
+    /// Removes a host permanently. Its certificate is rejected from then on.
     Remove {
-        /// The host.
+        /// The name of the host to remove.
         name: String,
-        /// Remove it even if it is not retired; other hosts deliver the mail that they have copies
-        /// of.
+        /// Whether to remove the host even if it is not retired. Other hosts then deliver their
+        /// copies of its mail.
         force: bool,
     },
-    /// Raise the cluster version, once all hosts understand it. It is never lowered.
+    /// Raises the cluster version, once all hosts understand the new version. It is never lowered.
     RaiseVersion {
-        /// The new version.
+        /// The new cluster version.
         to: u16,
     },
-    /// Replace the fleet's certificate authority.
+    /// Replaces the fleet's certificate authority.
     ReplaceAuthority {
-        /// The new certificate (DER). Its key is on the hosts' disks.
+        /// The new CA certificate (DER). Its private key is on the hosts' disks.
         certificate: Vec<u8>,
     },
-    /// Replace sealed secrets with the same secrets, sealed with another key.
+    /// Replaces encrypted secrets with the same secrets, encrypted with another key.
     ResealSecrets {
-        /// The secrets. Those that changed in the meantime are skipped.
+        /// The old and new ciphertext of each secret. Secrets that changed in the meantime are
+        /// skipped.
         secrets: Vec<Resealed>,
     },
-    /// Remove a host by force, and revoke every token, link and session: its thief may have seen
-    /// or made any of them.
+    /// Removes a compromised host by force, and revokes every token, login link and session,
+    /// because the attacker may have seen or created any of them.
     RemoveCompromised {
-        /// The host.
+        /// The name of the compromised host.
         name: String,
     },
-    /// Put a restored fleet into service.
+    /// Puts a restored fleet into service, which ends its standby.
     Activate,
 }
 
-/// A secret that was sealed again.
+/// A secret that was encrypted again with another key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resealed {
-    /// The sealed bytes in the tables.
+    /// The old ciphertext, as the replicated state has it.
     pub before: Vec<u8>,
-    /// The sealed bytes that replace them.
+    /// The new ciphertext, which replaces `before`.
     pub after: Vec<u8>,
 }
 
@@ -166,7 +165,8 @@ fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
     Ok(removed)
 }
 
-/// Check that a host can be removed: no mail arrives there, and its queue is empty or given up.
+/// Checks that a host can be removed: it is retired, or `force` is set and no MX name leads to it.
+/// Then gives its MX names a new home host.
 fn release(state: &mut State, name: &str, force: bool) -> Result<(), CommandError> {
     let host = state.hosts.require(name)?;
     let id = host.id;
@@ -193,14 +193,16 @@ fn release(state: &mut State, name: &str, force: bool) -> Result<(), CommandErro
     Ok(())
 }
 
-/// Replace secrets with the same ones, sealed with another key. Returns how many were replaced.
+/// Replaces the old ciphertext of each of `secrets` with the new ciphertext. Returns how many were
+/// replaced.
 fn reseal(state: &mut State, secrets: &[Resealed]) -> u64 {
     let by_before: BTreeMap<&[u8], &Resealed> =
         secrets.iter().map(|secret| (secret.before.as_slice(), secret)).collect();
     let mut replaced = 0;
     state.visit_secrets(&mut |_, sealed| {
         let resealed = by_before.get(sealed.as_slice());
-        // The same secret has the same length.
+        // Encrypting a secret with another key keeps its length, so a replacement of another length
+        // is ignored.
         if let Some(secret) = resealed.filter(|secret| secret.after.len() == sealed.len()) {
             sealed.clone_from(&secret.after);
             replaced += 1;

@@ -1,4 +1,4 @@
-//! Changes of a host's service.
+//! Commands that configure, drain, resume and retire hosts.
 
 use std::net::IpAddr;
 
@@ -11,85 +11,86 @@ use crate::state::{CommandError, HostId, MxName, Outcome, State};
 
 const ZONE_BYTES_MAX: usize = 64;
 
-/// A change of a host's service.
+/// A command that changes a host's addresses, zone or service state, or records a report about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HostCommand {
-    /// Set the addresses at which clients reach a host.
+    /// Sets the addresses at which SMTP clients reach a host.
     Set {
-        /// The host.
+        /// The name of the host.
         name: String,
-        /// All of its addresses.
+        /// The complete list of the host's addresses, which replaces the old list.
         addresses: Vec<IpAddr>,
     },
-    /// Set the addresses that a host delivers mail from, if they are not those of `Set`.
+    /// Sets the addresses that a host delivers mail from, if they differ from its inbound
+    /// addresses.
     SetOutbound {
-        /// The host.
+        /// The name of the host.
         name: String,
-        /// All of them; none if they are those of `Set`.
+        /// All outbound addresses of the host; empty if it delivers from its inbound addresses.
         addresses: Vec<IpAddr>,
     },
-    /// Set the failure zone of a host.
+    /// Sets the failure zone of a host.
     SetZone {
-        /// The host.
+        /// The name of the host.
         name: String,
-        /// The zone; `None` if it is alone in its zone.
+        /// The name of the failure zone; `None` if the host shares a zone with no other host.
         zone: Option<String>,
     },
-    /// What a host has found out about the connections that it opens.
+    /// Records the EHLO name and source addresses that a host has detected for its outbound
+    /// connections.
     ReportOutbound {
-        /// The host's ID.
         id: HostId,
-        /// The name that it sends in EHLO.
+        /// The name that the host sends in EHLO.
         hostname: String,
-        /// The public addresses that it uses.
+        /// The public addresses that the host connects from.
         addresses: Vec<IpAddr>,
     },
-    /// Take a host out of service: its names move to other hosts, then its queue is transferred.
+    /// Takes a host out of service: its MX names move to other hosts, then its queue is
+    /// transferred.
     Drain {
-        /// The host.
+        /// The name of the host to drain.
         name: String,
-        /// When it should be done.
+        /// When the drain should be complete.
         deadline: Option<UnixTime>,
-        /// The new host of each of its names.
+        /// Each MX name of the drained host, paired with the name of its new host.
         moves: Vec<(String, String)>,
     },
-    /// Put a host back in service, with the names that it had.
+    /// Puts a host back in service, with the MX names that it had.
     Resume {
-        /// The host.
+        /// The name of the host to resume.
         name: String,
     },
-    /// The number of messages in the queue of a host that is being drained.
+    /// Records the number of messages in the queue of a draining or retired host.
     QueueRemaining {
-        /// The host's ID.
         id: HostId,
-        /// The number of messages.
+        /// The number of messages left in the host's queue.
         messages: u64,
-        /// The log index up to which the host had applied changes when it counted.
+        /// The last Raft log index that the host had applied when it counted its queue.
         applied: u64,
     },
-    /// Retire a host.
+    /// Retires a host, so that it accepts no mail and can be shut down.
     Retire {
-        /// The host.
+        /// The name of the host to retire.
         name: String,
-        /// Retire it even with names and mail. It counts as lost, so hosts with copies of its mail
-        /// deliver them.
+        /// Whether to retire the host even if it has MX names and mail. It then counts as lost, so
+        /// other hosts deliver their copies of its mail.
         force: bool,
-        /// The new host of each of its names; only with `force`.
+        /// Each MX name of the retired host, paired with the name of its new host. Only used with
+        /// `force`.
         moves: Vec<(String, String)>,
     },
     /// The leader records whether a host can accept mail.
     ReportHealth {
-        /// The host's ID.
         id: HostId,
-        /// Whether it cannot.
+        /// Whether the host runs but cannot accept mail.
         is_failing: bool,
     },
-    /// The leader has notified customers of new addresses.
+    /// The leader has notified customers of new delivery addresses.
     Announced {
         /// The time of the announcement.
         at: UnixTime,
-        /// The ID of the last customer so far; `None` if all are done.
+        /// The ID of the last customer notified so far; `None` once all customers are notified.
         until: Option<String>,
     },
 }
@@ -187,7 +188,7 @@ fn drain(
     state.hosts.edit(id, |host| host.state = HostState::Draining(drain))
 }
 
-/// Retire a host that is drained.
+/// Retires a host whose drain is complete.
 fn retire(state: &mut State, name: &str) -> Outcome {
     let host = state.hosts.require(name)?;
     let id = host.id;
@@ -263,7 +264,7 @@ impl Hosts {
         self.edit(id, |host| host.zone = zone.map(str::to_owned))
     }
 
-    /// Change the deadline of a drain.
+    /// Changes the deadline of a host's ongoing drain.
     fn set_deadline(&mut self, id: HostId, name: &str, deadline: Option<UnixTime>) -> Outcome {
         if deadline.is_none() {
             return Err(CommandError::conflict(format!(
@@ -278,8 +279,9 @@ impl Hosts {
         })
     }
 
-    /// Record the size of a host's queue. A report may be late, after the host resumed and accepted
-    /// mail again: it counts only if the host knew its current state when it counted.
+    /// Records the size of a host's queue. A report may arrive after the host resumed and accepted
+    /// mail again, so it is ignored unless the host had applied its current drain or retirement
+    /// when it counted.
     fn record_queue(&mut self, id: HostId, messages: u64, applied: u64) -> Outcome {
         let mut changed = 0;
         self.edit(id, |host| match &mut host.state {
@@ -299,7 +301,8 @@ impl Hosts {
     }
 }
 
-/// The last host in service cannot leave it.
+/// Checks that a host other than `id` is in service, so that the fleet still accepts mail without
+/// `id`.
 fn require_another(hosts: &Hosts, id: HostId, name: &str) -> Result<(), CommandError> {
     if hosts.iter().any(|host| host.id != id && host.is_in_service()) {
         return Ok(());
@@ -309,7 +312,7 @@ fn require_another(hosts: &Hosts, id: HostId, name: &str) -> Result<(), CommandE
     )))
 }
 
-/// Retirements that are due because a drain is done.
+/// Returns the commands that retire draining hosts whose queues are empty.
 pub(in crate::state) fn due(state: &State) -> impl Iterator<Item = HostCommand> {
     let is_drained =
         |host: &&Host| matches!(&host.state, HostState::Draining(d) if d.mail_left == Some(0));

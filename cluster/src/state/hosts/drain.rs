@@ -1,10 +1,10 @@
-//! Moves the names of a host that leaves service, and returns them when it resumes.
+//! Moves the MX names away from a host that leaves service, and back when it resumes.
 
 use super::{Drain, Host, HostState, MovedName};
 use crate::state::names::edit;
 use crate::state::{CommandError, HostId, MxName, NameStage, Outcome, PendingMove, State};
 
-/// Move all names away from a host. `moves` must have a new host for each of them.
+/// Moves all MX names away from a host. `moves` must have a new host for each name.
 pub(super) fn move_names(
     state: &mut State,
     id: HostId,
@@ -30,7 +30,8 @@ pub(super) fn move_names(
         let is_planned = row.stage == NameStage::Planned;
         let was_here = row.desired_host_at(now) == Some(id);
         edit(state, &name, |row, now| match &mut row.pending {
-            // The name was to move to the host later: it goes to the other host then.
+            // The MX name was scheduled to move to the drained host: the move keeps its date, but
+            // gets the new target.
             Some(pending) if !was_here => pending.to = Some(target),
             _ => row.point(Some(target), now, is_planned, now),
         })?;
@@ -45,7 +46,7 @@ pub(super) fn move_names(
     Ok(moved)
 }
 
-/// Names that were to leave the host at a later date leave it now.
+/// Starts at once the moves of MX names that were scheduled to leave host `id` at a later date.
 fn advance_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, CommandError> {
     let now = state.clock;
     let leaves_later = |row: &MxName| {
@@ -64,7 +65,8 @@ fn advance_moves(state: &mut State, id: HostId) -> Result<Vec<MovedName>, Comman
     Ok(leaving)
 }
 
-/// Put a host back in service, with the names that it had. Returns 0 if it is in service already.
+/// Puts a host back in service, with the MX names that it had. Returns 0 if it is in service
+/// already.
 pub(super) fn resume(state: &mut State, name: &str) -> Outcome {
     let host = state.hosts.require(name)?;
     let id = host.id;
@@ -81,12 +83,13 @@ pub(super) fn resume(state: &mut State, name: &str) -> Outcome {
     Ok(1)
 }
 
-/// Return a name that pointed to the host, or was to, unless it was moved on in the meantime.
+/// Undoes a drain's move of one MX name when the host resumes, unless the name was moved again in
+/// the meantime.
 fn return_name(state: &mut State, id: HostId, host: &str, moved: MovedName) -> Outcome {
     let MovedName { name, was_here, before, home, to } = moved;
     let now = state.clock;
     let Some(row) = state.names.get(&name) else { return Ok(0) };
-    // A name that moved on returns only to its home.
+    // An MX name that was moved again after the drain returns only if this host is its home.
     let belongs_here = row.home == id || row.desired_host() == Some(to);
     if !belongs_here || row.desired_host().is_none() {
         return Ok(0);

@@ -13,32 +13,34 @@ const NAME_BYTES_MAX: usize = 63;
 const VERSION_BYTES_MAX: usize = 64;
 const HOSTS_MAX: usize = 1000;
 const TOKENS_MAX: usize = 100;
-/// The longest lifetime of a token.
+/// The longest lifetime of a join token.
 pub(crate) const TOKEN_LIFE_MAX: Duration = Duration::from_hours(1);
 
-/// Lets one host of this name join.
+/// A join token, which lets one host with the given name join the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Token {
     name: String,
     expires_at: UnixTime,
-    /// The host that joined with it. It may ask again if it missed the answer.
+    /// The host that has joined with the token. That host may repeat its request if it missed the
+    /// answer.
     used: Option<Used>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Used {
-    /// SHA-256 of the host's public key.
+    /// The SHA-256 hash of the host's public key.
     key: Hash,
     id: HostId,
 }
 
 impl Hosts {
-    /// Whether a host can join with the token, or could before and may ask again.
+    /// Returns whether the join token exists and has not expired. A used token stays valid, so that
+    /// its host can repeat the request.
     pub(crate) fn is_valid_token(&self, hash: &Hash, now: UnixTime) -> bool {
         self.tokens.get(hash).is_some_and(|token| token.expires_at > now)
     }
 
-    /// Add the first host of a new fleet, or the only one of a restored fleet.
+    /// Adds the first host of a new or restored fleet, and returns its ID.
     pub(super) fn add_first(
         &mut self,
         new: &NewHost,
@@ -53,7 +55,7 @@ impl Hosts {
         Ok(id)
     }
 
-    /// A new token replaces an older one for the same name.
+    /// Stores a join token for the host `name`, and deletes any older token for that name.
     pub(super) fn issue_token(
         &mut self,
         hash: Hash,
@@ -84,7 +86,8 @@ impl Hosts {
         Ok(1)
     }
 
-    /// Add a host that has a token. The outcome is its ID, also when it asks again.
+    /// Adds a host that has a join token, and returns its ID. A repeated request returns the same
+    /// ID.
     pub(super) fn join(
         &mut self,
         token: &Hash,
@@ -136,7 +139,7 @@ impl Hosts {
         Ok(self.last_id)
     }
 
-    /// Update what a host reports about itself.
+    /// Updates the address and versions that a host reports about itself.
     pub(super) fn announce(
         &mut self,
         id: HostId,

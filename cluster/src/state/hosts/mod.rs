@@ -1,10 +1,11 @@
 //! The hosts of the fleet.
 //!
-//! This table decides who belongs to the fleet; Raft's membership follows it (see
+//! The hosts table decides which hosts belong to the fleet; Raft's membership follows it (see
 //! `membership/mod.rs`).
 //!
-//! **Invariant:** IDs are never reused. An ID up to the last one that is not in the table belonged
-//! to a removed host. A peer is a host only if it proves the key that is recorded here.
+//! **Invariant:** host IDs are never reused. An ID up to `last_id` that is not in the table
+//! belonged to a removed host. A peer counts as a host only if it proves that it has the key
+//! recorded here.
 
 mod addresses;
 mod cluster;
@@ -35,101 +36,103 @@ use super::{CommandError, HostId, Outcome, State};
 use crate::clocks::UnixTime;
 
 const AUTHORITY_BYTES_MAX: usize = 4096;
-/// IDs that a recovered or restored fleet skips: hosts that joined after the backup was made may
-/// have used them.
+/// The number of host IDs that a recovered or restored fleet skips: hosts that joined after the
+/// backup was made may have used them.
 const IDS_SKIPPED: HostId = 100;
 
-/// SHA-256 of a secret or a key.
+/// The SHA-256 hash of a secret or a key.
 pub(crate) type Hash = [u8; 32];
 
-/// A machine of the fleet.
+/// A member of the fleet, with its identity, addresses and service state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Assigned when it joined, never reused.
+    /// The ID that the host got when it joined. IDs are never reused.
     pub id: HostId,
     /// The name that operators use, for example `mx1`.
     pub name: String,
-    /// Where other nodes reach it: `address:port`.
+    /// The `address:port` at which other nodes reach the host.
     pub address: String,
-    /// The version of its program.
+    /// The version of mxfleet that the host runs.
     pub version: String,
-    /// When it joined.
+    /// When the host joined the fleet.
     pub joined_at: UnixTime,
-    /// Whether an operator prefers it as a voter.
+    /// Whether an operator prefers the host as a Raft voter.
     pub preferred: bool,
-    /// The newest cluster version that it understands.
+    /// The newest cluster version that the host understands.
     pub protocol_version: u16,
-    /// Where clients reach it: the addresses in DNS of the names that point to it.
+    /// The addresses at which SMTP clients reach the host. DNS publishes them for its MX names.
     pub addresses: Vec<IpAddr>,
-    /// What it shares with other hosts and can lose with them: a building, a rack, a power supply.
+    /// The failure zone of the host: a building, rack or power supply whose hosts may fail
+    /// together.
     pub zone: Option<String>,
-    /// The connections that it opens.
+    /// The EHLO name and source addresses of the host's outbound connections.
     pub outbound: Outbound,
-    /// Whether it is in service.
+    /// Whether the host is in service, being drained or retired.
     pub state: HostState,
-    /// Whether it runs but cannot accept mail, as it has last reported to the leader.
+    /// Whether the host runs but cannot accept mail, according to its last report to the leader.
     pub is_failing: bool,
-    /// SHA-256 of its public key. It never changes: a host that joins again gets another ID.
+    /// The SHA-256 hash of the host's public key. The key never changes: a host that joins again
+    /// gets another ID.
     pub(crate) key: Hash,
 }
 
-/// A host that joins.
+/// The details that a host supplies when it joins the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewHost {
-    /// The name that its token was issued for.
+    /// The host name for which the join token was issued.
     pub name: String,
-    /// Where other nodes reach it: `address:port`.
+    /// The `address:port` at which other nodes reach the host.
     pub address: String,
-    /// The version of its program.
+    /// The version of mxfleet that the host runs.
     pub version: String,
-    /// SHA-256 of its public key.
+    /// The SHA-256 hash of the host's public key.
     pub key: [u8; 32],
-    /// The newest cluster version that it understands.
+    /// The newest cluster version that the host understands.
     pub protocol_version: u16,
 }
 
 /// Whether a peer that proved an ID and a key is a host of the fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// It is.
+    /// The peer's ID and key match a host of the fleet.
     Member,
-    /// The host was removed.
+    /// The host with the peer's ID was removed.
     Removed,
-    /// The host has another key: the peer is an impostor.
+    /// The host with the peer's ID has another key, so the peer is an impostor.
     OtherKey,
-    /// No host has had this ID yet, as far as this node knows.
+    /// No host has had the peer's ID yet, as far as this node knows.
     Unknown,
 }
 
 /// Whether a host is in the fleet, and if not, how it left.
 ///
-/// Apart from `Unknown`, which a node that lags behind may see, and `Member`, this never changes
-/// again: decisions based on it stay valid.
+/// `RemovedEmpty` and `RemovedLost` are final, so decisions based on them stay valid. `Member` can
+/// change, and so can `Unknown`, which a lagging node may see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Presence {
-    /// It is in the fleet, in service or not. It may have mail at any time.
+    /// The host is in the fleet, in service or not, and may have mail at any time.
     Member,
-    /// It was removed after its queue was transferred to others.
+    /// The host was removed after its queue was transferred to other hosts.
     RemovedEmpty,
-    /// It was removed, and mail may have been lost with it.
+    /// The host was removed, and mail may have been lost with it.
     RemovedLost,
-    /// This node does not know the ID yet.
+    /// This node does not know the host ID yet.
     Unknown,
 }
 
 impl Host {
-    /// Whether it accepts mail and is not being drained.
+    /// Returns whether the host is neither being drained nor retired.
     pub fn is_in_service(&self) -> bool {
         self.state == HostState::InService
     }
 
-    /// Whether it may be switched off.
+    /// Returns whether the host is retired, so that it may be switched off.
     pub fn is_retired(&self) -> bool {
         matches!(self.state, HostState::Retired { .. })
     }
 }
 
-/// The hosts, and tokens for new ones.
+/// The table of the fleet's hosts, with the join tokens for new hosts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Hosts {
     rows: Arc<BTreeMap<HostId, Host>>,
@@ -137,43 +140,44 @@ pub struct Hosts {
     last_id: HostId,
     /// IDs of hosts that were removed with an empty queue.
     removed_empty: Arc<BTreeSet<HostId>>,
-    /// The certificate of the fleet's CA (DER), once the first one was replaced.
+    /// The certificate of the fleet's CA (DER); `None` until the original CA is replaced.
     authority: Option<Arc<Vec<u8>>>,
-    /// The cluster version, once there is a host.
+    /// The cluster version; `None` until the fleet has its first host.
     version: Option<u16>,
-    /// Since when customers can see each address that mail is or was delivered from. The epoch if
-    /// they needed no notice.
+    /// When each present or former delivery address was published to customers. The time is the
+    /// epoch if customers needed no advance notice.
     published: Arc<BTreeMap<IpAddr, UnixTime>>,
     /// When the delivery addresses last changed.
     delivery_changed_at: UnixTime,
     announcement: Option<Announcement>,
-    /// The fleet was restored from a backup, and has not been put into service.
+    /// Whether the fleet was restored from a backup, and has not been activated yet.
     is_standby: bool,
 }
 
 impl Hosts {
-    /// All hosts, in order of ID.
+    /// Returns all hosts, in order of ID.
     pub fn iter(&self) -> impl Iterator<Item = &Host> {
         self.rows.values()
     }
 
-    /// Whether the fleet was restored from a backup, and has not been put into service. The fleet
-    /// that made the backup may still run, so this one must not act on the outside world.
+    /// Returns whether the fleet was restored from a backup, and has not been activated yet. The
+    /// fleet that made the backup may still run, so the restored fleet must not act on the outside
+    /// world.
     pub fn is_standby(&self) -> bool {
         self.is_standby
     }
 
-    /// The host with this ID.
+    /// Returns the host with this ID, unless it is unknown or was removed.
     pub fn get(&self, id: HostId) -> Option<&Host> {
         self.rows.get(&id)
     }
 
-    /// The host of this name.
+    /// Returns the host with this name, such as `mx1`.
     pub fn named(&self, name: &str) -> Option<&Host> {
         self.iter().find(|host| host.name == name)
     }
 
-    /// Whether a host with this ID is in the fleet, and if not, how it left.
+    /// Returns whether the host with this ID is in the fleet, and if not, how it left.
     pub fn presence(&self, id: HostId) -> Presence {
         if self.rows.contains_key(&id) {
             Presence::Member
@@ -190,7 +194,8 @@ impl Hosts {
         self.named(name).ok_or_else(|| CommandError::not_found(format!("there is no host {name}")))
     }
 
-    /// A host that MX names can point to.
+    /// Returns the host `name` if MX names can point to it: it must be in service and have an
+    /// address.
     pub(super) fn require_target(&self, name: &str) -> Result<&Host, CommandError> {
         let host = self.require(name)?;
         match host.state {
@@ -210,7 +215,7 @@ impl Hosts {
         }
     }
 
-    /// The name of a host, for messages.
+    /// Returns the name of a host for use in messages, or `host ID` if the ID is not in the table.
     pub(super) fn name_of(&self, id: HostId) -> String {
         self.get(id).map_or_else(|| format!("host {id}"), |host| host.name.clone())
     }
@@ -232,12 +237,13 @@ impl Hosts {
         }
     }
 
-    /// The certificate of the fleet's CA (DER); `None` while it is the first one.
+    /// Returns the certificate of the fleet's CA (DER), or `None` if the original CA was never
+    /// replaced.
     pub(crate) fn authority(&self) -> Option<&[u8]> {
         self.authority.as_ref().map(|certificate| certificate.as_slice())
     }
 
-    /// Replace the CA. Tokens contain the old one, so they become invalid.
+    /// Replaces the fleet's CA, and deletes all join tokens, because they refer to the old CA.
     fn replace_authority(&mut self, certificate: &[u8]) -> Outcome {
         if certificate.len() > AUTHORITY_BYTES_MAX {
             return Err(CommandError::invalid("the CA certificate is longer than 4096 bytes"));
@@ -266,7 +272,7 @@ impl Hosts {
         Ok(1)
     }
 
-    /// Remove all hosts but one: the others are lost for good.
+    /// Removes all hosts except `id`, after the others were permanently lost.
     fn keep_only(&mut self, id: HostId) {
         Arc::make_mut(&mut self.rows).retain(|row, _| *row == id);
         self.tokens = Arc::default();
@@ -276,8 +282,8 @@ impl Hosts {
 }
 
 impl State {
-    /// Whether the host accepts mail: it is in service, or names that leave it may still lead to
-    /// it.
+    /// Returns whether `host` accepts mail: it is in service, or is being drained while MX names
+    /// may still lead to it. No host of a standby fleet accepts mail.
     pub fn accepts_mail(&self, host: HostId, now: UnixTime) -> bool {
         self.hosts.get(host).is_some_and(|row| match row.state {
             _ if self.hosts.is_standby => false,
@@ -287,19 +293,20 @@ impl State {
         })
     }
 
-    /// Whether mail that is sent to a host is not accepted there, against the operators' intent: it
-    /// is lost, or failing.
+    /// Returns whether `host` is lost or failing, so that it accepts no mail although no operator
+    /// intended that.
     pub fn is_out(&self, host: HostId) -> bool {
         self.losses.epoch(host).is_some() || self.hosts.get(host).is_some_and(|row| row.is_failing)
     }
 
-    /// Recover a fleet of which only host `id` is left; outside of the log.
+    /// Recovers a fleet of which only host `id` is left. The change bypasses the Raft log.
     pub(crate) fn keep_only(&mut self, id: HostId) {
         self.remember_hosts(|host| host != id);
         self.hosts.keep_only(id);
     }
 
-    /// Restore a fleet of which no host is left, with a new one; outside of the log.
+    /// Restores a fleet in standby, with the new `host` in place of all former hosts. The change
+    /// bypasses the Raft log.
     pub(crate) fn restore_with(&mut self, host: &NewHost) -> Result<HostId, CommandError> {
         self.keep_only(0);
         self.hosts.is_standby = true;

@@ -1,4 +1,4 @@
-//! Where other nodes reach a host.
+//! The network address at which other nodes reach a host.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -6,16 +6,16 @@ use std::str::FromStr;
 
 use crate::state::text::is_host_name;
 
-/// An IP address or a name, with a UDP port.
+/// The address of a node: an IP address or a DNS name, with a UDP port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeAddress {
-    /// An IP address.
+    /// The node has a fixed IP address and port.
     Ip(SocketAddr),
-    /// A name in lowercase, which is looked up for each new connection, and a port.
+    /// The node has a lowercase DNS name, which is resolved for each new connection, and a port.
     Name(String, u16),
 }
 
-/// A text is not a [`NodeAddress`].
+/// The error for a text that is not a valid [`NodeAddress`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "is not an address that other nodes can reach, such as 192.0.2.1:4190 or mx1.example.net:4190"

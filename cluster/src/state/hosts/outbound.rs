@@ -14,50 +14,52 @@ use crate::state::names::ADDRESSES_MAX;
 use crate::state::text::is_host_name;
 use crate::state::{CommandError, HostId, Outcome, State, settings};
 
-/// Addresses that are remembered, also of former hosts.
+/// The number of published delivery addresses at which those that no host uses anymore are
+/// forgotten.
 const PUBLISHED_MAX: usize = 1000;
 
-/// What is known about the connections that a host opens.
+/// The EHLO name and source addresses of a host's outbound SMTP connections.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Outbound {
-    /// The name that it sends in EHLO; empty until it has reported it.
+    /// The name that the host sends in EHLO; empty until the host has reported it.
     pub hostname: String,
-    /// Public addresses that it uses, as it has found out itself.
+    /// The public source addresses that the host has detected itself.
     pub(super) found: Vec<IpAddr>,
-    /// Addresses that an operator has set, for example of a NAT gateway.
+    /// The source addresses that an operator has set, for example those of a NAT gateway.
     pub(super) set: Vec<IpAddr>,
-    /// Customers need no notice of its addresses: it was there before the first domain, or is the
-    /// first host of a restored fleet.
+    /// Whether customers need no advance notice of the host's addresses: it joined before the first
+    /// domain or MX name was added, or is the first host of a restored fleet.
     pub(super) is_exempt: bool,
 }
 
-/// New addresses of which customers are being notified.
+/// An ongoing notification of all customers about new delivery addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// When the last of them became known.
+    /// When the newest of the announced addresses became known.
     pub at: UnixTime,
-    /// Sorted.
+    /// The new delivery addresses, sorted.
     pub addresses: Vec<IpAddr>,
-    /// From when on mail may come from the first of them.
+    /// The earliest time at which mail may come from one of the new addresses.
     pub starts_at: UnixTime,
-    /// The ID of the last customer that was notified; they are in order.
+    /// The ID of the last customer that was notified. Customers are notified in order of ID.
     pub notified: String,
 }
 
 impl Outbound {
-    /// The addresses that an operator has set. The host connects from those that are its own.
+    /// Returns the outbound addresses that an operator has set. The host connects from those that
+    /// are local to it.
     pub fn configured(&self) -> &[IpAddr] {
         &self.set
     }
 
-    /// Whether the host has reported this before.
+    /// Returns whether the host's last report had the same `hostname` and `addresses`.
     pub fn is_reported(&self, hostname: &str, addresses: &[IpAddr]) -> bool {
         self.hostname == hostname && self.found == addresses
     }
 }
 
 impl Host {
-    /// The addresses that it delivers mail from, sorted.
+    /// Returns the addresses that the host delivers mail from, sorted.
     pub fn delivery_addresses(&self) -> Vec<IpAddr> {
         let Outbound { found, set, .. } = &self.outbound;
         let configured = if set.is_empty() { &self.addresses } else { set };
@@ -69,24 +71,26 @@ impl Host {
 }
 
 impl Hosts {
-    /// All hosts that deliver mail or will, with their addresses.
+    /// Returns the hosts that are not retired and have delivery addresses, each with its addresses.
     pub fn delivering(&self) -> impl Iterator<Item = (&Host, Vec<IpAddr>)> {
         let serving = self.iter().filter(|host| !matches!(host.state, HostState::Retired { .. }));
         let rows = serving.map(|host| (host, host.delivery_addresses()));
         rows.filter(|(_, addresses)| !addresses.is_empty())
     }
 
-    /// When the delivery addresses of the fleet last changed.
+    /// Returns when the delivery addresses of the fleet last changed.
     pub fn delivery_addresses_changed_at(&self) -> UnixTime {
         self.delivery_changed_at
     }
 
-    /// The addresses of which some customers have yet to be notified.
+    /// Returns the announcement of new delivery addresses, if some customers have yet to be
+    /// notified.
     pub fn announcement(&self) -> Option<&Announcement> {
         self.announcement.as_ref()
     }
 
-    /// Record the progress of the announcement that was made `at`, or its end.
+    /// Records that the announcement made at the time `at` has reached the customer `until`. `None`
+    /// ends the announcement.
     pub(super) fn announced(&mut self, at: UnixTime, until: Option<&str>) -> Outcome {
         let Some(open) = self.announcement.as_mut().filter(|open| open.at == at) else {
             return Ok(0);
@@ -98,7 +102,7 @@ impl Hosts {
         Ok(1)
     }
 
-    /// Record which addresses customers can see from now on.
+    /// Records the time at which each new delivery address becomes visible to customers.
     fn publish(&mut self, delivering: &[(HostId, Vec<IpAddr>)], now: UnixTime) {
         self.delivery_changed_at = now;
         let published = Arc::make_mut(&mut self.published);
@@ -113,7 +117,8 @@ impl Hosts {
         }
     }
 
-    /// The fleet's time was set back to `now`.
+    /// Caps the join, publication and announcement times at `now`, after the fleet's time was set
+    /// back.
     pub(in crate::state) fn set_back(&mut self, now: UnixTime) {
         let joined = Arc::make_mut(&mut self.rows).values_mut().map(|host| &mut host.joined_at);
         let published = Arc::make_mut(&mut self.published).values_mut();
@@ -123,19 +128,19 @@ impl Hosts {
         }
     }
 
-    /// Customers need no notice of this host.
+    /// Lets MX names point to host `id` without advance notice of its addresses to customers.
     pub(super) fn exempt_from_notice(&mut self, id: HostId) -> Outcome {
         self.edit(id, |host| host.outbound.is_exempt = true)
     }
 
-    /// Without MX names no mail comes from customers' MX records, so the first names may point to
-    /// all hosts.
+    /// Exempts all hosts from the advance notice of their addresses. A fleet without MX names gets
+    /// no mail through customers' MX records, so its first names may point to any host.
     pub(in crate::state) fn exempt_all_from_notice(&mut self) -> Outcome {
         let ids: Vec<HostId> = self.rows.keys().copied().collect();
         ids.into_iter().try_fold(0, |changed, id| Ok(changed + self.exempt_from_notice(id)?))
     }
 
-    /// Record what the host `id` reports about its connections.
+    /// Records the EHLO name and source addresses that the host `id` reports.
     pub(super) fn report_outbound(
         &mut self,
         id: HostId,
@@ -161,7 +166,7 @@ impl Hosts {
 }
 
 impl State {
-    /// Change hosts, and record when their delivery addresses changed.
+    /// Applies `change` to the hosts, then publishes and announces any new delivery addresses.
     pub(in crate::state) fn change_hosts(
         &mut self,
         change: impl FnOnce(&mut Self) -> Outcome,
@@ -181,8 +186,9 @@ impl State {
         Ok(outcome)
     }
 
-    /// The addresses in `after` that customers have to allow. Those that a host of the first hour
-    /// has had all along are not new, even if the fleet learns of them only now.
+    /// Returns the new delivery addresses in `after`, which customers have to allow. The first
+    /// addresses of a host that is exempt from notice are not new, even if the fleet learns of them
+    /// only now.
     fn unannounced(
         &self,
         before: &[(HostId, Vec<IpAddr>)],
@@ -205,7 +211,8 @@ impl State {
         new
     }
 
-    /// Begin to notify all customers of these addresses, and of those that some do not know yet.
+    /// Starts to notify all customers of the `new` delivery addresses, together with those of any
+    /// unfinished announcement.
     fn announce(&mut self, new: &[(HostId, IpAddr)]) {
         let hosts = new.iter().filter_map(|(id, _)| self.hosts.get(*id));
         let Some(first_at) = hosts.map(|host| self.allowed_from(host)).min() else { return };
@@ -221,8 +228,9 @@ impl State {
         self.hosts.announcement = Some(Announcement { at, addresses, starts_at, notified });
     }
 
-    /// From when on MX names can point to this host: customers had `delivery.address_notice` to
-    /// allow one of its addresses. The epoch if they need no notice.
+    /// Returns the earliest time at which MX names can point to `host`: `delivery.address_notice`
+    /// after the first of its addresses was published. Returns the epoch if customers need no
+    /// notice.
     pub fn allowed_from(&self, host: &Host) -> UnixTime {
         if host.outbound.is_exempt {
             return UnixTime::EPOCH;
@@ -234,8 +242,8 @@ impl State {
         if notice.is_zero() || since == UnixTime::EPOCH { UnixTime::EPOCH } else { since + notice }
     }
 
-    /// Refuse to let an MX name point to a host at `starts_at` if customers' servers do not know its
-    /// addresses by then.
+    /// Checks that an MX name may point to `host` at `starts_at`: customers must have had time to
+    /// allow its addresses on their servers.
     pub(in crate::state) fn check_notice(
         &self,
         host: &str,

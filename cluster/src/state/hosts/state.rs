@@ -5,29 +5,30 @@ use serde::{Deserialize, Serialize};
 use crate::clocks::UnixTime;
 use crate::state::{HostId, PendingMove};
 
-/// Whether a host is in service.
+/// Whether a host is in service, being drained or retired.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum HostState {
-    /// It accepts mail.
+    /// The host accepts mail.
     #[default]
     InService,
-    /// Its names move to other hosts, then its queue is transferred.
+    /// The host's MX names move to other hosts, then its queue is transferred.
     Draining(Drain),
-    /// It accepts no mail, does not vote, and can be shut down.
+    /// The host accepts no mail, does not vote, and can be shut down.
     Retired {
-        /// When it was retired.
+        /// When the host was retired.
         at: UnixTime,
-        /// The names that pointed to it before it was drained.
+        /// The MX names that pointed to the host before it was drained.
         moved: Vec<MovedName>,
-        /// Whether its queue was empty, so that no mail was lost with it.
+        /// Whether the host's queue was empty, so that no mail was lost with it.
         empty: bool,
-        /// The log index of the change that retired it.
+        /// The Raft log index of the command that retired the host.
         since_index: u64,
     },
 }
 
 impl HostState {
-    /// Whether the host should be a learner instead of a voter: it is drained or retired.
+    /// Returns whether the host should be a Raft learner instead of a voter, because it is fully
+    /// drained or retired.
     pub fn gives_up_vote(&self) -> bool {
         match self {
             Self::InService => false,
@@ -37,40 +38,42 @@ impl HostState {
     }
 }
 
-/// The progress of a drain.
+/// The progress of taking a host out of service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// When it began.
+    /// When the drain began.
     pub since: UnixTime,
-    /// The log index of the change that began it. Older counts of the queue are ignored.
+    /// The Raft log index of the command that began the drain. Counts of the queue from before that
+    /// index are ignored.
     pub since_index: u64,
     /// When the host should be retired; operators are alerted if it is not.
     pub deadline: Option<UnixTime>,
-    /// The names that pointed to the host. They return when it resumes.
+    /// The MX names that pointed to the host. They move back when it resumes.
     pub moved: Vec<MovedName>,
-    /// The largest number of messages in its queue since then.
+    /// The most messages that the host has reported in its queue since the drain began.
     pub mail_first: Option<u64>,
-    /// The number of messages in its queue now.
+    /// The number of messages left in the host's queue; `None` until the host has counted them.
     pub mail_left: Option<u64>,
 }
 
 impl Drain {
-    /// Whether the deadline has passed.
+    /// Returns whether the deadline of the drain has passed.
     pub fn is_late(&self, now: UnixTime) -> bool {
         self.deadline.is_some_and(|deadline| now > deadline)
     }
 }
 
-/// A name that a drain moved away from a host.
+/// An MX name that a drain moved away from a host, with the values needed to undo the move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedName {
     pub name: String,
-    /// Whether it pointed to the host; otherwise it was to do so at a later date.
+    /// Whether the MX name pointed to the drained host; `false` if it was only scheduled to move
+    /// there.
     pub was_here: bool,
-    /// The change that was pending.
+    /// The move of the MX name that was pending before the drain.
     pub before: Option<PendingMove>,
-    /// The ID of its home.
+    /// The home host of the MX name before the drain.
     pub home: HostId,
-    /// The ID of the host that it moved to.
+    /// The host to which the drain moved the MX name.
     pub to: HostId,
 }

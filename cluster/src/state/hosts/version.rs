@@ -13,15 +13,19 @@ use crate::since::{CLUSTER_VERSION, Since};
 use crate::state::{CommandError, Outcome};
 
 impl Hosts {
-    /// The cluster version; `None` before the first host, when any command is allowed.
+    /// Returns the cluster version, or `None` before the fleet has a host, when any command is
+    /// allowed.
     pub fn cluster_version(&self) -> Option<u16> {
         self.version
     }
 
-    /// `value` for a field or variant of the cluster version `VERSION`.
+    /// Wraps `value` for use in a field or variant that was introduced in cluster version
+    /// `VERSION`.
     ///
     /// # Errors
-    /// If the fleet has not reached that version; the text names the next step of the upgrade.
+    ///
+    /// Returns `CommandError::Conflict` if the fleet has not reached cluster version `VERSION`. The
+    /// text names the next step of the upgrade.
     pub fn since<const VERSION: u16, T>(
         &self,
         value: T,
@@ -30,7 +34,8 @@ impl Hosts {
         self.check_version(VERSION).map(|()| Since::decoded(value))
     }
 
-    /// Whether the fleet can use a command of this version yet; if not, which host to upgrade.
+    /// Checks that the fleet has reached cluster version `needed`. The error names the next step of
+    /// the upgrade.
     pub(crate) fn check_version(&self, needed: u16) -> Result<(), CommandError> {
         if self.version.is_none_or(|version| version >= needed) {
             return Ok(());
@@ -44,7 +49,7 @@ impl Hosts {
         }))
     }
 
-    /// Use version `to` from now on.
+    /// Raises the cluster version to `to`, provided that all hosts understand that version.
     pub(super) fn raise_version(&mut self, to: u16) -> Outcome {
         let Some(version) = self.version else {
             return Err(CommandError::invalid("the fleet has no host yet"));
@@ -59,13 +64,14 @@ impl Hosts {
         Ok(1)
     }
 
-    /// The version that all hosts understand, if it is newer than the cluster version.
+    /// Returns the newest version that all hosts understand, if it is newer than the cluster
+    /// version.
     pub(crate) fn version_due(&self) -> Option<u16> {
         let common = self.iter().map(|host| host.protocol_version).min()?;
         self.version.is_some_and(|version| version < common).then_some(common)
     }
 
-    /// Refuse a program that does not understand the cluster version.
+    /// Checks that a host's version of mxfleet understands the cluster version.
     pub(super) fn check_program(
         &self,
         program: &str,
@@ -75,7 +81,8 @@ impl Hosts {
             .map_or(Ok(()), |why| Err(CommandError::conflict(why)))
     }
 
-    /// Why a program cannot join this fleet, and what to do; `None` if it can.
+    /// Returns an explanation with upgrade advice if the mxfleet version `program` is too old for
+    /// this fleet.
     pub(crate) fn too_old(&self, program: &str, protocol_version: u16) -> Option<String> {
         let version = self.version.filter(|version| *version > protocol_version)?;
         Some(format!(
@@ -85,7 +92,7 @@ impl Hosts {
         ))
     }
 
-    /// Which program to install in place of one that is too old.
+    /// Returns advice on which version of mxfleet to install on a host whose version is too old.
     pub(crate) fn upgrade_advice(&self) -> String {
         let newest = self.iter().min_by_key(|host| Reverse(host.protocol_version));
         match newest.filter(|host| !host.version.is_empty()) {
@@ -95,7 +102,8 @@ impl Hosts {
     }
 }
 
-/// The first host that does not understand a version, and what to do about it.
+/// Returns a message that names the first host that does not understand cluster version `version`,
+/// and what to do about it.
 fn outdated(hosts: &Hosts, version: u16) -> Option<String> {
     let host = hosts.iter().find(|host| host.protocol_version < version)?;
     let (name, protocol_version) = (&host.name, host.protocol_version);

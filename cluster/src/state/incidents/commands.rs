@@ -1,4 +1,4 @@
-//! Changes of incidents.
+//! Commands that record problems of customers' servers, notifications about them, and maintenance.
 
 use std::sync::Arc;
 
@@ -12,37 +12,37 @@ use crate::clocks::UnixTime;
 use crate::state::text::clip;
 use crate::state::{CommandError, HostId, Outcome, State};
 
-/// Reports in one command.
+/// The most server reports, or counts of waiting mail, in one command.
 const REPORTS_MAX: usize = 500;
 const REPLY_BYTES_MAX: usize = 400;
 
-/// A change of incidents.
+/// A command that records server reports, incident notifications, maintenance or delayed mail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IncidentCommand {
-    /// A host reports what has changed, or repeats a report before it expires.
+    /// A host reports new findings about customers' servers, or repeats a report before it expires.
     Report {
-        /// The host's ID.
+        /// The reporting host.
         host: HostId,
-        /// The number of customers' servers that it delivers to.
+        /// The number of customers' servers that the host delivers to.
         servers: u64,
-        /// At most 500.
+        /// The host's reports about servers, at most 500.
         reports: Vec<ServerReport>,
     },
     /// A notification to a customer was queued.
     Notified {
         /// The customer's ID.
         customer: String,
-        /// Domains whose incident was new.
+        /// The domains for which the notification reported a new incident.
         started: Vec<String>,
-        /// Domains whose incident has ended.
+        /// The domains for which the notification reported the end of an incident.
         ended: Vec<String>,
     },
-    /// Announce maintenance of domains' servers, or end it with `None`.
+    /// Announces maintenance of the servers of `domains`, or ends it if `window` is `None`.
     SetMaintenance { domains: Vec<String>, window: Option<MaintenanceWindow> },
     /// A host reports the mail that has waited during outages.
     Waited {
-        /// At most 500.
+        /// The counts of messages that waited during outages, at most 500.
         counts: Vec<WaitedMail>,
     },
 }
@@ -88,7 +88,8 @@ impl IncidentCommand {
             }
             Self::Notified { customer, started, ended } => {
                 state.customers.require(customer)?;
-                // Only existing domains, so that the customer's budget bounds this row too.
+                // Only existing domains are recorded, so that the customer's storage budget also
+                // bounds its notification record.
                 let mut started = started.clone();
                 started.retain(|domain| state.domains.get(domain).is_some());
                 state.incidents.notifications.record(customer, &started, ended, now);

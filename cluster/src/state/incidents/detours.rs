@@ -4,19 +4,22 @@ use super::{DomainReports, Finding, IncidentsView, ProblemKind};
 use crate::clocks::AgreedTime;
 use crate::state::HostId;
 
-/// Where a host's mail for a domain could go. Both lists have only other hosts in service.
+/// The other hosts in service to which a host could transfer mail that it cannot deliver to a
+/// domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Detour<'a> {
-    /// The domain, whose server fails for that host.
+    /// The domain whose server the host cannot deliver to.
     pub domain: &'a str,
-    /// Hosts that have delivered to it since the problem began.
+    /// The hosts that have delivered to the domain since the problem began.
     pub proven: Vec<HostId>,
-    /// Hosts about which only a delivery can show that.
+    /// The hosts that may be able to deliver to the domain, but have yet to prove it with a
+    /// delivery.
     pub untried: Vec<HostId>,
 }
 
 impl<'a> IncidentsView<'a> {
-    /// The domains with which `host` reports a problem that others may not have.
+    /// Returns the alternative hosts for each domain with which `host` reports a problem that other
+    /// hosts may not have.
     pub fn detours(self, host: HostId, now: AgreedTime) -> Vec<Detour<'a>> {
         let rows = self.state.incidents.domains.iter();
         rows.filter_map(|(domain, row)| self.detour(host, domain, row, now)).collect()
@@ -30,7 +33,8 @@ impl<'a> IncidentsView<'a> {
         now: AgreedTime,
     ) -> Option<Detour<'a>> {
         let report = |host| self.current(row, now).find(|(of, _)| *of == host).map(|(_, one)| one);
-        // Other hosts connect to a server that is down, even without mail for it.
+        // Hosts probe an unreachable server even without mail for it, so in that case a candidate
+        // must have received a greeting.
         let needs_greeting = match report(host)?.problem()?.kind {
             ProblemKind::Slow | ProblemKind::Loop => return None,
             ProblemKind::Down | ProblemKind::Forbidden => true,
@@ -46,7 +50,8 @@ impl<'a> IncidentsView<'a> {
             // Customers' servers may not know the addresses of a new host yet.
             let is_allowed = self.state.allowed_from(other) <= now.time();
             match report(other.id).map(|report| &report.finding) {
-                // A late delivery is better than none.
+                // A host for which the server is only slow remains a candidate: a late delivery is
+                // better than none.
                 Some(Finding::Fails(problem)) if problem.kind == ProblemKind::Slow => {
                     detour.untried.push(other.id);
                 }

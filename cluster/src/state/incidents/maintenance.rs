@@ -14,14 +14,14 @@ const MAINTENANCE_MAX: Duration = days(7);
 /// How far ahead maintenance can be announced.
 const AHEAD_MAX: Duration = days(60);
 
-/// Maintenance of a customer's server. Its mail is not delivered meanwhile.
+/// A period of announced work on a customer's server, during which no mail is delivered to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaintenanceWindow {
     pub starts_at: UnixTime,
     pub ends_at: UnixTime,
 }
 
-/// The change of domains' windows for the audit log.
+/// Describes a change of the maintenance window of `domains` for the audit log.
 pub(in crate::state) fn summary(domains: &[String], window: Option<MaintenanceWindow>) -> String {
     let change = window.map_or("end of maintenance".to_owned(), |window| {
         let ms = window.ends_at - window.starts_at;
@@ -31,19 +31,21 @@ pub(in crate::state) fn summary(domains: &[String], window: Option<MaintenanceWi
 }
 
 impl IncidentsView<'_> {
-    /// The current or next maintenance of a domain's server.
+    /// Returns the current or next maintenance window of a domain's server.
     pub fn maintenance(self, domain: &str) -> Option<MaintenanceWindow> {
         self.state.incidents.maintenance.get(domain).copied()
     }
 
-    /// When that maintenance ends, if it has begun.
+    /// Returns when the maintenance of a domain's server ends, or `None` if none is in progress at
+    /// `now`.
     pub fn maintenance_until(self, domain: &str, now: AgreedTime) -> Option<UnixTime> {
         let MaintenanceWindow { starts_at, ends_at } = self.maintenance(domain)?;
         (starts_at..ends_at).contains(&now.time()).then_some(ends_at)
     }
 }
 
-/// Announce maintenance, or end it. The outcome is the number of domains that changed.
+/// Sets the maintenance window of `domains`, or deletes it if `window` is `None`. Returns the
+/// number of domains that changed.
 pub(in crate::state) fn set(
     state: &mut State,
     domains: &[String],

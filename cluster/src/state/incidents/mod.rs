@@ -1,10 +1,11 @@
 //! Incidents: faults of customers' servers that keep mail waiting.
 //!
-//! Each host reports the servers that it cannot deliver to. About a server that another host
-//! reports, it also reports that it works. `queries.rs` derives the incidents and their causes from
-//! the reports of all hosts; they are not stored. `outages.rs` keeps their history.
+//! Each host reports the servers that it cannot deliver to. It reports a working server only if
+//! another host has reported a problem with that server. `queries.rs` derives the incidents and
+//! their causes from the reports of all hosts; incidents are not stored. `outages.rs` keeps their
+//! history.
 //!
-//! A report is repeated before it expires, so those of a lost host disappear.
+//! Reports expire unless their host repeats them, so the reports of a lost host disappear.
 
 mod commands;
 mod detours;
@@ -34,9 +35,10 @@ pub use queries::{Cause, Incident, IncidentsView, OwnReport};
 
 use notifications::Notifications;
 
-/// Domains with reports. If there are more, the cause is hardly the customers' servers.
+/// The most domains for which problem reports are stored. If more domains fail, the customers'
+/// servers are unlikely to be the cause.
 const DOMAINS_MAX: usize = 5000;
-/// A report expires after this time.
+/// How long a host's report about a server stays valid unless the host repeats it.
 const REPORT_LIFETIME: Duration = Duration::from_mins(30);
 
 /// What is wrong with a customer's server.
@@ -45,23 +47,25 @@ const REPORT_LIFETIME: Duration = Duration::from_mins(30);
 )]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {
-    /// It does not answer, or closes every connection.
+    /// The server does not answer, or closes every connection.
     Down,
     RejectsRelay,
-    /// It accepts no recipient, although some are valid.
+    /// The server accepts no recipient, although some are valid.
     RejectsRecipients,
-    /// It takes very long to accept a message.
+    /// The server takes very long to accept a message.
     Slow,
-    /// The route or the MX records lead back to the fleet instead of to it.
+    /// The route or the MX records lead back to the fleet instead of to the server.
     Loop,
-    /// It answers, but lacks what its domain requires: TLS with a valid certificate, or XCLIENT.
+    /// The server answers, but lacks what its domain requires: TLS with a valid certificate, or
+    /// XCLIENT.
     Incompatible,
-    /// The host may not connect to its addresses, for example in a private network.
+    /// The host is not allowed to connect to the server's addresses, for example in a private
+    /// network.
     Forbidden,
 }
 
 impl ProblemKind {
-    /// The name in metrics and in JSON.
+    /// Returns the name of the problem kind in metrics and in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Down => "down",
@@ -74,7 +78,8 @@ impl ProblemKind {
         }
     }
 
-    /// Whether the host gets no dialog with the server, so that a greeting disproves the problem.
+    /// Returns whether the problem prevents any SMTP dialog, so that a greeting from the server
+    /// disproves it.
     pub fn is_unreachable(self) -> bool {
         matches!(self, Self::Down | Self::Forbidden)
     }
@@ -83,7 +88,6 @@ impl ProblemKind {
 /// A problem that one host has with a customer's server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerProblem {
-    /// What is wrong.
     pub kind: ProblemKind,
     pub since: UnixTime,
     /// The server's last reply, or why it cannot be reached.
@@ -93,22 +97,22 @@ pub struct ServerProblem {
 /// What one host knows about the server of a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
-    /// It accepts mail.
+    /// The server accepts mail from the host.
     Works {
-        /// When it last did so.
+        /// When the server last accepted mail.
         at: UnixTime,
     },
-    /// It does not.
+    /// The host has a problem with delivery to the server.
     Fails(ServerProblem),
-    /// It greets this host, which has no mail to show more.
+    /// The server sends an SMTP greeting, but the host has no mail with which to test delivery.
     Greets {
-        /// When it last did so.
+        /// When the server last greeted the host.
         at: UnixTime,
     },
 }
 
 impl Finding {
-    /// When the server last worked, as far as the host could see.
+    /// Returns when the server last accepted mail or greeted the host, or `None` if it fails.
     pub fn worked_at(&self) -> Option<UnixTime> {
         match self {
             Self::Works { at } | Self::Greets { at } => Some(*at),
@@ -120,9 +124,9 @@ impl Finding {
 /// What a host reports about the server of a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerReport {
-    /// The domain, as lowercase A-label.
+    /// The domain name, in lowercase A-labels.
     pub domain: String,
-    /// What it knows.
+    /// Whether the domain's server works for the reporting host.
     pub finding: Finding,
 }
 
@@ -138,7 +142,7 @@ impl Reported {
         now < self.at + REPORT_LIFETIME
     }
 
-    /// Whether the server has worked since `since`.
+    /// Returns whether the report shows that the server has worked after the time `since`.
     fn works_since(&self, since: UnixTime) -> bool {
         self.finding.worked_at() > Some(since)
     }
@@ -151,16 +155,17 @@ impl Reported {
     }
 }
 
-/// All reports about a domain. At least one is a problem.
+/// The reports of all hosts about a domain's server. At least one of them reports a problem.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct DomainReports {
     /// When the first problem began.
     since: UnixTime,
-    /// By the host's ID.
+    /// The latest report of each host.
     hosts: BTreeMap<HostId, Reported>,
 }
 
-/// The reports of all hosts, notifications to customers, and maintenance.
+/// The table of the hosts' reports about servers, the incident notifications sent to customers, and
+/// maintenance windows.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Incidents {
     domains: Arc<BTreeMap<String, DomainReports>>,
@@ -170,7 +175,7 @@ pub(super) struct Incidents {
     maintenance: Arc<BTreeMap<String, MaintenanceWindow>>,
 }
 
-/// A piece of the table in a snapshot.
+/// A piece of the incidents table in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum IncidentsPart {
     Domains(Vec<(String, DomainReports)>),
@@ -180,13 +185,13 @@ pub(crate) enum IncidentsPart {
 }
 
 impl Incidents {
-    /// After a restore, the reports of the old hosts count no more. That must not look like the end
-    /// of the incidents that customers were notified of.
+    /// Forgets which incidents customers were notified of. After a restore, the reports of the old
+    /// hosts no longer count, which must not look like the end of those incidents.
     pub(super) fn forget_notifications(&mut self) {
         self.notifications = Notifications::default();
     }
 
-    /// Delete what has expired.
+    /// Deletes expired reports, notification records and maintenance windows.
     pub(super) fn sweep(&mut self, now: UnixTime) {
         let is_old = |row: &DomainReports| row.hosts.values().any(|one| !one.is_current(now));
         if self.domains.values().any(is_old) {
@@ -201,13 +206,14 @@ impl Incidents {
         }
     }
 
-    /// The fleet's time was set back to `now`. Hosts report again what still holds.
+    /// Drops the domains with reports dated after `now`, because the fleet's time was set back.
+    /// Hosts report ongoing problems again.
     pub(super) fn set_back(&mut self, now: UnixTime) {
         let is_past = |row: &DomainReports| row.hosts.values().all(|reported| reported.at <= now);
         Arc::make_mut(&mut self.domains).retain(|_, row| is_past(row));
     }
 
-    /// A domain was removed.
+    /// Deletes the reports and the maintenance window of a domain that has left its owner.
     pub(super) fn forget_domain(&mut self, domain: &str) {
         if self.domains.contains_key(domain) {
             Arc::make_mut(&mut self.domains).remove(domain);
@@ -217,7 +223,7 @@ impl Incidents {
         }
     }
 
-    /// A customer was removed.
+    /// Deletes the notification records of a removed customer.
     pub(super) fn forget_customer(&mut self, customer: &str) {
         self.notifications.forget(customer);
     }

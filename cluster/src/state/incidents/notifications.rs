@@ -1,6 +1,6 @@
 //! Which customers were notified of which incidents.
 //!
-//! A notification is recorded after it was queued. If the leader stops in between, the next one
+//! A notification is recorded after it was queued. If the leader stops in between, the next leader
 //! sends it again with the same Message-ID.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,8 @@ use crate::duration::DAY;
 /// The minimum time between two notifications about new incidents: a customer's domains often share
 /// a server, and hosts notice its fault in one domain after the other.
 const PAUSE: Duration = Duration::from_hours(1);
-/// Notifications about new incidents within a day. A server that fails again and again needs no
-/// more.
+/// The most notifications about new incidents that a customer gets within a day, however often its
+/// server fails.
 const IN_DAY_MAX: usize = 4;
 
 /// The notifications that a customer received about incidents.
@@ -29,7 +29,7 @@ pub struct IncidentNotifications {
 }
 
 impl IncidentNotifications {
-    /// Whether the customer may be notified of new incidents now.
+    /// Returns whether the rate limits allow notifying the customer of new incidents now.
     pub fn may_notify(&self, now: UnixTime) -> bool {
         let within =
             |period: Duration| self.sent_at.iter().filter(|at| now < **at + period).count();
@@ -37,7 +37,7 @@ impl IncidentNotifications {
     }
 }
 
-/// Notifications by the customer's ID.
+/// The incident notifications that each customer received, keyed by customer ID.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Notifications(Arc<BTreeMap<String, IncidentNotifications>>);
 
@@ -50,7 +50,8 @@ impl Notifications {
         self.0.iter().map(|(customer, row)| (customer.as_str(), row))
     }
 
-    /// The customer was notified that incidents have started or ended.
+    /// Records that `customer` was notified of new incidents in the domains `started`, and of their
+    /// end in `ended`.
     pub(super) fn record(
         &mut self,
         customer: &str,

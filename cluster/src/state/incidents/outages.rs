@@ -1,7 +1,7 @@
 //! The history of incidents, with the mail that waited during each.
 //!
-//! It follows the incidents whenever a host reports, and with each tick. Each domain has its own
-//! quota, so no customer can push out the outages of another.
+//! The history is updated from the open incidents whenever a host reports, and with each tick. Each
+//! domain has its own quota, so no customer can push out the outages of another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,53 +17,57 @@ use crate::state::{HostId, State};
 
 /// How long an outage is kept after its end, in days: as long as the status page looks back.
 pub const OUTAGE_DAYS: u64 = 90;
-/// Outages of one domain, the newest. With the next two limits, they have at most about 20 KiB.
+/// How many of a domain's newest outages are kept. With `REPLY_BYTES_MAX` and `HOSTS_MAX`, they
+/// take at most about 20 KiB.
 const OUTAGES_MAX: usize = 30;
 const REPLY_BYTES_MAX: usize = 300;
-/// Hosts whose mail is counted for one outage; more than a fleet has.
+/// The most hosts whose waiting mail is counted for one outage. Fleets are expected to be smaller.
 const HOSTS_MAX: usize = 32;
-/// After a fault of our own hosts, they reach the servers again one by one within this time.
+/// The time that our hosts may need, after a fault of their own, to reach all customers' servers
+/// again.
 const RECOVERY: Duration = Duration::from_mins(10);
-/// For this long after an outage, a report of its problem is taken for one that came late.
+/// How long after the end of an outage a report of its problem counts as late, and opens no new
+/// outage.
 const REPORT_DELAY_MAX: Duration = Duration::from_mins(1);
 
-/// An incident of a domain's server, which may have ended.
+/// The stored record of an ongoing or past incident of a domain's server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// Its start. This identifies it within its domain.
+    /// When the outage began. This time identifies the outage within its domain.
     pub began_at: UnixTime,
-    /// `None` while it lasts.
+    /// When the outage ended; `None` while it lasts.
     pub ended_at: Option<UnixTime>,
-    /// What was wrong last.
+    /// The kind of problem that the server had most recently in this outage.
     pub kind: ProblemKind,
     /// The server's reply, or why it could not be reached.
     pub reply: String,
-    /// Whether some host never had the problem.
+    /// Whether the server worked for some host that never had the problem during the outage.
     pub is_partial: bool,
-    /// The most messages that waited in one queue, by the host that had accepted them. A message
-    /// keeps that host when it is transferred, so it never counts twice.
+    /// The peak number of messages that waited in one queue, keyed by the host that had accepted
+    /// them. A transfer does not change that key, so no message counts twice.
     waited: BTreeMap<HostId, u64>,
-    /// The names of the hosts that have had the problem, while it lasts.
+    /// The names of the hosts that have had the problem. The set is emptied when the outage ends.
     failed: BTreeSet<String>,
-    /// When our own hosts were last the cause, within [`RECOVERY`]. It is hidden meanwhile.
+    /// When our own hosts were last the cause, if within [`RECOVERY`]. While this is set, the
+    /// outage is hidden.
     ours_at: Option<UnixTime>,
 }
 
 /// How many messages waited in the queue of one host during an outage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitedMail {
-    /// The domain, as lowercase A-label.
+    /// The domain name, in lowercase A-labels.
     pub domain: String,
-    /// [`Outage::began_at`]
+    /// The start of the outage, which identifies it; see [`Outage::began_at`].
     pub began_at: UnixTime,
-    /// The host that had accepted them.
+    /// The host that had accepted the waiting messages.
     pub accepted_by: HostId,
-    /// The most at one time.
+    /// The most messages that waited at one time.
     pub messages: u64,
 }
 
 impl Outage {
-    /// The messages that waited for the server, on all hosts.
+    /// Returns the number of messages that waited for the server, summed over all hosts.
     pub fn messages(&self) -> u64 {
         self.waited.values().fold(0, |sum, messages| sum.saturating_add(*messages))
     }
@@ -74,7 +78,8 @@ impl Outage {
         Self { began_at, ended_at, kind, reply, is_partial: false, waited, failed, ours_at }
     }
 
-    /// Whether this count adds something.
+    /// Returns whether the count in `mail` should be stored: it exceeds the recorded count of its
+    /// host, or is the first and there is room.
     fn lacks(&self, mail: &WaitedMail) -> bool {
         match self.waited.get(&mail.accepted_by) {
             Some(known) => *known < mail.messages,
@@ -82,7 +87,7 @@ impl Outage {
         }
     }
 
-    /// The same outage with what is known now.
+    /// Returns the outage, updated with the current state of its `incident`.
     fn continued(mut self, incident: &Incident<'_>, now: UnixTime) -> Self {
         self.kind = incident.kind;
         clip(incident.reply, REPLY_BYTES_MAX).clone_into(&mut self.reply);
@@ -108,7 +113,7 @@ impl DomainOutages {
     }
 }
 
-/// By domain.
+/// The outage history, keyed by domain name.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct Outages(Arc<BTreeMap<Arc<str>, Arc<DomainOutages>>>);
 
@@ -122,14 +127,14 @@ impl Outages {
         Arc::make_mut(&mut self.0).extend(rows);
     }
 
-    /// A domain was removed.
+    /// Deletes the outage history of `domain`.
     pub(in crate::state) fn forget_domain(&mut self, domain: &str) {
         if self.0.contains_key(domain) {
             Arc::make_mut(&mut self.0).remove(domain);
         }
     }
 
-    /// Add a count. Repeating it does no harm.
+    /// Records how many messages waited during an outage. Repeating a count has no effect.
     pub(super) fn count(&mut self, mail: &WaitedMail) {
         let Some(mut row) = self.0.get(mail.domain.as_str()).cloned() else { return };
         let is_meant = |outage: &&mut Outage| outage.began_at == mail.began_at;
@@ -149,7 +154,7 @@ impl Outages {
     }
 }
 
-/// Begin, continue and end outages as the incidents are now, and delete old ones.
+/// Begins, updates and ends outages to match the open incidents, and deletes expired outages.
 pub(in crate::state) fn follow(state: &mut State) {
     let (now, mut outages) = (state.clock, state.outages.clone());
     let is_old = |outage: &Outage| outage.ended_at.is_some_and(|at| at + days(OUTAGE_DAYS) < now);
@@ -185,7 +190,8 @@ pub(in crate::state) fn follow(state: &mut State) {
     state.outages = outages;
 }
 
-/// When a new outage began. A problem that outlasts maintenance or a customer begins anew.
+/// Returns the start time for a new outage. A problem that dates from before the end of the
+/// previous outage (as with maintenance) or a change of owner counts from now.
 fn start(state: &State, incident: &Incident<'_>, previous: Option<&Outage>) -> UnixTime {
     let earliest = previous
         .and_then(|outage| outage.ended_at)
@@ -201,18 +207,18 @@ pub struct OutagesView<'a> {
 }
 
 impl<'a> OutagesView<'a> {
-    /// Those that the present customer of a domain has had, the newest first.
+    /// Returns the outages that `domain` has had under its present owner, newest first.
     pub fn of_domain(self, domain: &str) -> impl Iterator<Item = &'a Outage> + use<'a> {
         let all = self.row(domain).into_iter().flat_map(|row| row.outages.iter().rev());
         all.filter(|outage| outage.ours_at.is_none())
     }
 
-    /// The start of the outage that a domain has now, whatever its cause.
+    /// Returns the start of a domain's ongoing outage, whatever its cause.
     pub fn ongoing_since(self, domain: &str) -> Option<UnixTime> {
         Some(self.row(domain)?.ongoing()?.began_at)
     }
 
-    /// Whether this count would add something.
+    /// Returns whether reporting the count in `mail` would change the record of its outage.
     pub fn lacks(self, mail: &WaitedMail) -> bool {
         let mut all = self.row(&mail.domain).into_iter().flat_map(|row| &row.outages);
         all.any(|outage| outage.began_at == mail.began_at && outage.lacks(mail))

@@ -1,10 +1,10 @@
 //! Derives incidents and their causes from the reports of all hosts.
 //!
-//! - If all hosts that know the server have the problem, it is the server's.
-//! - If some have it and others do not, the path is broken, or the server does not accept all of
-//!   our addresses.
-//! - If a host has problems with many servers that others reach, or with most of the servers that
-//!   it delivers to, it is the host's.
+//! - If all hosts that report on a server have the problem, the server is the cause.
+//! - If only some hosts have the problem, the network path is broken, or the server does not accept
+//!   all of our addresses.
+//! - If a host has problems with many servers that other hosts reach, or with most of the servers
+//!   that it delivers to, that host is the cause.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -17,25 +17,28 @@ use crate::clocks::{AgreedTime, UnixTime};
 use crate::state::settings::queue;
 use crate::state::{Domain, HostId, HostState, Route, State};
 
-/// Servers that only this host has problems with, from which on the host is the cause.
+/// A host counts as faulty if it fails with at least this many servers that other hosts reach, and
+/// they are most of its failing servers.
 const OWN_PROBLEMS_MIN: usize = 3;
-/// Servers with problems, from which on the host is the cause if they are most of its servers.
+/// A host counts as faulty if it fails with at least this many servers, and they are most of the
+/// servers that it delivers to.
 const PROBLEMS_MIN: usize = 5;
 
 /// Where the cause of an incident is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// The customer's server: all hosts have the problem.
+    /// The customer's server is the cause: all hosts have the problem.
     Server,
-    /// The network, or a server that does not accept all of our addresses: some hosts have it.
+    /// Only some hosts have the problem: the cause is the network, or a server that does not accept
+    /// all of our addresses.
     Path,
-    /// Our own hosts: they have problems with many servers.
+    /// Our own hosts are the cause: they have problems with many servers.
     Host,
 }
 
 impl Cause {
-    /// The name in metrics and in JSON.
+    /// Returns the name of the cause in metrics and in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Server => "server",
@@ -49,11 +52,11 @@ impl Cause {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Incident<'a> {
     pub domain: &'a str,
-    /// The ID of its customer.
+    /// The ID of the customer that owns the domain.
     pub customer: &'a str,
-    /// What is wrong, according to the host that noticed it first.
+    /// What is wrong with the server, according to the host that noticed the problem first.
     pub kind: ProblemKind,
-    /// Where the cause is.
+    /// Whether the server, the network path or our own hosts cause the incident.
     pub cause: Cause,
     pub since: UnixTime,
     /// The server's last reply, or why it cannot be reached.
@@ -65,7 +68,7 @@ pub struct Incident<'a> {
 }
 
 impl Incident<'_> {
-    /// The incident of a domain in the result of [`IncidentsView::open`].
+    /// Finds the incident of `domain` in `open`, the sorted result of [`IncidentsView::open`].
     pub fn find<'a>(open: &'a [Self], domain: &str) -> Option<&'a Self> {
         open.get(open.binary_search_by(|one| one.domain.cmp(domain)).ok()?)
     }
@@ -76,18 +79,18 @@ impl Incident<'_> {
 pub struct OwnReport<'a> {
     /// When the problem began on the first host.
     pub since: UnixTime,
-    /// When this host reported last, and what.
+    /// The time and finding of this host's last report about the domain, if it has made one.
     pub own: Option<(UnixTime, &'a Finding)>,
 }
 
-/// The incidents of customers' servers.
+/// A view of the replicated state that derives the incidents of customers' servers.
 #[derive(Debug, Clone, Copy)]
 pub struct IncidentsView<'a> {
     pub(in crate::state) state: &'a State,
 }
 
 impl<'a> IncidentsView<'a> {
-    /// All incidents, in order of domain. Domains with announced maintenance have none.
+    /// Returns all open incidents, sorted by domain. Domains under maintenance have none.
     pub fn open(self, now: AgreedTime) -> Vec<Incident<'a>> {
         let faulty = self.faulty_hosts(now);
         let rows = self.state.incidents.domains.iter();
@@ -99,8 +102,8 @@ impl<'a> IncidentsView<'a> {
         self.incident(domain, row, &self.faulty_hosts(now), now)
     }
 
-    /// Whether a host reports that the server of a domain is down, and none has reached it since.
-    /// This is much cheaper than [`Self::of_domain`].
+    /// Returns whether a host reports that the server of a domain is down, and no host has reached
+    /// it since. This is much cheaper than [`Self::of_domain`].
     pub fn is_down(self, domain: &str, now: AgreedTime) -> bool {
         self.state.incidents.domains.get(domain).is_some_and(|row| {
             let mut problems = self.current(row, now).filter_map(|(_, one)| one.problem());
@@ -109,7 +112,8 @@ impl<'a> IncidentsView<'a> {
         })
     }
 
-    /// The domains about which any host reports a problem, with this host's own reports.
+    /// Returns the domains about which any host reports a problem, each with the last report of
+    /// `host`.
     pub fn reported(self, host: HostId) -> BTreeMap<&'a str, OwnReport<'a>> {
         let rows = self.state.incidents.domains.iter();
         let own = |row: &'a DomainReports| {
@@ -119,29 +123,32 @@ impl<'a> IncidentsView<'a> {
         rows.map(|(domain, row)| (domain.as_str(), own(row))).collect()
     }
 
-    /// The number of different servers of these domains.
+    /// Returns the number of distinct servers that `domains` use.
     pub fn servers(self, domains: impl Iterator<Item = &'a str>) -> usize {
         let servers = domains.filter_map(|domain| self.server_of(domain));
         servers.collect::<HashSet<_>>().len()
     }
 
-    /// Whether problems of further domains are ignored, because too many have one.
+    /// Returns whether the table of reports is full, so that problems of further domains are
+    /// ignored.
     pub fn is_full(self) -> bool {
         self.state.incidents.domains.len() >= super::DOMAINS_MAX
     }
 
-    /// The notifications that a customer received.
+    /// Returns the incident notifications that a customer has received.
     pub fn notifications(self, customer: &str) -> IncidentNotifications {
         self.state.incidents.notifications.get(customer).cloned().unwrap_or_default()
     }
 
-    /// Customers that were notified of an incident, with its domains.
+    /// Returns the customers that were notified of an incident but not yet of its end, each with
+    /// the affected domains.
     pub fn notified(self) -> impl Iterator<Item = (&'a str, &'a BTreeSet<String>)> {
         let rows = self.state.incidents.notifications.iter();
         rows.map(|(customer, row)| (customer, &row.domains)).filter(|(_, row)| !row.is_empty())
     }
 
-    /// How long delivery of a message is attempted, to a domain or to another destination.
+    /// Returns how long delivery of a message is attempted: the setting `queue.lifetime`, or the
+    /// lifetime of `domain` if that is longer.
     pub fn lifetime(self, domain: Option<&Domain>) -> Duration {
         let own = domain.and_then(|row| row.options.queue_lifetime);
         self.state.settings.get(queue::LIFETIME).max(own.unwrap_or_default())
@@ -188,7 +195,7 @@ impl<'a> IncidentsView<'a> {
         })
     }
 
-    /// The reports of hosts in service that have not expired.
+    /// Returns the unexpired reports in `row`, except those of retired or removed hosts.
     pub(super) fn current(
         self,
         row: &'a DomainReports,
@@ -202,10 +209,11 @@ impl<'a> IncidentsView<'a> {
         row.hosts.iter().filter(is_current).map(|(host, reported)| (*host, reported))
     }
 
-    /// Hosts that have problems with many servers. A slow server or a broken directory is never a
-    /// host's fault.
+    /// Returns the hosts that have problems with many servers. A server that is slow or rejects
+    /// valid recipients never counts against a host.
     fn faulty_hosts(self, now: AgreedTime) -> BTreeSet<HostId> {
-        /// Servers, by whether another host reaches them. They are only counted, so no order matters.
+        /// The servers that one host fails with: `all` of them, and in `own` those that another
+        /// host reaches. The sets are only counted, so their order does not matter.
         #[derive(Default)]
         struct Problems {
             all: HashSet<usize>,

@@ -1,4 +1,4 @@
-//! Changes of login links.
+//! Commands that create, use and delete login links.
 
 use std::sync::Arc;
 
@@ -11,59 +11,62 @@ use crate::state::{
     address_of_key, blacklist, domain_of,
 };
 
-/// A change of login links, or one that the holder of a link makes.
+/// A command that creates or deletes a login link, or makes a change on behalf of a link's user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkCommand {
-    /// Create a link.
+    /// Creates a login link to a customer page.
     Issue {
-        /// SHA-256 of its secret.
+        /// The SHA-256 hash of the link's secret.
         hash: [u8; 32],
-        /// The customer whose page it opens.
+        /// The ID of the customer whose page the link opens.
         customer: String,
-        /// Who requested it.
+        /// Who requested the link.
         request: LinkRequest,
     },
-    /// The holder of a link removes a recipient of its customer from the blacklist.
+    /// The user of a login link removes one of the customer's recipients from the blacklist.
     Unlist {
-        /// SHA-256 of the link's secret.
+        /// The SHA-256 hash of the link's secret.
         hash: [u8; 32],
         /// The recipient, as in [`crate::state::BlacklistCommand::Remove`].
         address: String,
     },
-    /// The holder of a link announces or ends maintenance for domains of its customer.
+    /// The user of a login link announces or ends maintenance for domains of the customer.
     SetMaintenance {
-        /// SHA-256 of the link's secret.
+        /// The SHA-256 hash of the link's secret.
         hash: [u8; 32],
         domains: Vec<String>,
         window: Option<MaintenanceWindow>,
     },
-    /// The holder of a link changes domains of its customer. The pages decide what it may change.
+    /// The user of a login link changes domains of the customer. The customer pages restrict which
+    /// values may change.
     SetDomains {
-        /// SHA-256 of the link's secret.
+        /// The SHA-256 hash of the link's secret.
         hash: [u8; 32],
         domains: Vec<String>,
         change: DomainChange,
     },
-    /// The holder of a link deletes it.
+    /// The user of a login link deletes the link.
     End {
-        /// SHA-256 of its secret.
+        /// The SHA-256 hash of the link's secret.
         hash: [u8; 32],
     },
 }
 
-/// Who requested a link, and who gets it.
+/// Who requested a login link, and who receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkRequest {
-    /// Somebody with the admin socket of a host, who passes it on.
+    /// An operator requested the link through the admin socket of a host, and passes it on.
     Operator,
-    /// Anyone, with one of the customer's domains: it is mailed to all contacts.
+    /// An anonymous visitor entered one of the customer's domains. The link is mailed to all
+    /// contacts.
     Domain,
-    /// Anyone, with the address of this contact, in lower case: it is mailed only there.
+    /// An anonymous visitor entered this contact address, stored in lowercase. The link is mailed
+    /// only to that address.
     Contact(String),
-    /// The operator of the console or the HTTP API with this name. The link has the rights of that
-    /// operator, and ends with it.
+    /// The named operator requested the link in the console or the HTTP API. The link has the
+    /// operator's permissions, and is deleted with the operator.
     Named(String),
 }
 
@@ -138,7 +141,8 @@ impl LinkCommand {
     }
 }
 
-/// The domain must belong to the customer of the link, who may make changes.
+/// Checks that the login link is valid, that `domain` belongs to its customer, and that the
+/// customer is not suspended.
 fn require_own(state: &State, hash: &[u8; 32], domain: &str) -> Result<(), CommandError> {
     let (customer, _) = state.links().customer(hash, state.clock).ok_or_else(invalid)?;
     let domain = state.domains.get(domain);

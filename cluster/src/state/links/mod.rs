@@ -1,11 +1,12 @@
 //! Login links, which open a customer page for a limited time.
 //!
-//! The table stores SHA-256 of the secret in a link, so that nobody who reads the state can use
-//! one. Anyone can request that a link is mailed to a customer. Notifications are limited by
-//! customer and by contact, but not in total: strangers could exhaust a total limit.
+//! The table stores only the SHA-256 hash of a link's secret, so that reading the state yields no
+//! usable link. Anyone can request that a link is mailed to a customer. These emails are limited
+//! per customer and per contact, but not in total: strangers could exhaust a total limit.
 //!
-//! **Invariant:** a link gives access only to its customer. All links of a customer are deleted
-//! when its contacts change, or when it is removed; those of an operator when that is removed.
+//! **Invariant:** a login link gives access only to its customer. A customer's links are deleted
+//! when its contacts change or it is removed. The links that an operator created are deleted with
+//! the operator.
 
 mod commands;
 mod queries;
@@ -27,25 +28,26 @@ use super::{CommandError, Outcome};
 use crate::clocks::UnixTime;
 use crate::duration::{DAY, HOUR};
 
-/// Links of one customer that were requested in the same way. A new one replaces the one that
-/// expires first, so that requests of strangers cannot replace links of an operator or a contact.
+/// The most login links of one customer for each requester. A further link replaces the one that
+/// expires first in its group, so strangers cannot displace the links of an operator or a contact.
 const OF_CUSTOMER_MAX: usize = 10;
-/// Notifications with a link to all contacts of a customer, or to one contact, within an hour.
+/// The most login links that are mailed within an hour to all contacts of a customer, or to one
+/// contact.
 const MAILED_IN_HOUR_MAX: usize = 3;
-/// Notifications to all contacts of a customer within a day. Its domains, by which strangers can
-/// request them, are public.
+/// The most login links that are mailed within a day to all contacts of a customer. Strangers can
+/// request them with just a domain name, which is public.
 const MAILED_IN_DAY_MAX: usize = 6;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Link {
     customer: String,
     created_at: UnixTime,
-    /// According to the setting when it was made.
+    /// When the link expires, according to the lifetime that was configured at its creation.
     ends_at: UnixTime,
     request: LinkRequest,
 }
 
-/// A notification with a link.
+/// A record that a login link was mailed, kept for rate limiting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mailed {
     at: UnixTime,
@@ -53,37 +55,38 @@ pub(crate) struct Mailed {
     request: LinkRequest,
 }
 
-/// A piece of the table in a snapshot.
+/// A piece of the table of login links in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LinksPart {
     Links(Vec<(Hash, Link)>),
     Mailed(Vec<Mailed>),
 }
 
-/// The links and notifications of all customers.
+/// The login links of all customers, and a record of those that were mailed recently.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Links {
     rows: Arc<BTreeMap<Hash, Link>>,
-    /// Notifications of the last day, the oldest first.
+    /// The emails with a login link that were sent in the last day, oldest first.
     mailed: Arc<Vec<Mailed>>,
 }
 
 impl Link {
-    /// A lower setting also applies to old links.
+    /// Returns when the link expires. Lowering the configured `lifetime` also shortens existing
+    /// links.
     fn ends_at(&self, lifetime: Duration) -> UnixTime {
         self.ends_at.min(self.created_at + lifetime)
     }
 }
 
 impl Links {
-    /// A valid link, and when it expires.
+    /// Returns the link with this hash and its expiry time, unless it is unknown or has expired.
     fn valid(&self, hash: &Hash, lifetime: Duration, now: UnixTime) -> Option<(&Link, UnixTime)> {
         let link = self.rows.get(hash)?;
         let ends_at = link.ends_at(lifetime);
         (now < ends_at).then_some((link, ends_at))
     }
 
-    /// Whether a notification can be sent now.
+    /// Returns whether the rate limits allow mailing a login link to `customer` now.
     fn may_mail(
         &self,
         customer: &str,
@@ -96,7 +99,8 @@ impl Links {
             let recent = self.mailed.iter().filter(move |one| is_within(period, one.at, now));
             recent.filter(alike).count()
         };
-        // All contacts got a link within the last hour that still works.
+        // This closure matches a link that was mailed to all contacts within the last hour and
+        // still works.
         let has_link = |link: &Link| {
             link.customer == customer
                 && link.request == LinkRequest::Domain
@@ -141,7 +145,7 @@ impl Links {
         Ok(1)
     }
 
-    /// Delete expired links.
+    /// Deletes expired login links.
     pub(super) fn sweep(&mut self, lifetime: Duration, now: UnixTime) {
         let has_ended = |link: &Link| link.ends_at(lifetime) <= now;
         if self.rows.values().any(has_ended) {
@@ -149,19 +153,19 @@ impl Links {
         }
     }
 
-    /// Delete all links. The notifications still count.
+    /// Deletes all login links. Links that were mailed still count toward the rate limits.
     pub(super) fn revoke_all(&mut self) {
         self.rows = Arc::default();
     }
 
-    /// Delete a customer's links. The notifications still count.
+    /// Deletes a customer's login links. Links that were mailed still count toward the rate limits.
     pub(super) fn forget(&mut self, customer: &str) {
         if self.rows.values().any(|link| link.customer == customer) {
             Arc::make_mut(&mut self.rows).retain(|_, link| link.customer != customer);
         }
     }
 
-    /// Delete the links that an operator made.
+    /// Deletes the login links that the operator `name` created, and returns their number.
     pub(super) fn forget_operator(&mut self, name: &str) -> u64 {
         let request = LinkRequest::Named(name.to_owned());
         let before = self.rows.len();

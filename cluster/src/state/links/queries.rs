@@ -7,22 +7,23 @@ use crate::clocks::UnixTime;
 use crate::state::settings::customer;
 use crate::state::{Customer, Operator, State};
 
-/// The login links to customer pages.
+/// A read-only view of the login links to customer pages.
 #[derive(Debug, Clone, Copy)]
 pub struct LinksView<'a> {
     pub(in crate::state) state: &'a State,
 }
 
 impl<'a> LinksView<'a> {
-    /// The customer that a link belongs to, and when the link expires; `None` if it is not valid.
-    /// `hash` is SHA-256 of the link's secret.
+    /// Returns the customer of a login link and the link's expiry time, or `None` if the link is
+    /// not valid. `hash` is the SHA-256 hash of the link's secret.
     pub fn customer(self, hash: &[u8; 32], now: UnixTime) -> Option<(&'a Customer, UnixTime)> {
         let now = now.max(self.state.clock);
         let (link, ends_at) = self.state.links.valid(hash, self.lifetime(), now)?;
         Some((self.state.customers.get(&link.customer)?, ends_at))
     }
 
-    /// The operator whose rights a link has; `None` if it has those of its customer.
+    /// Returns the operator whose permissions a login link has, or `None` if it has those of its
+    /// customer.
     pub fn operator(self, hash: &[u8; 32]) -> Option<&'a Operator> {
         match &self.state.links.rows.get(hash)?.request {
             LinkRequest::Named(name) => self.state.operators.get(name),
@@ -30,7 +31,8 @@ impl<'a> LinksView<'a> {
         }
     }
 
-    /// Whether a link can be mailed to a customer now because of this request.
+    /// Returns whether the rate limits allow mailing a login link to `customer` for this request
+    /// now.
     pub fn may_mail(self, customer: &str, request: &LinkRequest, now: UnixTime) -> bool {
         let now = now.max(self.state.clock);
         self.state.links.may_mail(customer, request, self.lifetime(), now)

@@ -1,4 +1,4 @@
-//! The announcement of a migration, and its beginning.
+//! Announces a migration, and begins it once its new MX names serve mail.
 //!
 //! **Invariant:** customers see nothing of a migration until all of its new names serve mail. Then
 //! it begins in one step: assignments, dates, the notice and the notifications.
@@ -8,7 +8,8 @@ use super::{Migration, MigrationStage, MigrationsView};
 use crate::state::names::edit;
 use crate::state::{CommandError, MxName, NameStage, Outcome, State};
 
-/// Publish the new names of the open migration.
+/// Starts to publish the new MX names of the open migration, and stores its notice until they serve
+/// mail.
 pub(super) fn announce(
     state: &mut State,
     mut migration: Migration,
@@ -37,11 +38,11 @@ pub(super) fn announce(
     state.migrations().check_beginning().map(|()| 1)
 }
 
-/// Begin the announced migration if its new names serve mail.
+/// Begins the announced migration if its new MX names serve mail.
 pub(in crate::state) fn begin_if_ready(state: &mut State) {
     let is_waiting = state.migrations.open().is_some_and(|open| open.pending_notice.is_some());
     if is_waiting && state.migrations().unready_name().is_none() {
-        // After a refusal it goes on waiting, and `check_beginning` reports why.
+        // If `begin` fails, the migration keeps waiting, and `check_beginning` reports why.
         let _ = state.all_or_nothing(begin);
     }
 }
@@ -65,13 +66,19 @@ fn begin(state: &mut State) -> Outcome {
 }
 
 impl<'a> MigrationsView<'a> {
-    /// A new name of the open migration that does not serve mail.
+    /// Returns the first new MX name of the open migration that does not serve mail yet.
     pub fn unready_name(self) -> Option<&'a MxName> {
         let (names, open) = (self.state.names(), self.state.migrations.open()?);
         open.introduce.iter().filter(|name| !names.serves(name)).find_map(|name| names.get(name))
     }
 
-    /// Fails if a migration that waits for its new names could not begin once they serve mail.
+    /// Checks, on a copy of the state, that a migration that waits for its new MX names can begin
+    /// once they serve mail.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a customer would be left without an MX name, if a name to retire no longer exists,
+    /// or if the notice for the status page is refused.
     pub fn check_beginning(self) -> Result<(), CommandError> {
         begin(&mut self.state.clone()).map(drop)
     }

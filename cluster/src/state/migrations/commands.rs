@@ -1,4 +1,4 @@
-//! Changes of migrations.
+//! Commands that plan, announce, finish and cancel migrations of MX names.
 
 use std::collections::BTreeSet;
 
@@ -16,58 +16,60 @@ use crate::state::names::{edit, remove_from_dns};
 use crate::state::text::{counted, some_of};
 use crate::state::{CommandError, MxName, NameStage, NoticeCommand, Outcome, State};
 
-/// A change of migrations.
+/// A command that plans or advances a migration of MX names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationCommand {
-    /// Plan a migration; the outcome is its ID.
+    /// Plans a migration. The outcome is its ID.
     Plan {
-        /// Names to remove.
+        /// The MX names to remove.
         retire: Vec<String>,
-        /// Names to add, with their hosts.
+        /// The MX names to add, each with the name of its host.
         introduce: Vec<(String, String)>,
-        /// When the old names are removed.
+        /// When the old MX names are due to be removed.
         ends_at: UnixTime,
-        /// The reason, in the operator's words.
+        /// The reason for the migration, in the operator's words.
         text: String,
     },
-    /// Publish the new names. When they serve mail, notify customers and set the date of the old ones.
+    /// Publishes the new MX names. Once they serve mail, customers are notified and the old names
+    /// get their removal date.
     Announce {
-        /// The title of the notice.
+        /// The title of the notice on the status page.
         title: String,
-        /// The text of the notice.
+        /// The text of the notice on the status page.
         text: String,
     },
-    /// Record that the notifications of a round are queued.
+    /// Records that the notifications of a round are queued.
     Notified {
         /// The ID of the migration.
         migration: u64,
-        /// The round, counted from 1.
+        /// The round of notifications, counted from 1.
         round: u32,
         /// Customers whose notifications are queued.
         customers: Vec<String>,
         /// Customers that have no contact to write to.
         without_contact: Vec<String>,
     },
-    /// Record what customers' MX records contain.
+    /// Records what customers' MX records contain.
     Surveyed {
-        /// The ID of the migration whose names were looked up.
+        /// The ID of the migration whose MX names were looked up.
         migration: u64,
-        /// The results by customer.
+        /// The result of the survey for each customer.
         rows: Vec<SurveyRow>,
     },
-    /// Send another notification to customers that still use the old names.
+    /// Starts another round of notifications to customers that still use the old MX names.
     Remind,
-    /// Remove the old names.
+    /// Ends the migration by removing the old MX names.
     Finish {
-        /// Remove them even if customers still use them.
+        /// Whether to remove the old MX names even before their date, or while they are still used.
         force: bool,
     },
-    /// Keep the old names, and those of the new ones that are in DNS.
+    /// Cancels the migration. The old MX names stay, and so do new names that are already in DNS.
     Cancel,
-    /// Update the notice because the date has come but customers still use the old names.
+    /// Updates the notice on the status page, because the migration's date has come but customers
+    /// still use the old MX names.
     Overdue,
-    /// Record the result of delivering a notification.
+    /// Records the result of delivering a notification.
     Attempted { mail: MigrationMail, result: NotificationResult },
 }
 
@@ -90,7 +92,7 @@ impl MigrationCommand {
         })
     }
 
-    /// The text for customers.
+    /// Returns the text for customers that the command carries, or an empty string.
     pub(in crate::state) fn text(&self) -> &str {
         match self {
             Self::Plan { text, .. } | Self::Announce { text, .. } => text,
@@ -125,8 +127,8 @@ impl MigrationCommand {
     }
 }
 
-/// Record the notifications of a round. A customer that was notified stays so in a later round,
-/// even if it has no contact any more.
+/// Records the notifications of a round. A customer that was notified in an earlier round still
+/// counts as notified, even if it no longer has a contact.
 fn record_notifications(
     state: &mut State,
     (migration, round): (u64, u32),
@@ -152,7 +154,8 @@ fn record_notifications(
     changed
 }
 
-/// The result may arrive before the record that the notification is queued.
+/// Records the delivery result of a notification. The result may arrive before the command that
+/// records the notification as queued.
 fn record_result(state: &mut State, mail: &MigrationMail, result: &NotificationResult) -> u64 {
     let step = state.migrations.step(&mail.customer).filter(|_| state.is_new_result(mail, result));
     let Some(step) = step.cloned() else { return 0 };
@@ -162,7 +165,8 @@ fn record_result(state: &mut State, mail: &MigrationMail, result: &NotificationR
 }
 
 impl State {
-    /// Whether this result of a notification would change what is known about its customer.
+    /// Returns whether `result` supersedes the delivery result that is recorded for the customer of
+    /// `mail`.
     pub fn is_new_result(&self, mail: &MigrationMail, result: &NotificationResult) -> bool {
         let is_newer = |(round, known): &(u32, NotificationResult)| {
             (mail.round, result.rank()) > (*round, known.rank())
@@ -266,7 +270,8 @@ fn cancel(state: &mut State) -> Outcome {
         migration.rounds += 1; // the notifications about the cancellation
     }
     for name in &migration.introduce {
-        // A published name stays: a customer may follow our earlier advice at any time.
+        // Only unpublished MX names are removed: a customer may still follow our earlier advice to
+        // use a published name.
         if state.names.get(name).is_some_and(|row| row.stage == NameStage::Planned) {
             remove_from_dns(state, name)?;
         }
@@ -277,10 +282,11 @@ fn cancel(state: &mut State) -> Outcome {
     Ok(1)
 }
 
-/// Assign the old names again, unless an operator changed them in the meantime.
+/// Gives customers their MX names from before the migration, unless an operator has changed the
+/// assignment since.
 fn restore_assignments(state: &mut State) {
     for (customer, step) in state.migrations.step_rows().collect::<Vec<_>>() {
-        // A name may have been removed in the meantime.
+        // An old MX name may have been removed since the migration began.
         let is_in_use =
             |name: &&String| state.names.get(name).and_then(MxName::desired_host).is_some();
         let before: Vec<String> = step.before.iter().filter(is_in_use).cloned().collect();
@@ -291,7 +297,7 @@ fn restore_assignments(state: &mut State) {
     }
 }
 
-/// Update the migration's notice, unless an operator resolved it.
+/// Adds an update to the migration's notice, unless an operator has resolved the notice.
 fn update_notice(state: &mut State, migration: &Migration, text: &str) {
     let (text, starts_at, ends_at) = (text.to_owned(), None, None);
     let update = migration.notice.map(|id| NoticeCommand::Update { id, text, starts_at, ends_at });
@@ -327,8 +333,8 @@ fn require_announced(state: &State) -> Result<&Migration, CommandError> {
     Ok(open)
 }
 
-/// Changes that are due because the date of a migration has come: its end, or else an update of its
-/// notice.
+/// Returns the commands to try once a migration's date has come: finishing it, or else marking it
+/// overdue.
 pub(in crate::state) fn due(
     state: &State,
     now: UnixTime,

@@ -1,7 +1,7 @@
 //! Migrations: planned changes of MX names that customers have to follow in their DNS.
 //!
-//! There is at most one open migration. The steps of its customers are kept until the next one is
-//! planned.
+//! At most one migration is open. Its record of each customer's progress is kept until the next
+//! migration is planned.
 
 mod announce;
 mod commands;
@@ -24,81 +24,84 @@ use super::collections::Sharded;
 use crate::clocks::UnixTime;
 use crate::duration::days;
 
-/// Migrations that are kept, the newest.
+/// How many of the newest migrations are kept.
 const MIGRATIONS_MAX: usize = 1000;
-/// How long after a cancellation notifications about it are sent.
+/// How long after a migration is canceled customers may still be notified of the cancellation.
 const CANCELLATION_MAX: Duration = days(1);
 
 /// A planned change of MX names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
-    /// Counted from 1.
+    /// The sequence number of the migration, starting at 1.
     pub id: u64,
-    /// Names that it removes.
+    /// The MX names that the migration removes.
     pub retire: Vec<String>,
-    /// Names that it adds.
+    /// The MX names that the migration adds.
     pub introduce: Vec<String>,
-    /// When the old names are removed.
+    /// When the old MX names are due to be removed.
     pub ends_at: UnixTime,
-    /// The reason, in the operator's words, for the notifications to customers.
+    /// The reason for the migration, in the operator's words, for the notifications to customers.
     pub text: String,
-    /// Its progress.
     pub stage: MigrationStage,
-    /// When it was planned.
+    /// When the migration was planned.
     pub planned_at: UnixTime,
-    /// The title and text of its notice, while it is announced but waits for its new names.
+    /// The title and text for the status page, kept here while the announced migration waits for
+    /// its new MX names.
     pub pending_notice: Option<(String, String)>,
-    /// Its notice on the status page.
+    /// The ID of the migration's notice on the status page.
     pub notice: Option<u64>,
-    /// How many rounds of notifications there were: the announcement, reminders, the cancellation.
+    /// The number of rounds of notifications so far. The announcement, each reminder and a
+    /// cancellation are one round each.
     pub rounds: u32,
-    /// When its date had come but customers still used the old names.
+    /// When the migration was found overdue: its date had come, but customers still used the old MX
+    /// names.
     pub overdue_at: Option<UnixTime>,
 }
 
 /// The progress of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigrationStage {
-    /// Customers know nothing of it yet.
+    /// The migration is not visible to customers yet.
     Planned,
-    /// Customers are notified; old and new names work.
+    /// Customers are notified of the migration. Both the old and the new MX names work.
     Announced { at: UnixTime },
-    /// The old names are removed.
+    /// The migration has removed the old MX names.
     Finished { at: UnixTime },
-    /// The old names stay.
+    /// The migration was canceled, so the old MX names stay.
     Cancelled { at: UnixTime },
 }
 
-/// The part of one customer in a migration.
+/// One customer's change of MX names in a migration, and the progress of that change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MigrationStep {
-    /// Its names before.
+    /// The customer's MX names before the migration.
     pub before: Vec<String>,
-    /// Its names after.
+    /// The customer's MX names after the migration.
     pub after: Vec<String>,
-    /// Whether its contacts were notified by mail.
+    /// Whether the customer's contacts were notified by mail.
     pub notified: Notified,
-    /// The last round of notifications that included it, counted from 1; 0 is none.
+    /// The last round of notifications that included the customer, counted from 1; 0 if none did.
     pub round: u32,
     /// The last result of delivering a notification, with the round of that notification.
     pub delivery: Option<(u32, NotificationResult)>,
-    /// What its MX records contained when they were last checked.
+    /// What the customer's MX records contained at the last survey.
     pub survey: Survey,
-    /// New names that its MX records contained then.
+    /// The new MX names that the last survey found in the customer's MX records.
     pub adopted: Vec<String>,
-    /// Its domains whose MTA-STS policy did not allow all of its names then (RFC 8461).
+    /// The customer's domains whose MTA-STS policy (RFC 8461) did not allow all of its MX names at
+    /// the last survey.
     pub disallowed_by: Vec<String>,
 }
 
 /// Whether a customer was notified of a migration by mail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Notified {
-    /// Not yet.
+    /// The customer has not been notified yet.
     #[default]
     No,
-    /// It cannot be: it has no contact with a valid address.
+    /// The customer cannot be notified, because it has no contact with a valid address.
     NoContact,
-    /// Its last notification is queued.
+    /// The customer's latest notification was queued at the time `at`.
     Yes { at: UnixTime },
 }
 
@@ -107,7 +110,7 @@ pub enum Notified {
 pub struct MigrationMail {
     /// The ID of the migration.
     pub migration: u64,
-    /// The round, counted from 1.
+    /// The round of notifications, counted from 1.
     pub round: u32,
     pub customer: String,
 }
@@ -115,16 +118,18 @@ pub struct MigrationMail {
 /// The result of delivering a notification to the contacts of a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotificationResult {
-    /// An attempt was deferred with this reply or error.
+    /// A delivery attempt was deferred with this reply or error.
     Deferred(String),
-    /// It has failed for a contact with this reply or error, and has reached no other one.
+    /// The notification has failed for one contact with this reply or error, and has reached no
+    /// other contact.
     Failed(String),
-    /// A server has accepted it for a contact.
+    /// A server has accepted the notification for at least one contact.
     Sent,
 }
 
 impl NotificationResult {
-    /// Results of several attempts and contacts arrive in any order. The highest rank counts.
+    /// Returns the precedence of the result. Results of several attempts and contacts arrive in any
+    /// order, and the highest rank wins.
     fn rank(&self) -> u8 {
         match self {
             Self::Deferred(_) => 0,
@@ -137,53 +142,56 @@ impl NotificationResult {
 /// What a customer's MX records contained when they were last checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Survey {
-    /// They were not checked, or no server answered.
+    /// The MX records were not checked, or no name server answered.
     #[default]
     Unknown,
-    /// An old name.
+    /// The MX records contain a name that the migration retires.
     Old { at: UnixTime },
-    /// Names of the fleet, but no old one.
+    /// The MX records contain names of the fleet, but none that the migration retires.
     Moved { at: UnixTime },
-    /// No name of the fleet.
+    /// The MX records contain no name of the fleet.
     Elsewhere { at: UnixTime },
 }
 
-/// What the DNS records of a customer contain.
+/// What a survey found in the DNS records of one customer during a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyRow {
     pub customer: String,
-    /// What its MX records contain.
+    /// Whether the customer's MX records contain retiring names, only other names of the fleet, or
+    /// neither.
     pub survey: Survey,
-    /// New names in its MX records.
+    /// The migration's new MX names that are in the customer's MX records.
     pub adopted: Vec<String>,
-    /// Its domains whose MTA-STS policy does not allow all of its names.
+    /// The customer's domains whose MTA-STS policy does not allow all of its MX names.
     pub disallowed_by: Vec<String>,
 }
 
 impl MigrationStep {
-    /// What became of the last notification; `None` before the first attempt.
+    /// Returns the delivery result of the customer's latest notification, or `None` before the
+    /// first attempt.
     pub fn result(&self) -> Option<&NotificationResult> {
         self.delivery.as_ref().filter(|(round, _)| *round >= self.round).map(|(_, result)| result)
     }
 
-    /// Whether a notification about the migration was queued for the customer.
+    /// Returns whether a notification about the migration was queued for the customer.
     pub fn is_notified(&self) -> bool {
         matches!(self.notified, Notified::Yes { .. })
     }
 }
 
 impl Migration {
-    /// Whether it is neither finished nor cancelled.
+    /// Returns whether the migration is neither finished nor canceled.
     pub fn is_open(&self) -> bool {
         matches!(self.stage, MigrationStage::Planned | MigrationStage::Announced { .. })
     }
 
-    /// Whether it is cancelled.
+    /// Returns whether the migration was canceled, so that its old MX names stay.
     pub fn is_cancelled(&self) -> bool {
         matches!(self.stage, MigrationStage::Cancelled { .. })
     }
 
-    /// Whether notifications about its cancellation are sent at `now`.
+    /// Returns whether the migration was canceled so recently that notifications about that are
+    /// still sent at `now`.
     pub fn announces_cancellation(&self, now: UnixTime) -> bool {
         match self.stage {
             MigrationStage::Cancelled { at } => now < at + CANCELLATION_MAX,
@@ -193,19 +201,19 @@ impl Migration {
         }
     }
 
-    /// Whether the customer of this step may get notifications, whatever its MX records contain.
-    /// [`MigrationsView::concerns`] considers them.
+    /// Returns whether the migration may affect the customer of `step`, regardless of its MX
+    /// records. [`MigrationsView::concerns`] also considers those records.
     pub(in crate::state) fn concerns(&self, step: &MigrationStep) -> bool {
         let changes = step.before != step.after;
         if self.is_cancelled() {
             return changes && step.is_notified();
         }
-        // Without old names, only customers that get a new one are concerned.
+        // A migration that retires no MX name affects only the customers that get a new name.
         changes || !self.retire.is_empty()
     }
 }
 
-/// The migrations, and the customers' steps of the newest.
+/// The table of migrations, with each customer's progress in the newest migration.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Migrations {
     rows: Arc<BTreeMap<u64, Migration>>,
@@ -213,7 +221,7 @@ pub(super) struct Migrations {
 }
 
 impl Migrations {
-    /// From the newest to the oldest.
+    /// Returns the migrations, newest first.
     fn iter(&self) -> impl Iterator<Item = &Migration> {
         self.rows.values().rev()
     }
@@ -222,12 +230,13 @@ impl Migrations {
         self.iter().next()
     }
 
-    /// The migration that is neither finished nor cancelled.
+    /// Returns the migration that is neither finished nor canceled, if there is one.
     pub(super) fn open(&self) -> Option<&Migration> {
         self.newest().filter(|migration| migration.is_open())
     }
 
-    /// The names of an open migration are changed only by the migration.
+    /// Checks that the MX name is not part of the open migration, whose names only the migration
+    /// may change.
     pub(super) fn check_free(&self, name: &str) -> Result<(), CommandError> {
         let Some(open) = self.open() else { return Ok(()) };
         if open.retire.iter().chain(&open.introduce).any(|other| other == name) {
@@ -251,7 +260,7 @@ impl Migrations {
         self.steps.get(customer).map(|row| row.value.as_ref())
     }
 
-    /// In order of customer.
+    /// Returns each customer's progress in the newest migration, sorted by customer ID.
     fn steps(&self) -> impl Iterator<Item = (&str, &MigrationStep)> {
         self.steps.sorted().into_iter().map(|row| (row.key.as_ref(), row.value.as_ref()))
     }

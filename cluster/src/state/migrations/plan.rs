@@ -1,4 +1,4 @@
-//! Plans a migration, and the names of each customer after it.
+//! Plans a migration, and chooses the MX names that each customer will have afterward.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,7 +12,8 @@ use crate::state::{CommandError, NameStage, Outcome, State};
 
 const NAMES_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 4000;
-/// Room for what the notice contains besides the names and the reason.
+/// The bytes reserved for the fixed wording of a migration's notice, besides the MX names and the
+/// reason.
 const NOTICE_PHRASES_BYTES: usize = 500;
 
 pub(super) fn plan(
@@ -87,7 +88,7 @@ fn check_request(
     if text.len() > TEXT_BYTES_MAX || text.chars().any(|c| c.is_control() && c != '\n') {
         return Err(CommandError::invalid("the reason is at most 4000 bytes of plain text"));
     }
-    // Each name is followed by a comma and a space.
+    // In the notice, each MX name is followed by a comma and a space.
     let bytes: usize = names.iter().map(|name| name.len() + 2).sum();
     if bytes + text.len() + NOTICE_PHRASES_BYTES > notices::TEXT_BYTES_MAX {
         return Err(CommandError::invalid(
@@ -98,8 +99,8 @@ fn check_request(
     Ok(())
 }
 
-/// A new migration deletes the steps of the last one, so notifications about its cancellation have
-/// to be sent first.
+/// Checks that no notification about the last migration's cancellation is still pending. A new
+/// migration deletes the customer records that those notifications need.
 fn check_cancellation_notifications(state: &State) -> Result<(), CommandError> {
     let newest = state.migrations.newest();
     let Some(last) = newest.filter(|last| last.announces_cancellation(state.clock)) else {
@@ -121,8 +122,8 @@ fn check_cancellation_notifications(state: &State) -> Result<(), CommandError> {
     )))
 }
 
-/// Choose the names that each customer will have. Steps that are still possible do not change,
-/// because an operator may have checked them.
+/// Chooses the MX names that each customer will have after `migration`. Earlier choices that are
+/// still valid stay, because an operator may have reviewed them.
 pub(super) fn plan_steps(state: &mut State, migration: &Migration) -> Result<(), CommandError> {
     let now = state.clock;
     let new = migration.introduce.iter().filter_map(|name| state.names.get(name));
@@ -143,7 +144,8 @@ pub(super) fn plan_steps(state: &mut State, migration: &Migration) -> Result<(),
             _ => open.push((load, id.to_owned(), before.to_vec())),
         }
     }
-    // First the customers that keep their names, then the largest: the small ones balance the rest.
+    // Customers that keep their MX names come first, then the largest customers, so that the small
+    // ones even out the load.
     let moves = |names: &[String]| names.iter().any(|name| !chooser.offers(name));
     open.sort_by_cached_key(|(load, customer, before)| {
         (before.is_empty() || moves(before), Reverse(*load), customer.clone())
@@ -158,7 +160,7 @@ pub(super) fn plan_steps(state: &mut State, migration: &Migration) -> Result<(),
         }
         chosen.push((Assignment { names, load }, customer, before));
     }
-    // If no name is retired, customers move only to give the new names some load.
+    // If no MX name is retired, customers move only to give the new names some load.
     if migration.retire.is_empty() {
         let assignments = chosen.iter_mut().map(|(assignment, ..)| assignment).collect();
         chooser.relieve(&migration.introduce, assignments);

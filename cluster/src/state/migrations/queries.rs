@@ -1,5 +1,5 @@
-//! Which customers would lose mail if the old names of a migration were removed now, judged by
-//! their MX records and by the names that mail arrives by.
+//! Queries about migrations, such as which customers would lose mail if the old MX names were
+//! removed now. The answers rest on MX records and on recent traffic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,28 +9,31 @@ use crate::clocks::UnixTime;
 use crate::duration::days;
 use crate::state::{CustomerStatus, Domain, State};
 
-/// How long the result of a survey spares a customer notifications if later ones get no answer.
+/// How long a survey that found no old MX name stays valid, and spares the customer notifications,
+/// while later surveys get no answer.
 const SURVEY_LIFETIME: Duration = days(3);
 
 /// Whether a customer has to change its MX records for a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// It has to.
+    /// The customer has to change its MX records.
     Change,
-    /// It may have to: its MX records could not be looked up.
+    /// The customer's MX records could not be looked up, so they may need a change.
     Unknown,
-    /// They can stay as they are.
+    /// The customer's MX records can stay as they are.
     Nothing,
 }
 
+/// A read-only view of the migrations of MX names, and of customers' progress in them.
 #[derive(Debug, Clone, Copy)]
 pub struct MigrationsView<'a> {
     pub(in crate::state) state: &'a State,
 }
 
 impl<'a> MigrationsView<'a> {
-    /// The names that each customer's MX records have: while a migration is announced, the old ones
-    /// until a survey finds the new ones.
+    /// Returns each customer with the MX names that its records presumably have. During an
+    /// announced migration, these are the old names until a survey finds that the customer has
+    /// moved.
     pub fn observed_names(self) -> impl Iterator<Item = (&'a str, &'a [String])> {
         let is_announced =
             |stage: MigrationStage| matches!(stage, MigrationStage::Announced { .. });
@@ -47,32 +50,33 @@ impl<'a> MigrationsView<'a> {
         })
     }
 
-    /// From the newest to the oldest.
+    /// Returns the migrations, newest first.
     pub fn iter(self) -> impl Iterator<Item = &'a Migration> {
         self.state.migrations.iter()
     }
 
-    /// The newest migration, which may be open.
+    /// Returns the newest migration, whether it is open or has ended.
     pub fn newest(self) -> Option<&'a Migration> {
         self.state.migrations.newest()
     }
 
-    /// The customers' steps of the newest migration, in order of customer.
+    /// Returns each customer's progress in the newest migration, sorted by customer ID.
     pub fn steps(self) -> impl Iterator<Item = (&'a str, &'a MigrationStep)> {
         self.state.migrations.steps()
     }
 
-    /// A customer's step of the newest migration.
+    /// Returns a customer's MX names and progress in the newest migration.
     pub fn step(self, customer: &str) -> Option<&'a MigrationStep> {
         self.state.migrations.step(customer)
     }
 
-    /// What the newest migration needs of a customer, judged by its MX records.
+    /// Returns whether the newest migration requires `customer` to change its MX records.
     pub fn need(self, customer: &str) -> Need {
         let Some((migration, step)) = self.newest().zip(self.step(customer)) else {
             return Need::Nothing;
         };
-        // Without old names, only customers that get a new one to balance the load are concerned.
+        // A migration that retires no MX name affects only the customers that get a new name to
+        // balance the load.
         let is_rebalanced = migration.retire.is_empty() && step.before != step.after;
         let has_mail =
             || migration.retire.iter().any(|name| self.state.names().is_in_use(customer, name));
@@ -81,14 +85,16 @@ impl<'a> MigrationsView<'a> {
             Survey::Old { .. } => Need::Change,
             Survey::Unknown if is_rebalanced || !migration.retire.is_empty() => Need::Unknown,
             Survey::Moved { .. } if is_rebalanced && step.adopted.is_empty() => Need::Change,
-            // No survey sees the records of a subdomain, or a filter that passes mail on to us.
+            // Traffic through an old MX name also counts: a survey sees neither the records of a
+            // subdomain nor a filter that forwards mail to us.
             Survey::Moved { .. } if has_mail() && has_wildcard() => Need::Change,
             Survey::Elsewhere { .. } if has_mail() => Need::Change,
             Survey::Unknown | Survey::Moved { .. } | Survey::Elsewhere { .. } => Need::Nothing,
         }
     }
 
-    /// Whether an announced migration asks a customer that uses these names to use others.
+    /// Returns whether an announced migration asks `customer`, whose MX records have the names
+    /// `used`, to switch to other names.
     pub(in crate::state) fn asks_to_move(self, customer: &str, used: &[String]) -> bool {
         let open = self.state.migrations.open();
         open.filter(|open| open.stage != MigrationStage::Planned).is_some_and(|migration| {
@@ -97,7 +103,7 @@ impl<'a> MigrationsView<'a> {
         })
     }
 
-    /// Whether a customer should get notifications about the newest migration.
+    /// Returns whether a customer should get notifications about the newest migration.
     pub fn concerns(self, customer: &str) -> bool {
         match self.newest().zip(self.step(customer)) {
             Some((migration, step)) if migration.is_cancelled() => step.is_notified(),
@@ -105,15 +111,15 @@ impl<'a> MigrationsView<'a> {
         }
     }
 
-    /// Active customers that would lose mail without the old names, with the reason, in order of
-    /// customer.
+    /// Returns the active customers that would lose mail without the old MX names, each with the
+    /// reason, sorted by ID.
     pub fn blockers(self) -> Vec<(String, String)> {
         self.dependents(CustomerStatus::Active)
     }
 
-    /// Suspended customers that would lose mail without the old names once they are resumed, with
-    /// the reason. They do not block the migration: they get no notifications, and may never
-    /// resume.
+    /// Returns the suspended customers that would lose mail without the old MX names once they are
+    /// resumed, each with the reason. They do not block the migration: they get no notifications,
+    /// and may never resume.
     pub fn suspended_dependents(self) -> Vec<(String, String)> {
         self.dependents(CustomerStatus::Suspended)
     }
@@ -128,8 +134,8 @@ impl<'a> MigrationsView<'a> {
         dependents.collect()
     }
 
-    /// Why a customer would lose mail without these names. The names assigned to it prove nothing:
-    /// its MX records may have others.
+    /// Returns why `customer` would lose mail without the MX names in `retire`, if it would. Its
+    /// assigned names prove nothing, because its MX records may have others.
     fn why_dependent(self, customer: &str, retire: &BTreeSet<&str>) -> Option<String> {
         let step = self.step(customer);
         let had_old_name =
@@ -150,20 +156,21 @@ impl<'a> MigrationsView<'a> {
         }
     }
 
-    /// The open migration, if its date has come.
+    /// Returns the announced migration if the date for removing its old MX names has come.
     pub(super) fn past_date(self, now: UnixTime) -> Option<&'a Migration> {
         let open = self.state.migrations.open()?;
         let is_announced = matches!(open.stage, MigrationStage::Announced { .. });
         (is_announced && open.ends_at <= now).then_some(open)
     }
 
-    /// The number of customers that delay a migration whose date has come.
+    /// Returns the number of customers that delay a migration whose date has come.
     pub fn overdue_customers(self, now: UnixTime) -> usize {
         self.past_date(now).map_or(0, |_| self.blockers().len())
     }
 }
 
-/// Record what customers' MX records contain. Returns the number of changed steps.
+/// Records what customers' MX records contain. Returns the number of customers whose progress was
+/// updated.
 pub(super) fn record_surveys(state: &mut State, migration: u64, rows: &[SurveyRow]) -> u64 {
     let newest = state.migrations.newest().filter(|newest| newest.id == migration);
     let Some(new_names) = newest.map(|newest| newest.introduce.clone()) else { return 0 };
@@ -190,8 +197,8 @@ pub(super) fn record_surveys(state: &mut State, migration: u64, rows: &[SurveyRo
     changed
 }
 
-/// A customer's step. One that was added after the announcement gets a step when its MX records
-/// have an old name.
+/// Returns the migration record of `customer`. A customer that was added after the announcement
+/// gets a new record if `survey` found an old MX name.
 fn step_for(state: &State, customer: &str, survey: Survey) -> Option<MigrationStep> {
     if let Some(step) = state.migrations.step(customer) {
         return Some(step.clone());

@@ -1,4 +1,4 @@
-//! Changes of hosted MTA-STS policies.
+//! Commands that update the hosted MTA-STS policies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,27 +9,28 @@ use super::{Change, Hosted, MtaStsMode};
 use crate::state::settings::mta_sts;
 use crate::state::{Outcome, State};
 
-/// A change of hosted MTA-STS policies.
+/// A command that updates the hosted MTA-STS policies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MtaStsCommand {
-    /// Record which hosts the MX records of domains have.
+    /// Records which hosts were found in the MX records of domains.
     Observed {
-        /// Domains and their hosts, at most [`MtaStsCommand::HOSTS_MAX`] each.
+        /// Each domain with its MX hosts, of which at most [`MtaStsCommand::HOSTS_MAX`] are
+        /// recorded.
         domains: Vec<(String, Vec<String>)>,
     },
-    /// No name server has an ID before this one.
+    /// Records that all name servers have the policy ID `id`, or a later ID.
     Published {
         id: u64,
-        /// The TTL of the record, in seconds.
+        /// The TTL of the TXT record with the policy ID, in seconds.
         ttl_s: u32,
     },
-    /// Delete the policies and names that no sender needs any more.
+    /// Deletes the policies and MX patterns that no sender needs anymore.
     Expire,
 }
 
 impl MtaStsCommand {
-    /// MX hosts of a domain that are recorded. Senders try far fewer.
+    /// The most MX hosts that are recorded for one domain. Senders try far fewer.
     pub const HOSTS_MAX: usize = 32;
 
     pub(in crate::state) fn apply(&self, state: &mut State) -> Outcome {
@@ -107,7 +108,8 @@ fn expire(state: &mut State) -> u64 {
     ended.len() as u64
 }
 
-/// Update the policy of a domain after a change of its row, or of its customer's status.
+/// Updates the MTA-STS policy of a domain after a change of its options, or of its customer's
+/// status.
 pub(in crate::state) fn follow_domain(state: &mut State, domain: &str) {
     let mode = state.domains.options(domain).mta_sts;
     if mode != state.mta_sts().mode(domain) {
@@ -118,7 +120,7 @@ pub(in crate::state) fn follow_domain(state: &mut State, domain: &str) {
     set_mode(state, domain, mode);
 }
 
-/// Take over the MX names and the settings.
+/// Updates all MTA-STS policies from the fleet's current MX names and settings.
 pub(in crate::state) fn follow_fleet(state: &mut State) {
     let patterns = state.mta_sts().wanted_patterns(state.clock);
     let max_age_s = state.settings.get(mta_sts::MAX_AGE).as_secs();

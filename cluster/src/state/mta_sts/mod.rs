@@ -23,12 +23,13 @@ use super::MtaStsMode;
 use super::collections::{Sharded, in_pieces};
 use crate::clocks::UnixTime;
 
-/// A change of policies, and when all senders have it.
+/// A change of the MTA-STS policies, with the time by which all senders have seen it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Change {
-    /// The first ID that includes it.
+    /// The first policy ID that includes the change.
     id: u64,
-    /// When all earlier policies have expired. `None` while DNS has an earlier ID.
+    /// When all policies from before the change have expired from senders' caches; `None` while DNS
+    /// has an earlier policy ID.
     known_at: Option<UnixTime>,
 }
 
@@ -38,51 +39,52 @@ impl Change {
     }
 }
 
-/// The MX hosts of a domain that are not names of the fleet. One that its MX records no longer have
-/// is listed until a time.
+/// The MX hosts of a domain that are not names of the fleet. A host that has left the MX records
+/// maps to the time until which the policy still lists it.
 type OtherHosts = BTreeMap<String, Option<UnixTime>>;
 
-/// The policy of a domain. It outlives the domain, because senders must learn that it has ended.
+/// The MTA-STS policy that the fleet hosts for a domain. The policy outlives the domain, because
+/// senders must learn that it has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hosted {
-    /// Follows the option of the domain's row.
+    /// The configured mode, copied from the domain's `mta_sts` option.
     mode: MtaStsMode,
-    /// What senders get: `Off` also while the customer is suspended.
+    /// The mode that is served to senders, which is `Off` while the customer is suspended.
     served: MtaStsMode,
-    /// The ID of its first policy.
+    /// The ID of the first policy that was hosted for the domain.
     first_id: u64,
-    /// The change of `mode` to `Off`.
+    /// The change that set `mode` to `Off`; `None` while the policy is in use.
     end: Option<Change>,
-    /// `None` until its MX records were looked up.
+    /// The domain's MX hosts outside the fleet; `None` until its MX records have been looked up.
     hosts: Option<OtherHosts>,
 }
 
-/// What all policies have in common.
+/// The values that all hosted MTA-STS policies share.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Common {
-    /// It only grows. 0 until the first policy is hosted.
+    /// The current policy ID, which only increases. It is 0 until the first policy is hosted.
     id: u64,
     max_age_s: u64,
     /// The MX names of the fleet and their wildcards, each with the change that added it.
     patterns: BTreeMap<String, Change>,
-    /// No name server has an ID before this one.
+    /// The policy ID that has reached DNS: no name server has an earlier ID.
     published_id: u64,
-    /// The TTL that it was published with, in seconds.
+    /// The TTL of the TXT record with `published_id`, in seconds.
     ttl_s: u64,
-    /// The longest `max_age` of the policies from `published_id` on, without the present one.
+    /// The longest `max_age` of the policies since `published_id`, excluding the current policy.
     replaced_max_age_s: u64,
-    /// When the policies before `published_id` have expired.
+    /// The time by which all policies older than `published_id` have expired from senders' caches.
     expired_at: UnixTime,
 }
 
-/// The table of policies.
+/// The table of hosted MTA-STS policies.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MtaSts {
     common: Arc<Common>,
     rows: Sharded<Arc<str>, Arc<Hosted>>,
 }
 
-/// A part of the table in a snapshot.
+/// A part of the table of MTA-STS policies in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MtaStsPart {
     Common(Common),
@@ -94,7 +96,8 @@ impl MtaSts {
         self.common.id != 0
     }
 
-    /// The fleet's time was set back to `now`. No policy is cached longer than its `max_age`.
+    /// Caps the expiry times after the fleet's time was set back to `now`: no policy is cached for
+    /// longer than its `max_age` plus the TTL.
     pub(super) fn set_back(&mut self, now: UnixTime) {
         let common = Arc::make_mut(&mut self.common);
         let max_age_s = common.max_age_s.max(common.replaced_max_age_s);
@@ -107,7 +110,7 @@ impl MtaSts {
         self.rows.get(domain).map(|row| row.value.as_ref())
     }
 
-    /// In order of domain.
+    /// Returns the hosted policies, sorted by domain.
     fn iter(&self) -> impl Iterator<Item = (&str, &Hosted)> {
         self.rows.sorted().into_iter().map(|row| (row.key.as_ref(), row.value.as_ref()))
     }
@@ -116,8 +119,8 @@ impl MtaSts {
         self.rows.put(domain.into(), 0, Arc::new(row));
     }
 
-    /// Replace the ID. It follows the clock, so a fleet that is restored from a backup does not use
-    /// one again.
+    /// Advances the policy ID. IDs follow the clock, so that a fleet restored from a backup does
+    /// not reuse an ID.
     fn next_id(&mut self, now: UnixTime) -> Change {
         let common = Arc::make_mut(&mut self.common);
         common.id = now.ms().max(common.id.saturating_add(1));
@@ -125,7 +128,8 @@ impl MtaSts {
         Change { id: common.id, known_at: None }
     }
 
-    /// Give all policies these patterns and this lifetime.
+    /// Sets the MX patterns and `max_age` of all policies, and advances the policy ID if they
+    /// changed.
     fn set_common(&mut self, patterns: BTreeSet<String>, max_age_s: u64, now: UnixTime) {
         if self.common.max_age_s == max_age_s && self.common.patterns.keys().eq(&patterns) {
             return;
@@ -155,7 +159,8 @@ impl MtaSts {
     }
 }
 
-/// The wildcard that matches a name: it stands for one label (RFC 8461 section 4.1).
+/// Returns the wildcard that matches `name`, with `*` in place of the first label (RFC 8461 section
+/// 4.1).
 fn wildcard_over(name: &str) -> String {
     format!("*.{}", name.split_once('.').map_or(name, |(_, parent)| parent))
 }

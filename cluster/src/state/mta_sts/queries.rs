@@ -9,60 +9,61 @@ use crate::state::settings::mta_sts;
 use crate::state::text::is_host_name;
 use crate::state::{Domain, MxName, State};
 
-/// The hosted MTA-STS policies.
+/// A read-only view of the hosted MTA-STS policies.
 #[derive(Debug, Clone, Copy)]
 pub struct MtaStsView<'a> {
     pub(in crate::state) state: &'a State,
 }
 
-/// The policy of a domain, as far as the state knows it.
+/// The MTA-STS policy of a domain, as far as the replicated state knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MtaStsPolicy {
-    /// What senders get.
+    /// The mode that is served to senders.
     pub mode: MtaStsMode,
-    /// The names of the fleet, and the domain's other MX hosts.
+    /// The `mx` patterns of the policy: the fleet's MX names, and the domain's other MX hosts.
     pub patterns: BTreeSet<String>,
-    /// Whether its MX records were ever looked up. If not, hosts may be missing.
+    /// Whether the domain's MX records were ever looked up. If not, `patterns` may lack hosts.
     pub is_complete: bool,
-    /// How long senders may keep it, in seconds.
+    /// How long senders may cache the policy, in seconds.
     pub max_age_s: u64,
 }
 
-/// Why an MX name must not be put into the MX records of a domain yet. The later, the longer it
-/// may take.
+/// Why MTA-STS does not yet allow an MX name in the MX records of a domain. The variants are
+/// ordered by how long the wait may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MtaStsWait {
-    /// Senders may have a policy without it until then.
+    /// Senders may have cached a policy that lacks the MX name. The last such policy expires at
+    /// `until`.
     Caches { until: UnixTime },
-    /// DNS still has the ID of a policy without it.
+    /// DNS still has the ID of a policy that lacks the MX name.
     Record,
-    /// The policy is enforced, and the fleet has certificates, but none for this name.
+    /// The policy is enforced, and the fleet has certificates, but none for the MX name.
     Certificate,
 }
 
 impl<'a> MtaStsView<'a> {
-    /// The ID of all policies; `None` if the fleet has never hosted one.
+    /// Returns the ID that all policies share, or `None` if the fleet has never hosted a policy.
     pub fn id(self) -> Option<u64> {
         self.state.mta_sts.is_used().then_some(self.state.mta_sts.common.id)
     }
 
-    /// No name server has an ID before this one.
+    /// Returns the latest policy ID that is known to have reached all name servers.
     pub fn published_id(self) -> u64 {
         self.state.mta_sts.common.published_id
     }
 
-    /// The mode that an operator has set for a domain.
+    /// Returns the MTA-STS mode that is configured for a domain.
     pub fn mode(self, domain: &str) -> MtaStsMode {
         self.state.mta_sts.get(domain).map(|row| row.mode).unwrap_or_default()
     }
 
-    /// The domains whose mode is not `off`, in order.
+    /// Returns the domains whose MTA-STS mode is not `off`, sorted.
     pub fn domains(self) -> impl Iterator<Item = &'a str> {
         self.state.mta_sts.iter().filter(|(_, row)| row.end.is_none()).map(|(domain, _)| domain)
     }
 
-    /// The policy of a domain (lowercase A-label) at `now`. After the mode was set to `off`, or
-    /// the domain was removed, there is one until all earlier ones have expired.
+    /// Returns the policy of a domain (lowercase A-label) at `now`. After the mode is set to `off`
+    /// or the domain is removed, a policy is still served until all earlier policies have expired.
     pub fn policy(self, domain: &str, now: UnixTime) -> Option<MtaStsPolicy> {
         let common = &self.state.mta_sts.common;
         let row = self.state.mta_sts.get(domain).filter(|row| !has_ended(row, now))?;
@@ -75,7 +76,8 @@ impl<'a> MtaStsView<'a> {
         })
     }
 
-    /// What an MX name waits for before it can be in the MX records of a domain.
+    /// Returns why the MX name `name` cannot be in the MX records of `domain` yet, or `None` if it
+    /// can.
     pub fn wait(self, domain: &str, name: &str, now: UnixTime) -> Option<MtaStsWait> {
         let row = self.state.mta_sts.get(domain)?;
         let added = self.state.mta_sts.common.patterns.get(name)?;
@@ -87,32 +89,35 @@ impl<'a> MtaStsView<'a> {
         (!is_safe).then(|| added.known_at.map_or(MtaStsWait::Record, caches))
     }
 
-    /// The longest wait of the names that are assigned to a domain's customer, with that name.
+    /// Returns the longest wait that the policy of `domain` imposes on an MX name of its customer,
+    /// with that name.
     pub fn wait_of_domain(self, domain: &Domain, now: UnixTime) -> Option<(MtaStsWait, &'a str)> {
         let names = self.state.assignments.of(&domain.customer).iter().map(String::as_str);
         names.filter_map(|name| Some((self.wait(&domain.name, name, now)?, name))).max()
     }
 
-    /// The same for all domains of a customer.
+    /// Returns the longest wait that the policy of any domain of `customer` imposes on one of its
+    /// MX names, with that name.
     pub fn wait_of_customer(self, customer: &str, now: UnixTime) -> Option<(MtaStsWait, &'a str)> {
         self.id()?;
         let domains = self.state.domains.of_customer(customer);
         domains.filter_map(|domain| self.wait_of_domain(domain, now)).max()
     }
 
-    /// Whether [`MtaStsCommand::Observed`] with these hosts would change anything.
+    /// Returns whether [`MtaStsCommand::Observed`] with the MX hosts `found` would change anything.
     pub fn differs(self, domain: &str, found: &[String], now: UnixTime) -> bool {
         self.changed_hosts(domain, found, now).is_some()
     }
 
-    /// Whether [`MtaStsCommand::Expire`] would change anything.
+    /// Returns whether [`MtaStsCommand::Expire`] would change anything.
     pub fn has_expired(self, now: UnixTime) -> bool {
         let listed = self.state.mta_sts.common.patterns.keys();
         self.state.mta_sts.is_used()
             && (self.ended(now).next().is_some() || !listed.eq(&self.wanted_patterns(now)))
     }
 
-    /// A fleet without any certificates may have them in the hosts' own files.
+    /// Returns whether the fleet has certificates, but no valid one for `name`. A fleet without any
+    /// may keep them in the hosts' own files.
     fn lacks_certificate(self, name: &str, now: UnixTime) -> bool {
         let all = || self.state.certificates().iter();
         all().next().is_some() && !all().any(|row| row.covers(name) && row.ends_at > now)
@@ -123,7 +128,8 @@ impl<'a> MtaStsView<'a> {
         rows.map(|(domain, _)| domain)
     }
 
-    /// Any name may be in any customer's MX records, from its plan until it has left all caches.
+    /// Returns the MX patterns that every policy should list. Any MX name may be in any customer's
+    /// records, from when it is planned until it has left all DNS caches.
     pub(super) fn wanted_patterns(self, now: UnixTime) -> BTreeSet<String> {
         let may_be_used = |row: &&MxName| !row.is_removed() || now < row.cached_until;
         let names = || self.state.names.iter().filter(may_be_used).map(|row| row.name.clone());
@@ -132,8 +138,9 @@ impl<'a> MtaStsView<'a> {
         names().chain(wildcards).collect()
     }
 
-    /// The other hosts of a domain whose MX records have the hosts `found`; `None` if they are the
-    /// recorded ones. A host that is gone stays for `max_age`, because resolvers may still have it.
+    /// Returns the new list of a domain's MX hosts outside the fleet, given the hosts `found` in
+    /// DNS, or `None` if it is unchanged. A dropped host stays for `max_age`, because resolvers may
+    /// have cached it.
     pub(super) fn changed_hosts(
         self,
         domain: &str,

@@ -7,11 +7,11 @@ use crate::state::settings::mx;
 use crate::state::{CommandError, HostId, Outcome, State};
 
 const NAMES_OF_CUSTOMER_MAX: usize = 8;
-/// The weight of a customer's first name while there is no traffic to compare: so high that every
-/// name is the first of some customers.
+/// The weight of a customer's primary MX name when there is no traffic to compare. It is so high
+/// that every name becomes the primary of some customers.
 const FIRST_NAME_WEIGHT_MAX: u64 = 1 << 32;
 
-/// Assign names that an operator chose.
+/// Assigns to `customer` the MX names that an operator chose.
 pub(in crate::state) fn assign(state: &mut State, customer: &str, names: &[String]) -> Outcome {
     state.customers.require(customer)?;
     if names.is_empty() || names.len() > NAMES_OF_CUSTOMER_MAX {
@@ -42,15 +42,15 @@ pub(in crate::state) fn assign(state: &mut State, customer: &str, names: &[Strin
     Ok(1)
 }
 
-/// Assign the least used names to a new customer.
+/// Assigns the least used MX names to a new customer.
 pub(in crate::state) fn assign_new(state: &mut State, customer: &str) {
     let mut chooser = state.names().chooser();
     let names = chooser.choose(&[], state.names().count_per_customer(), 1);
     state.assignments.put(customer, names);
 }
 
-/// Assign more names to every customer that has too few. The outcome is the number of customers
-/// that got more.
+/// Assigns more MX names to every customer that has too few. Returns the number of customers that
+/// got more.
 pub(super) fn assign_missing(state: &mut State) -> Outcome {
     let mut chooser = state.names().chooser();
     let ids: Vec<String> = state.names().customers_with_too_few().map(Into::into).collect();
@@ -65,14 +65,16 @@ pub(super) fn assign_missing(state: &mut State) -> Outcome {
 }
 
 impl<'a> NamesView<'a> {
-    /// Customers that have fewer names than they should, although there are more. One whose MX
-    /// records have a name already keeps what it has.
+    /// Returns the customers that have fewer MX names than they should, although more are
+    /// available. A customer that has names, and already uses a name of the fleet in its MX
+    /// records, is left out.
     pub fn customers_with_too_few(self) -> impl Iterator<Item = &'a str> {
         let offered: BTreeMap<&str, HostId> =
             self.offered().map(|(row, host)| (row.name.as_str(), host)).collect();
         let hosts: BTreeSet<HostId> = offered.values().copied().collect();
         let count = self.count_per_customer().min(hosts.len());
-        // A migration plans the names of all customers.
+        // An open migration plans the MX names of all customers, so only customers without any name
+        // count then.
         let is_migrating = self.state.migrations.open().is_some();
         let has_too_few = move |names: &[String]| {
             let all_stay = || names.iter().all(|name| offered.contains_key(name.as_str()));
@@ -85,13 +87,13 @@ impl<'a> NamesView<'a> {
         })
     }
 
-    /// How many names each customer should have.
+    /// Returns how many MX names each customer should have.
     pub(in crate::state) fn count_per_customer(self) -> usize {
         let count = self.state.settings.get(mx::NAMES_PER_CUSTOMER);
         usize::try_from(count).unwrap_or(NAMES_OF_CUSTOMER_MAX)
     }
 
-    /// Names that customers may get, with their hosts.
+    /// Returns the MX names that can be assigned to customers, each with its host.
     pub(in crate::state) fn offered(self) -> impl Iterator<Item = (&'a MxName, HostId)> {
         self.iter().filter_map(move |name| {
             let host = name.desired_host()?;

@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::collections::Sharded;
 
-/// A customer's names, as a snapshot stores them.
+/// A customer's MX names, as a snapshot stores them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assigned {
     customer: String,
     names: Vec<String>,
 }
 
-/// The names of each customer in order of preference, with counts by name.
+/// The MX names of each customer in order of preference, and the number of customers of each name.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct Assignments {
     rows: Sharded<Arc<str>, Arc<[String]>>,
     counts: Arc<BTreeMap<String, Count>>,
 }
 
-/// How many customers have a name, and how many of them as their first.
+/// How many customers have an MX name, and for how many of them it is the primary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Count {
     all: u64,
@@ -29,27 +29,27 @@ struct Count {
 }
 
 impl Assignments {
-    /// A customer's names.
+    /// Returns a customer's MX names in order of preference.
     pub(in crate::state) fn of(&self, customer: &str) -> &[String] {
         self.rows.get(customer).map_or(&[], |row| &row.value)
     }
 
-    /// How many customers have this name.
+    /// Returns how many customers are assigned this MX name.
     pub(in crate::state) fn count(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or_default().all
     }
 
-    /// How many customers have this name as their first.
+    /// Returns how many customers have this MX name as their primary.
     pub(super) fn count_first(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or_default().first
     }
 
-    /// All customers that have names, in order of ID.
+    /// Returns all customers that have MX names, with those names, sorted by customer ID.
     pub(in crate::state) fn iter(&self) -> impl Iterator<Item = (&str, &[String])> {
         self.rows.sorted().into_iter().map(|row| (row.key.as_ref(), row.value.as_ref()))
     }
 
-    /// Replace a customer's names.
+    /// Replaces a customer's MX names.
     pub(in crate::state) fn put(&mut self, customer: &str, names: Vec<String>) {
         let old = if names.is_empty() {
             self.rows.remove(customer)

@@ -1,23 +1,24 @@
-//! Chooses the MX names of a customer: those of the least busy hosts, each on another host.
+//! Chooses the MX names of a customer: those of the least busy hosts, each on a different host.
 
 use crate::state::HostId;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Most of a customer's mail arrives by its first MX name: this many times as much as by each of
-/// the others.
+/// How many times as much of a customer's mail is assumed to arrive through its primary MX name as
+/// through each other name.
 pub(in crate::state) const FIRST_NAME_WEIGHT: u64 = 3;
-/// A host may have this part of the average load before customers move away from it, in percent.
+/// The load that a host may have before customers are moved away from it, in percent of the average
+/// load.
 const TOLERANCE_PERCENT: u64 = 110;
 
-/// The names that customers may get, with the load that they have so far.
+/// The MX names that can be assigned to customers, with the load assigned to each so far.
 #[derive(Debug)]
 pub(in crate::state) struct Chooser {
     names: BTreeMap<String, Offer>,
     /// The load of each host.
     hosts: BTreeMap<HostId, u64>,
-    /// The weight of a customer's first name; all others have weight 1.
+    /// The weight of a customer's primary MX name; its other names have weight 1.
     first_weight: u64,
 }
 
@@ -27,7 +28,7 @@ struct Offer {
     load: u64,
 }
 
-/// The names chosen for a customer, and its load.
+/// The MX names chosen for a customer, and the customer's mail load.
 #[derive(Debug)]
 pub(in crate::state) struct Assignment {
     pub(in crate::state) names: Vec<String>,
@@ -35,7 +36,7 @@ pub(in crate::state) struct Assignment {
 }
 
 impl Chooser {
-    /// From names with their host and load.
+    /// Creates a chooser from the available MX names, each with its host and current load.
     pub(in crate::state) fn new(
         names: impl Iterator<Item = (String, HostId, u64)>,
         first_weight: u64,
@@ -52,15 +53,15 @@ impl Chooser {
         self.names.contains_key(name)
     }
 
-    /// Count the load of a customer that has these names.
+    /// Adds a customer's `load` to its MX names and their hosts.
     pub(in crate::state) fn add_customer(&mut self, names: &[String], load: u64) {
         for (position, name) in names.iter().enumerate() {
             self.add(name, weighted(self.first_weight, position, load));
         }
     }
 
-    /// Up to `count` names for a customer of this load. Names in `before` that are still offered
-    /// keep their position. There is one name per host at most.
+    /// Chooses up to `count` MX names, on different hosts, for a customer with this `load`. Names
+    /// in `before` that are still available keep their position.
     pub(in crate::state) fn choose(
         &mut self,
         before: &[String],
@@ -81,8 +82,8 @@ impl Chooser {
         names
     }
 
-    /// Replace names on hosts with too much load by names in `new`, for the largest customers
-    /// first, so that few customers have to change their MX records.
+    /// Replaces MX names on overloaded hosts with names in `new`. The largest customers move first,
+    /// so that few have to change their MX records.
     pub(in crate::state) fn relieve(
         &mut self,
         new: &[String],
@@ -112,7 +113,8 @@ impl Chooser {
         }
     }
 
-    /// The name on the least busy host, without the hosts of `used` and those above `load_max`.
+    /// Returns the MX name on the least busy host, skipping the hosts of the names in `used` and
+    /// hosts above `load_max`.
     fn least_busy<'a>(
         &self,
         names: impl Iterator<Item = &'a String>,
@@ -129,7 +131,7 @@ impl Chooser {
         fits.min_by_key(|(host, load, _)| (*host, *load)).map(|(.., name)| name.clone())
     }
 
-    /// The load of the host that a name points to.
+    /// Returns the load of the host that an MX name points to.
     fn load_beside(&self, name: &str) -> u64 {
         let host = self.names.get(name).and_then(|offer| self.hosts.get(&offer.host));
         host.copied().unwrap_or_default()
@@ -148,7 +150,8 @@ impl Chooser {
     }
 }
 
-/// The part of a customer's load that its name at this position carries.
+/// Returns a customer's `load`, weighted for its MX name at `position`: the primary name counts
+/// `first` times.
 pub(in crate::state) fn weighted(first: u64, position: usize, load: u64) -> u64 {
     load.saturating_mul(if position == 0 { first } else { 1 })
 }

@@ -1,4 +1,4 @@
-//! Changes of MX names.
+//! Commands that add, move and remove MX names, and record their state in DNS.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,71 +13,76 @@ use crate::state::text::{counted, is_host_name, some_of};
 use crate::state::{CommandError, HostId, Outcome, State};
 
 const NAMES_MAX: usize = 1000;
-/// Addresses of a host.
+/// The most IP addresses that a host may have.
 pub(in crate::state) const ADDRESSES_MAX: usize = 16;
-/// Removed names that are kept, the newest, so that they are recognized in MX records.
+/// How many of the most recently removed MX names are kept, so that they are recognized in MX
+/// records.
 const REMOVED_MAX: usize = 1000;
 
-/// A change of MX names.
+/// A command that changes MX names, or records their state in DNS.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NameCommand {
-    /// Add a name, or restore a removed one. Customers may get it once it is in DNS.
+    /// Adds an MX name, or restores a removed name. Customers may be assigned the name once it is
+    /// in DNS.
     Add {
-        /// Lowercase A-label below the service's zone.
+        /// The MX name in lowercase A-labels, below the service's zone.
         name: String,
-        /// The host that becomes its home.
+        /// The host that the MX name will normally point to.
         host: String,
-        /// The earliest time to publish it; `None` is now.
+        /// The earliest time to publish the MX name; `None` means now.
         starts_at: Option<UnixTime>,
     },
-    /// Point names to other hosts; all or none.
+    /// Points MX names to other hosts. Either all names move or none.
     Point {
-        /// Names and their new hosts.
+        /// Pairs of an MX name and the name of its new host.
         moves: Vec<(String, String)>,
-        /// The earliest time for it; `None` is now.
+        /// The earliest time for the moves; `None` means now.
         starts_at: Option<UnixTime>,
-        /// Whether the new host becomes the name's home.
+        /// Whether the move is permanent: the new host becomes the MX name's home.
         rehome: bool,
     },
-    /// Cancel a move that is planned or under way.
+    /// Cancels a move of an MX name that is planned or under way.
     CancelMove { name: String },
-    /// Remove a name from DNS at a date, unless customers still use it then.
+    /// Schedules the removal of an MX name from DNS. The removal waits while customers still use
+    /// the name.
     Retire { name: String, at: UnixTime },
-    /// Keep a name that was to be retired.
+    /// Cancels the scheduled removal of an MX name.
     CancelRetire { name: String },
-    /// Remove a name from DNS.
+    /// Removes an MX name from DNS.
     Remove {
         name: String,
-        /// Remove it even before its date and while customers use it.
+        /// Whether to remove the MX name even before its retirement date, or while customers use
+        /// it.
         force: bool,
     },
-    /// All authoritative servers answer this for a name.
+    /// Records the answer that all authoritative name servers give for an MX name.
     Observed {
         name: String,
-        /// The ID of the host; `None` if the name is not in DNS.
+        /// The host that DNS points to; `None` if the MX name is not in DNS.
         host: Option<HostId>,
-        /// The TTL, in seconds.
+        /// The TTL of the DNS answer, in seconds.
         ttl_s: u32,
         addresses: Vec<IpAddr>,
     },
-    /// Why DNS cannot be updated. Names that are not listed have no problem.
+    /// Records why DNS cannot be updated, and clears the faults of MX names that are not listed.
     DnsFaults {
-        /// The reason that affects all names.
+        /// The reason why no MX name can be updated, if there is one.
         all: Option<String>,
-        /// Names and their reasons.
+        /// The MX names that cannot be updated, each with the reason.
         names: Vec<(String, String)>,
     },
-    /// Assign names to customers that have too few.
+    /// Assigns MX names to customers that have too few.
     AssignMissing,
-    /// These TTLs are about to be sent to the DNS servers. They are longer than the current ones.
+    /// Records longer TTLs for MX names, before they are sent to the name servers.
     AnnounceTtls {
-        /// Names and seconds.
+        /// Pairs of an MX name and its new TTL in seconds.
         ttls: Vec<(String, u32)>,
     },
-    /// What a survey found in the MX records of these domains.
+    /// Records what a survey found in the MX records of these domains.
     Surveyed { domains: Vec<(String, DomainMx)> },
-    /// A name server has lost the addresses of a published name, or all have them again.
+    /// Records that a name server has lost the addresses of a published MX name, or that all
+    /// servers have them again.
     Missing { name: String, is_missing: bool },
 }
 
@@ -160,8 +165,8 @@ fn add(state: &mut State, name: &str, host: &str, starts_at: Option<UnixTime>) -
     Ok(1)
 }
 
-/// The row of a name that is to be added. A name that was removed, or is being removed, keeps what is
-/// known about DNS and its caches.
+/// Validates a new MX name and returns its row. A name that was removed, or is being removed, keeps
+/// what is known about DNS and its caches.
 pub(in crate::state) fn new_name(
     state: &State,
     name: &str,
@@ -244,7 +249,8 @@ fn cancel_move(state: &mut State, name: &str) -> Outcome {
     edit(state, name, MxName::cancel_move)
 }
 
-/// Refuse to leave a name at a host that accepts no mail, or is being drained.
+/// Checks that canceling the pending move would not leave the MX name at a host that accepts no
+/// mail or is being drained.
 fn check_can_stay(state: &State, row: &MxName) -> Result<(), CommandError> {
     let Some(id) = row.host_after_cancel(state.clock) else { return Ok(()) };
     let name = &row.name;
@@ -349,7 +355,7 @@ fn remove(state: &mut State, name: &str, force: bool) -> Outcome {
     remove_from_dns(state, name)
 }
 
-/// Begin to remove a name from DNS, and take it from its customers.
+/// Starts to remove an MX name from DNS, and unassigns it from its customers.
 pub(in crate::state) fn remove_from_dns(state: &mut State, name: &str) -> Outcome {
     let has_name = |names: &[String]| names.iter().any(|assigned| assigned == name);
     let customers = state.assignments.iter().filter(|(_, names)| has_name(names));
@@ -410,7 +416,7 @@ fn announce_ttls(state: &mut State, ttls: &[(String, u32)]) -> Outcome {
     check_count(ttls.len())?;
     let mut changed = 0;
     for (name, ttl_s) in ttls {
-        // It may have been removed in the meantime.
+        // The MX name may have been deleted since the command was proposed.
         let Some(row) = state.names.get_mut(name) else { continue };
         row.announce_ttl(*ttl_s);
         changed += 1;
@@ -418,7 +424,7 @@ fn announce_ttls(state: &mut State, ttls: &[(String, u32)]) -> Outcome {
     Ok(changed)
 }
 
-/// Removals that are due because a name's date has come.
+/// Returns the commands that remove the MX names whose retirement date has come.
 pub(in crate::state) fn due(state: &State, now: UnixTime) -> impl Iterator<Item = NameCommand> {
     let is_due = move |name: &&MxName| {
         matches!(name.stage, NameStage::Retiring { at } if at <= now)
@@ -428,7 +434,7 @@ pub(in crate::state) fn due(state: &State, now: UnixTime) -> impl Iterator<Item 
     due.map(|name| NameCommand::Remove { name: name.name.clone(), force: false })
 }
 
-/// Change a name that exists. `change` gets the row and the time.
+/// Modifies an existing MX name by calling `change` with its row and the current time.
 pub(in crate::state) fn edit(
     state: &mut State,
     name: &str,

@@ -10,34 +10,35 @@ use crate::clocks::UnixTime;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, Outcome, State};
 
-/// What the MX records of a domain mean for its mail, the worst first.
+/// What the MX records of a domain mean for its mail. The values are ordered from worst to best.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum MxStatus {
-    /// No record leads to a server, so senders return all mail.
+    /// No MX record leads to a server, so senders bounce all mail.
     Dead,
-    /// They lead to the fleet, but need a change.
+    /// The MX records lead to the fleet, but need a change.
     Wrong,
-    /// They lead only to other servers.
+    /// The MX records lead only to servers outside the fleet.
     Elsewhere,
-    /// A lookup failed, or there has been none.
+    /// The MX lookup failed, or has not been made yet.
     Unknown,
-    /// They lead to the fleet, and can stay.
+    /// The MX records lead to the fleet, and need no change.
     Correct,
 }
 
-/// The result of a survey for one domain.
+/// The result of looking up the MX records of one domain in a survey.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainMx {
     pub status: MxStatus,
-    /// The MX names in its records, at most [`USED_NAMES_MAX`]. To save memory, a customer's domain
-    /// has them only if it is dead: the others are recorded by customer.
+    /// The MX names in the domain's records, at most [`USED_NAMES_MAX`]. To save memory, a
+    /// customer's domain has this list only if its status is `Dead`; otherwise the names are
+    /// recorded per customer.
     pub names: Vec<String>,
 }
 
-/// The result for each domain, and since when it holds.
+/// The latest survey result for each domain, with the time at which that result was first found.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct SurveyedDomains(Sharded<Arc<str>, (DomainMx, UnixTime)>);
 
@@ -57,14 +58,14 @@ impl SurveyedDomains {
     }
 }
 
-/// Record the results of a survey. The outcome is the number of changed domains.
+/// Records the results of an MX survey. Returns the number of domains whose result changed.
 pub(super) fn record_domains(state: &mut State, rows: &[(String, DomainMx)]) -> Outcome {
     let mut changed = 0;
     for (domain, found) in rows {
         if found.names.len() > USED_NAMES_MAX {
             return Err(CommandError::invalid("a domain uses at most 64 names"));
         }
-        // It may have been removed during the survey.
+        // The domain may have been removed during the survey.
         if !exists(state, domain) || state.names().has_result(domain, found) {
             continue;
         }
@@ -82,24 +83,26 @@ fn exists(state: &State, domain: &str) -> bool {
 }
 
 impl<'a> NamesView<'a> {
-    /// Whether the fleet has had an MX name. Without one, the operator manages all records that lead
-    /// to the hosts, and there are no surveys.
+    /// Returns whether the fleet has ever had an MX name. Without MX names, the operator manages
+    /// all records that lead to the hosts, and there are no surveys.
     pub fn are_used(self) -> bool {
         self.iter().next().is_some()
     }
 
-    /// What the last survey found for a domain, and since when surveys have found that.
+    /// Returns what the last MX survey found for a domain, and when that result was first found.
     pub fn surveyed(self, domain: &str) -> Option<&'a (DomainMx, UnixTime)> {
         self.state.surveyed.0.get(domain).map(|row| &row.value)
     }
 
-    /// The status of a domain by the last survey; `None` if there are no surveys.
+    /// Returns the status of a domain's MX records at the last survey, or `None` if the fleet runs
+    /// no surveys.
     pub fn mx_status(self, domain: &str) -> Option<MxStatus> {
         let status = || self.surveyed(domain).map_or(MxStatus::Unknown, |(row, _)| row.status);
         self.are_used().then(status)
     }
 
-    /// The domains whose status is [`MxStatus::Dead`], those of the service included, by name.
+    /// Returns the domains whose status is [`MxStatus::Dead`], including the service's own, sorted
+    /// by name.
     pub fn dead_domains(self) -> Vec<&'a str> {
         let rows =
             self.state.surveyed.0.first(usize::MAX, |row| row.value.0.status == MxStatus::Dead);
@@ -107,7 +110,7 @@ impl<'a> NamesView<'a> {
         names.filter(|name| self.are_used() && exists(self.state, name)).collect()
     }
 
-    /// Whether this result of a survey is the recorded one.
+    /// Returns whether `found` is already recorded as the survey result of `domain`.
     pub fn has_result(self, domain: &str, found: &DomainMx) -> bool {
         self.surveyed(domain).is_some_and(|(row, _)| row == found)
     }

@@ -1,34 +1,38 @@
 //! What keeps an MX name in DNS, besides the customers that use it.
 //!
-//! **Invariant:** every removal of a name without force passes [`NamesView::check_no_holds`].
+//! **Invariant:** every removal of an MX name that is not forced passes
+//! [`NamesView::check_no_holds`].
 
 use super::{MxStatus, NamesView};
 use crate::clocks::UnixTime;
 use crate::state::settings::mx;
 use crate::state::{CommandError, domain_of};
 
-/// A reason why mail could be lost if a name were removed now.
+/// A reason why mail could be lost if an MX name were removed now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum NameHold<'a> {
-    /// A domain of the service, such as that of support@ and trouble@, uses the name.
+    /// A domain of the service, such as that of `support@` and `trouble@`, has the name in its MX
+    /// records.
     #[error("the MX records of the service's own domain {domain} have {name}")]
     OwnDomain { domain: &'a str, name: &'a str },
-    /// It may do so. `since` is the time of the first failed lookup.
+    /// The MX records of a domain of the service are unknown, so they may have the name. `since` is
+    /// the time of the first failed lookup.
     #[error("the MX records of the service's own domain {domain} are not known")]
     Unknown { domain: &'a str, since: Option<UnixTime> },
-    /// A host greets with the name, and receives bounces at it.
+    /// A host uses the MX name as its own hostname in greetings, and receives bounces at that name.
     #[error("{name} is the node.hostname of {host}")]
     Hostname { name: &'a str, host: &'a str },
-    /// Customers reply to an address at the name.
+    /// The MX name is the domain of `service.address`, to which customers reply.
     #[error("{name} is the domain of service.address")]
     Address { name: &'a str },
-    /// A domain has dropped the name lately. This hold ends by itself.
+    /// A domain has recently dropped the name from its MX records, which senders may have cached.
+    /// This hold ends by itself.
     #[error("senders may have cached MX records with an old name (mx.unused_after)")]
     Caches { until: UnixTime },
 }
 
 impl<'a> NamesView<'a> {
-    /// The holds on those of these names that are published, in order.
+    /// Returns the reasons why the published MX names among `names` cannot be removed yet, sorted.
     pub fn holds(self, names: &[String]) -> Vec<NameHold<'a>> {
         let published = names.iter().filter(|name| self.published_host(name).is_some());
         let rows: Vec<_> = published.filter_map(|name| self.get(name)).collect();
@@ -42,7 +46,8 @@ impl<'a> NamesView<'a> {
         holds
     }
 
-    /// The holds that the service itself has on a name. Only the operator can end them.
+    /// Returns the ways in which the service itself uses an MX name. They block its removal until
+    /// an operator ends them.
     pub(in crate::state) fn own_uses(self, name: &'a str) -> impl Iterator<Item = NameHold<'a>> {
         let settings = &self.state.settings;
         let domains =
@@ -63,7 +68,7 @@ impl<'a> NamesView<'a> {
             .chain(address.map(|_| NameHold::Address { name }))
     }
 
-    /// Refuse the removal of names that have a hold.
+    /// Checks that no [`NameHold`] blocks the removal of these MX names.
     pub(in crate::state) fn check_no_holds(self, names: &[String]) -> Result<(), CommandError> {
         let holds: Vec<String> = self.holds(names).iter().map(ToString::to_string).collect();
         if holds.is_empty() {

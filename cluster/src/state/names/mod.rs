@@ -1,7 +1,7 @@
 //! MX names, the customers that they are assigned to, and the traffic that they bring.
 //!
-//! **Invariant:** a name that is in DNS points to a host that accepts mail, unless an operator
-//! forced it otherwise.
+//! **Invariant:** an MX name that is in DNS points to a host that accepts mail, unless an operator
+//! has forced an exception.
 
 mod assign;
 mod assignments;
@@ -37,11 +37,11 @@ pub(super) use usage::{Usage, Usages, record_usage};
 use super::{CommandError, Fault};
 use crate::clocks::UnixTime;
 
-/// The table of names. Removed ones are kept for long, because MX records may still have them.
+/// The table of MX names. Removed names are retained, because MX records may still contain them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Names {
     rows: Arc<BTreeMap<String, MxName>>,
-    /// Why DNS cannot be updated at all.
+    /// The fault that prevents all DNS updates, if there is one.
     dns_fault: Option<Fault>,
 }
 
@@ -60,7 +60,7 @@ impl Names {
         Arc::make_mut(&mut self.rows).get_mut(name)
     }
 
-    /// In order of name.
+    /// Returns all MX names in alphabetical order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &MxName> {
         self.rows.values()
     }
@@ -77,7 +77,7 @@ impl Names {
         Arc::make_mut(&mut self.rows).remove(name);
     }
 
-    /// MX records that had the names `before` were found to have the names `after`.
+    /// Records that the names in `before` but not in `after` were dropped from MX records at `now`.
     fn record_dropped(&mut self, before: &[String], after: &[String], now: UnixTime) {
         for name in before.iter().filter(|name| !after.contains(name)) {
             if let Some(row) = self.get_mut(name) {
@@ -86,7 +86,7 @@ impl Names {
         }
     }
 
-    /// Delete removed names beyond this many, the oldest first.
+    /// Deletes the rows of removed MX names, except for the `keep` most recently removed.
     fn delete_removed(&mut self, keep: usize) {
         let removed = self.rows.values().filter_map(|row| match row.stage {
             NameStage::Removed { at } => Some((at, row.name.clone())),
@@ -100,7 +100,8 @@ impl Names {
         }
     }
 
-    /// Record why DNS cannot be updated, in general and by name. Returns the number of changes.
+    /// Records why DNS cannot be updated, for all MX names and for single ones. Returns the number
+    /// of changes.
     fn record_faults(
         &mut self,
         all: Option<&str>,

@@ -1,8 +1,8 @@
 //! An MX name, and where DNS points it.
 //!
-//! A name outlives hosts. A change of where it points is first *pending* ([`PendingMove`]) and
-//! counts as done once every authoritative server answers it. Until the TTL of the old answer has
-//! passed, resolvers may still send mail to the old host.
+//! An MX name outlives hosts. A change of where it points is first *pending* ([`PendingMove`]) and
+//! counts as done once every authoritative server gives the new answer. Until the TTL of the old
+//! answer has passed, senders may still deliver to the old host.
 
 use std::net::IpAddr;
 
@@ -16,97 +16,99 @@ use crate::state::{Fault, HostId};
 /// A hostname that customers put in their MX records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MxName {
-    /// Lowercase A-label without a trailing dot, below the service's zone.
+    /// The MX name in lowercase A-labels without a trailing dot, below the service's zone.
     pub name: String,
-    /// The ID of the host that it normally points to.
+    /// The host that the MX name normally points to.
     pub home: HostId,
-    /// The ID of the host that DNS points it to, as last observed; `None` while DNS does not have
-    /// the name.
+    /// The host that the MX name was last observed to point to; `None` while the name is not in
+    /// DNS.
     pub observed_host: Option<HostId>,
-    /// Its place in the life cycle of a name.
+    /// Whether the MX name is planned, active, retiring or removed.
     pub stage: NameStage,
-    /// A change that DNS has not been observed to answer yet.
+    /// A move of the MX name that has not been observed in DNS yet.
     pub pending: Option<PendingMove>,
-    /// The TTL that DNS was last observed to answer, in seconds.
+    /// The TTL that was last observed in DNS, in seconds.
     pub ttl_s: u32,
-    /// Until when resolvers may have cached an older answer.
+    /// The time until which resolvers may have an older DNS answer in their caches.
     pub cached_until: UnixTime,
-    /// Hosts in older answers, which resolvers may still have; see [`MxName::cached_hosts`].
+    /// The hosts in older DNS answers, which resolvers may have cached; see
+    /// [`MxName::cached_hosts`].
     pub cached: Vec<CachedHost>,
-    /// The longest TTL that any server may have answered since the last observation, in seconds.
+    /// The longest TTL that any name server may have served since the last observation, in seconds.
     pub announced_ttl_s: u32,
-    /// Until when resolvers may have its TLSA records although the fleet no longer publishes them.
-    /// `UnixTime::MAX` while the records may be in DNS.
+    /// The time until which resolvers may cache the name's TLSA records after the fleet has stopped
+    /// publishing them. The value is `UnixTime::MAX` while the records may be in DNS.
     pub tlsa_until: UnixTime,
-    /// The longest TTL of those records, in seconds.
+    /// The longest TTL of the name's TLSA records, in seconds.
     pub tlsa_ttl_s: u32,
-    /// The addresses that DNS was last observed to answer.
+    /// The IP addresses that were last observed in DNS for the MX name.
     pub addresses: Vec<IpAddr>,
     /// Why DNS could not be updated for this name.
     pub dns_fault: Option<Fault>,
-    /// When a survey last found that MX records have it no longer.
+    /// When a survey last found that the name had been dropped from some domain's MX records.
     pub dropped_at: Option<UnixTime>,
-    /// Whether a name server has lost its addresses after they were published.
+    /// Whether a name server has lost the address records of the MX name after they were published.
     pub is_missing: bool,
 }
 
-/// A host in an older DNS answer for a name.
+/// A host that an MX name used to point to, and that may still be in DNS caches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedHost {
-    /// The ID of the host.
     pub host: HostId,
-    /// Until when resolvers may have it. `UnixTime::MAX` while a server may still answer it.
+    /// The time until which resolvers may cache the host; `UnixTime::MAX` while a name server may
+    /// still serve it.
     pub until: UnixTime,
 }
 
-/// The life cycle of a name.
+/// A stage in the life cycle of an MX name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NameStage {
-    /// Not in DNS yet.
+    /// The MX name is not in DNS yet.
     Planned,
-    /// In use.
+    /// The MX name is in DNS, and has no retirement date.
     Active,
-    /// In use until a date.
+    /// The MX name is in use, and due to be removed at the time `at`.
     Retiring { at: UnixTime },
-    /// Removed from DNS.
+    /// The MX name was removed from DNS at the time `at`.
     Removed { at: UnixTime },
 }
 
-/// A change of where a name points.
+/// A change of the host that an MX name points to, until it is observed in DNS.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingMove {
-    /// The ID of the new host; `None` removes the name from DNS.
+    /// The new host of the MX name; `None` removes the name from DNS.
     pub to: Option<HostId>,
-    /// The earliest time for it.
+    /// The earliest time at which the move may start.
     pub starts_at: UnixTime,
-    /// Whether the new host becomes the name's home.
+    /// Whether the move is permanent: the new host becomes the MX name's home.
     pub rehome: bool,
-    /// The ID of the host that the name points to until `starts_at`, if that is a pending change too.
+    /// The host that the MX name should point to until `starts_at`, if the move to that host is
+    /// itself still pending.
     pub meanwhile: Option<HostId>,
 }
 
-/// The state of a name in one word.
+/// The state of an MX name in one word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NameStatus {
-    /// Not in DNS yet.
+    /// The MX name is not in DNS yet.
     Planned,
-    /// It points to its home.
+    /// The MX name points to its home host.
     Active,
-    /// It points to another host temporarily.
+    /// The MX name temporarily points to a host other than its home.
     Redirected,
-    /// In use until a date.
+    /// The MX name is in use until its retirement date.
     Retiring,
-    /// Removed from DNS.
+    /// The MX name was removed from DNS.
     Removed,
 }
 
 /// TTLs of the records of MX names, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ttl {
-    /// Normally.
+    /// The TTL while no move is near or under way.
     pub normal_s: u32,
-    /// Before and during a move.
+    /// The lowered TTL before and during the move of an MX name.
     pub low_s: u32,
 }
 
@@ -131,7 +133,7 @@ impl MxName {
         }
     }
 
-    /// Its state in one word.
+    /// Returns the stage of the MX name, and for an active name whether it is redirected.
     pub fn status(&self) -> NameStatus {
         match self.stage {
             NameStage::Planned => NameStatus::Planned,
@@ -142,22 +144,24 @@ impl MxName {
         }
     }
 
-    /// Whether it was removed from DNS.
+    /// Returns whether the MX name was removed from DNS.
     pub fn is_removed(&self) -> bool {
         matches!(self.stage, NameStage::Removed { .. })
     }
 
-    /// Whether its removal from DNS has begun, but was not observed yet.
+    /// Returns whether the removal of the MX name from DNS has begun, but has not been observed
+    /// yet.
     pub(in crate::state) fn is_being_removed(&self) -> bool {
         self.pending.is_some() && self.desired_host().is_none()
     }
 
-    /// The host that it points to after all pending changes.
+    /// Returns the host that the MX name points to once all pending moves are done.
     pub fn desired_host(&self) -> Option<HostId> {
         self.pending.as_ref().map_or(self.observed_host, |pending| pending.to)
     }
 
-    /// The host that DNS should answer at `now`; `None` if it should not have the name.
+    /// Returns the host that the MX name should point to at `now`, or `None` if the name should not
+    /// be in DNS.
     pub(in crate::state) fn desired_host_at(&self, now: UnixTime) -> Option<HostId> {
         match &self.pending {
             Some(pending) if pending.starts_at <= now => pending.to,
@@ -166,7 +170,7 @@ impl MxName {
         }
     }
 
-    /// The host that it points to if the pending change is cancelled at `now`.
+    /// Returns the host that the MX name would point to if its pending move were canceled at `now`.
     pub fn host_after_cancel(&self, now: UnixTime) -> Option<HostId> {
         match &self.pending {
             Some(pending) if pending.starts_at > now => pending.meanwhile.or(self.observed_host),
@@ -174,42 +178,43 @@ impl MxName {
         }
     }
 
-    /// Whether DNS should answer something at `now` that it has not been observed to answer.
+    /// Returns whether a move of the MX name is due at `now`, but has not been observed in DNS yet.
     pub fn is_moving(&self, now: UnixTime) -> bool {
         let is_due =
             |pending: &PendingMove| pending.starts_at <= now || pending.meanwhile.is_some();
         self.pending.as_ref().is_some_and(is_due)
     }
 
-    /// The hosts that may receive mail for this name at `now`: the observed, pending and cached
-    /// ones.
+    /// Returns the hosts that may receive mail through this MX name at `now`: the observed, pending
+    /// and cached hosts.
     pub fn possible_hosts(&self, now: UnixTime) -> impl Iterator<Item = HostId> {
         let pending = self.pending.iter().flat_map(|pending| [pending.to, pending.meanwhile]);
         let cached = self.cached_hosts(now).map(|cached| cached.host);
         self.observed_host.into_iter().chain(pending.flatten()).chain(cached)
     }
 
-    /// Hosts that DNS should no longer answer, but a server may, or resolvers may have cached.
+    /// Returns the former hosts of the MX name that a name server may still serve, or resolvers may
+    /// have cached.
     pub fn cached_hosts(&self, now: UnixTime) -> impl Iterator<Item = CachedHost> {
         self.cached.iter().copied().filter(move |cached| now < cached.until)
     }
 
-    /// Whether resolvers may have its TLSA records. `publishes` is whether the fleet publishes
-    /// them now.
+    /// Returns whether resolvers may have TLSA records for the MX name. `publishes` is whether the
+    /// fleet publishes such records now.
     pub(in crate::state) fn may_have_tlsa(&self, publishes: bool, now: UnixTime) -> bool {
         let may_be_in_dns =
             self.observed_host.is_some() || self.is_moving(now) || now < self.cached_until;
         may_be_in_dns && (publishes || now < self.tlsa_until)
     }
 
-    /// When the TLSA records that are in DNS at `now` have left all caches, with a margin of
-    /// `ttls` TTLs.
+    /// Returns when the TLSA records that are in DNS at `now` will have left all caches, allowing
+    /// `ttls` times the TTL.
     pub(in crate::state) fn tlsa_expired_at(&self, now: UnixTime, ttls: u32) -> UnixTime {
         let ttl = self.ttl_max_s().max(self.tlsa_ttl_s) * SECOND;
         self.cached_until.max(now + ttls * ttl)
     }
 
-    /// The host and TTL that DNS should answer at `now`. The TTL is lowered before a planned
+    /// Returns the host and TTL that DNS should serve at `now`. The TTL is lowered before a planned
     /// move, early enough for the answer with the long TTL to leave all caches.
     pub fn desired_record(&self, now: UnixTime, ttl: Ttl) -> Option<(HostId, u32)> {
         let host = self.desired_host_at(now)?;
@@ -221,7 +226,8 @@ impl MxName {
         Some((host, if is_low { ttl.low_s } else { ttl.normal_s }))
     }
 
-    /// Point the name to another host from `starts_at` on. Until then a change that is due goes on.
+    /// Schedules the MX name to point to the host `to` from `starts_at` on. A move that is under
+    /// way continues until then.
     pub(in crate::state) fn point(
         &mut self,
         to: Option<HostId>,
@@ -233,14 +239,15 @@ impl MxName {
         let meanwhile = self.desired_host_at(now).filter(|_| is_ahead);
         self.cached.retain(|cached| now < cached.until);
         if let Some(before) = self.pending.take() {
-            // Some servers may answer it already.
+            // Some name servers may already serve the target of the replaced move, so that host
+            // counts as cached.
             let published = [before.to.filter(|_| before.starts_at <= now), before.meanwhile];
             published.into_iter().flatten().for_each(|host| self.add_cached(host));
         }
         self.pending = Some(PendingMove { to, starts_at, rehome, meanwhile });
     }
 
-    /// Point the name to `host` until the date of `later`, and then do that.
+    /// Points the MX name to `host` for now, and schedules the move `later` to follow.
     pub(in crate::state) fn point_until(
         &mut self,
         host: Option<HostId>,
@@ -255,7 +262,7 @@ impl MxName {
         self.pending = Some(PendingMove { meanwhile, ..later.clone() });
     }
 
-    /// Cancel the pending change; see [`Self::host_after_cancel`].
+    /// Cancels the pending move of the MX name; see [`Self::host_after_cancel`].
     pub(in crate::state) fn cancel_move(&mut self, now: UnixTime) {
         match &self.pending {
             None => {}
@@ -267,28 +274,30 @@ impl MxName {
         }
     }
 
-    /// Record a TTL before it is sent to the servers: some may answer it before all do.
+    /// Records a TTL before it is sent to the name servers, because some may serve it before all
+    /// do.
     pub(in crate::state) fn announce_ttl(&mut self, ttl_s: u32) {
         self.announced_ttl_s = self.announced_ttl_s.max(ttl_s);
     }
 
-    /// The longest TTL that resolvers may have received, in seconds.
+    /// Returns the longest TTL that resolvers may have received, in seconds.
     pub fn ttl_max_s(&self) -> u32 {
         self.ttl_s.max(self.announced_ttl_s)
     }
 
-    /// Whether DNS was last observed to answer these addresses, in any order.
+    /// Returns whether DNS was last observed to have exactly these addresses, in any order.
     pub fn has_addresses(&self, addresses: &[IpAddr]) -> bool {
         self.addresses.len() == addresses.len()
             && self.addresses.iter().all(|address| addresses.contains(address))
     }
 
-    /// Whether all servers answer this TTL.
+    /// Returns whether all name servers serve this TTL.
     pub fn has_ttl(&self, ttl_s: u32) -> bool {
         (self.ttl_s, self.ttl_max_s()) == (ttl_s, ttl_s)
     }
 
-    /// All servers answer `host` with this TTL at `now`.
+    /// Records that all name servers serve `host` with this TTL at `now`, and completes a pending
+    /// move to that host.
     pub(in crate::state) fn observe(&mut self, host: Option<HostId>, ttl_s: u32, now: UnixTime) {
         self.cached.retain(|cached| now < cached.until);
         let done = self.pending.take_if(|p| p.starts_at <= now && p.to == host);
@@ -323,8 +332,8 @@ impl MxName {
         }
     }
 
-    /// The fleet's time was set back from `before` to `now`. A move that was due stays due, and no
-    /// cache lasts longer than its TTL from now on.
+    /// Adjusts the name's times after the fleet's time was set back from `before` to `now`. A move
+    /// that was due stays due, and no cache lasts longer than its TTL from now on.
     pub(in crate::state) fn set_back(&mut self, before: UnixTime, now: UnixTime) {
         if let Some(pending) = self.pending.as_mut().filter(|pending| pending.starts_at <= before) {
             pending.starts_at = pending.starts_at.min(now);
@@ -334,13 +343,14 @@ impl MxName {
         let cached = self.cached.iter_mut().map(|cached| &mut cached.until);
         for until in cached.chain([&mut self.cached_until, &mut self.tlsa_until]) {
             if *until < UnixTime::MAX {
-                // An earlier answer may have had a longer TTL, which then is what remained.
+                // An earlier DNS answer may have had a longer TTL. In that case, its remaining time
+                // in caches is preserved.
                 *until = (*until).min(now + ttl.max(*until - before));
             }
         }
     }
 
-    /// A server may answer this host.
+    /// Records that a name server may still point the MX name to `host`.
     fn add_cached(&mut self, host: HostId) {
         self.cached.retain(|cached| cached.host != host);
         self.cached.push(CachedHost { host, until: UnixTime::MAX });

@@ -9,23 +9,22 @@ use crate::duration::DAY;
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, Outcome, State};
 
-/// Counts in one report. A node reports its largest.
+/// The most traffic counts in one report. A node that has more reports only the largest.
 pub const TRAFFIC_COUNTS_MAX: usize = 500;
-/// Names recorded for one customer; the least recently used are dropped.
+/// The most MX names recorded for one customer; the least recently used are dropped.
 const NAMES_MAX: usize = 32;
 
-/// Messages that one node accepted for a customer since its last report.
+/// The number of messages that one node accepted for a customer since its last report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficCount {
     /// The customer's ID.
     pub customer: String,
     /// The MX name that the client connected to (from TLS SNI); `None` if it sent none.
     pub name: Option<String>,
-    /// The number of messages.
     pub messages: u64,
 }
 
-/// Messages of one day (UTC) and of the day before.
+/// The message counts of one day (UTC) and of the day before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Days {
     day: u64,
@@ -55,28 +54,30 @@ impl Days {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct CustomerTraffic {
     all: Days,
-    /// The names used, with the time of their last use.
+    /// The MX names through which the customer's mail has arrived, each with the time of its last
+    /// use.
     names: Vec<(String, UnixTime)>,
 }
 
-/// The traffic of all customers.
+/// The daily message counts of all customers, and the MX names that their mail arrives through.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct Traffic {
     rows: Sharded<Arc<str>, Arc<CustomerTraffic>>,
 }
 
 impl Traffic {
-    /// Messages per day for this customer.
+    /// Estimates a customer's messages per day as the larger of today's and yesterday's counts.
     pub(super) fn per_day(&self, customer: &str, now: UnixTime) -> u64 {
         self.rows.get(customer).map_or(0, |row| row.value.all.per_day(now))
     }
 
-    /// When the last mail for the customer arrived by this name.
+    /// Returns when mail for `customer` last arrived through the MX name `name`.
     pub(super) fn last_use(&self, customer: &str, name: &str) -> Option<UnixTime> {
         self.names_of(customer).find(|(used, _)| *used == name).map(|(_, at)| at)
     }
 
-    /// Names by which mail for the customer arrived, with the time of the last.
+    /// Returns the MX names through which mail for `customer` has arrived, each with the time of
+    /// its last use.
     pub(in crate::state) fn names_of(
         &self,
         customer: &str,
@@ -121,7 +122,8 @@ impl Traffic {
     }
 }
 
-/// Apply a node's report. Customers and names that were removed in the meantime are skipped.
+/// Adds a node's traffic counts to the state. Customers and MX names that were removed in the
+/// meantime are skipped.
 pub(in crate::state) fn count(state: &mut State, counts: &[TrafficCount]) -> Outcome {
     if counts.len() > TRAFFIC_COUNTS_MAX {
         return Err(CommandError::invalid("a report has at most 500 counts"));

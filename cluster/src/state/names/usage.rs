@@ -1,7 +1,7 @@
 //! The MX names that customers really have in their MX records.
 //!
-//! A customer is assigned the names that it uses, so nobody has to change records that work. Only
-//! an operator and a migration assign other ones.
+//! A customer is assigned the MX names that it already uses, so nobody has to change records that
+//! work. Only an operator or a migration assigns other names.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use super::{MxName, NameStage, NamesView};
 use crate::state::collections::Sharded;
 use crate::state::{CommandError, Outcome, State};
 
-/// The names that are recorded for one customer. All of its domains together rarely have ten.
+/// The most MX names that are recorded as used by one customer. All of a customer's domains
+/// together rarely have ten.
 pub const USED_NAMES_MAX: usize = 64;
 
 /// The names that a survey found in the MX records of a customer's domains.
@@ -19,24 +20,24 @@ pub const USED_NAMES_MAX: usize = 64;
 pub struct UsedNames {
     /// The customer's ID.
     pub customer: String,
-    /// At most [`USED_NAMES_MAX`], in order of preference.
+    /// The MX names that were found, in order of preference; at most [`USED_NAMES_MAX`].
     pub names: Vec<String>,
-    /// Whether a lookup failed, so that there may be more.
+    /// Whether an MX lookup failed, so that the customer may use further names.
     pub is_incomplete: bool,
 }
 
 /// What is known about a customer's MX records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Usage {
-    /// The names in them, in order of preference.
+    /// The fleet's names in the customer's MX records, in order of preference.
     pub(in crate::state) names: Vec<String>,
-    /// Whether a lookup of the last survey failed.
+    /// Whether an MX lookup for the customer failed in the last survey.
     pub(in crate::state) is_incomplete: bool,
-    /// Whether an operator has assigned names that the records do not have yet.
+    /// Whether an operator has assigned names that the customer's MX records do not have yet.
     is_overruled: bool,
 }
 
-/// The usage of each customer of whom anything is known.
+/// What is known about each customer's MX records, keyed by customer ID.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct Usages(Sharded<Arc<str>, Arc<Usage>>);
 
@@ -58,7 +59,8 @@ impl Usages {
         self.0.remove(customer);
     }
 
-    /// Keep surveys from undoing an operator's choice.
+    /// Marks the customer's MX names as chosen by an operator, so that surveys do not undo the
+    /// assignment.
     pub(super) fn overrule(&mut self, customer: &str) {
         self.put(customer, Usage { is_overruled: true, ..self.of(customer).clone() });
     }
@@ -74,7 +76,8 @@ impl Usages {
     }
 }
 
-/// Record the results of a survey. The outcome is the number of customers that got other names.
+/// Records which MX names a survey found in customers' records. Returns the number of customers
+/// whose assigned names changed.
 pub(in crate::state) fn record_usage(state: &mut State, rows: &[UsedNames]) -> Outcome {
     let mut reassigned = 0;
     for row in rows {
@@ -94,11 +97,12 @@ pub(in crate::state) fn record_usage(state: &mut State, rows: &[UsedNames]) -> O
     Ok(reassigned)
 }
 
-/// The usage and the assigned names after a result is recorded; `None` if they stay as they are.
+/// Returns a customer's usage and assigned MX names after the survey result `row`, or `None` if
+/// neither would change.
 fn effect(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
     let customer = &state.customers.get(&row.customer)?.id;
     let (before, assigned) = (state.usages.of(customer), state.assignments.of(customer));
-    // A failed lookup is no evidence that a name is gone.
+    // A failed lookup is no evidence that an MX name is gone, so the earlier names are kept.
     let found = match row.is_incomplete {
         true => before.names.iter().chain(&row.names),
         false => [].iter().chain(&row.names),
@@ -115,7 +119,8 @@ fn effect(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
         state.names.get(name).is_some_and(|row| matches!(row.stage, NameStage::Retiring { .. }))
     };
     let is_unpublished = |name: &String| state.names().published_host(name).is_none();
-    // A customer needs a name that stays, for new domains and in place of the others.
+    // The assignment is kept if all names found are retiring or unpublished: a customer needs a
+    // lasting MX name for new domains, and to replace those names.
     let stays = names.iter().all(|name| is_retiring(name) || is_unpublished(name))
         || is_overruled
         || state.migrations().asks_to_move(customer, &names);
@@ -125,12 +130,12 @@ fn effect(state: &State, row: &UsedNames) -> Option<(Usage, Vec<String>)> {
 }
 
 impl<'a> NamesView<'a> {
-    /// The names that were last seen in a customer's MX records, in order of preference.
+    /// Returns the names that were last seen in a customer's MX records, in order of preference.
     pub fn used_by(self, customer: &str) -> &'a [String] {
         &self.state.usages.of(customer).names
     }
 
-    /// Whether recording this result of a survey would change anything.
+    /// Returns whether recording the survey result `row` would change anything.
     pub fn is_changed_by(self, row: &UsedNames) -> bool {
         effect(self.state, row).is_some()
     }

@@ -1,4 +1,4 @@
-//! Changes of notices.
+//! Commands that open, update and resolve notices on the status page.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,41 +6,41 @@ use super::{NoticeKind, NoticeUpdate, Notices, check};
 use crate::clocks::UnixTime;
 use crate::state::{Outcome, State};
 
-/// A change of notices.
+/// A command that opens, updates or resolves a notice on the status page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeCommand {
-    /// Open a notice; the outcome is its ID.
+    /// Opens a notice. The outcome is its ID.
     Open {
-        /// One line.
+        /// The title of the notice: one line of plain text.
         title: String,
-        /// Plain text, may have several lines.
+        /// The body of the notice: plain text that may have several lines.
         text: String,
         /// The affected part of the service.
         component: Option<String>,
-        /// When the outage or work starts; `None` is now.
+        /// When the outage or work starts; `None` means now.
         starts_at: Option<UnixTime>,
-        /// When it is expected to end.
+        /// When the outage or work is expected to end.
         ends_at: Option<UnixTime>,
-        /// Whether it is mere information.
+        /// Whether the notice is only informational, and leaves the service's status unchanged.
         information: bool,
     },
-    /// Add to a notice, or change its times.
+    /// Adds a text to a notice, and optionally changes its times.
     Update {
-        /// The notice.
+        /// The ID of the notice to update.
         id: u64,
-        /// The text to add.
+        /// The text to add to the notice.
         text: String,
-        /// A new start.
+        /// The new start time; `None` leaves it unchanged.
         starts_at: Option<UnixTime>,
-        /// A new expected end.
+        /// The new expected end; `None` leaves it unchanged.
         ends_at: Option<UnixTime>,
     },
-    /// Resolve a notice.
+    /// Marks a notice as resolved.
     Resolve {
-        /// The notice.
+        /// The ID of the notice to resolve.
         id: u64,
-        /// A last text to add.
+        /// A final update to add to the notice.
         text: Option<String>,
     },
 }
@@ -54,7 +54,7 @@ impl NoticeCommand {
         }
     }
 
-    /// The text for customers.
+    /// Returns the text for customers that the command carries, or an empty string.
     pub(in crate::state) fn text(&self) -> &str {
         match self {
             Self::Open { text, .. } | Self::Update { text, .. } => text,

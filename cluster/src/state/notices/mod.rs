@@ -18,30 +18,30 @@ const TITLE_BYTES_MAX: usize = 200;
 pub(super) const TEXT_BYTES_MAX: usize = 10_000;
 const COMPONENT_BYTES_MAX: usize = 100;
 const UPDATES_MAX: usize = 200;
-/// If there are more, the oldest resolved one is deleted.
+/// The most notices that are stored. A further notice replaces the oldest resolved notice.
 const NOTICES_MAX: usize = 500;
 
 /// A notice on the status page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// Counted from 1.
+    /// The sequence number of the notice, starting at 1.
     pub id: u64,
-    /// One line.
+    /// The title of the notice: one line of plain text.
     pub title: String,
-    /// Plain text, may have several lines.
+    /// The body of the notice: plain text that may have several lines.
     pub text: String,
     /// The affected part of the service, for example a host or an MX name.
     pub component: Option<String>,
     /// When the outage or work starts.
     pub starts_at: UnixTime,
-    /// When it is expected to end.
+    /// When the outage or work is expected to end.
     pub ends_at: Option<UnixTime>,
-    /// When it was opened.
+    /// When the notice was opened.
     pub opened_at: UnixTime,
     pub kind: NoticeKind,
-    /// When it was resolved.
+    /// When the notice was explicitly resolved, if it was.
     pub resolved_at: Option<UnixTime>,
-    /// Later additions, the oldest first.
+    /// The texts that were added to the notice later, oldest first.
     pub updates: Vec<NoticeUpdate>,
 }
 
@@ -49,41 +49,43 @@ pub struct Notice {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NoticeKind {
-    /// An issue, or planned work if it starts later. Only this kind changes the service's status.
+    /// The notice reports a problem, or planned work if it starts later. Only this kind changes the
+    /// service's status.
     Disruption,
-    /// A change of MX names.
+    /// The notice announces a change of MX names.
     Migration,
-    /// Anything that has no effect on mail.
+    /// The notice is about something that has no effect on mail.
     Information,
 }
 
-/// An addition to a notice.
+/// A text that was added to a notice after it was opened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoticeUpdate {
     pub at: UnixTime,
-    /// Plain text.
+    /// The body of the update, in plain text.
     pub text: String,
 }
 
-/// The state of a notice.
+/// Whether the event that a notice describes is upcoming, ongoing or over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NoticeStatus {
-    /// It starts later.
+    /// The start time of the notice is in the future.
     Planned,
-    /// It has started.
+    /// The notice has started, and has not ended yet.
     Open,
-    /// It has ended.
+    /// The notice was resolved, or its expected end has passed.
     Resolved,
 }
 
 impl Notice {
-    /// Whether it is about something intended, not an unexpected problem.
+    /// Returns whether the notice is about something intended, not an unexpected problem.
     pub fn is_planned(&self) -> bool {
         self.kind != NoticeKind::Disruption || self.starts_at > self.opened_at
     }
 
-    /// Its state at `now`. It ends at its expected time, or when an operator resolves it.
+    /// Returns the status of the notice at `now`. A notice ends at its expected time, or when an
+    /// operator resolves it.
     pub fn status(&self, now: UnixTime) -> NoticeStatus {
         if self.resolved_at.is_some() || self.ends_at.is_some_and(|ends_at| ends_at <= now) {
             NoticeStatus::Resolved
@@ -95,7 +97,7 @@ impl Notice {
     }
 }
 
-/// The table of notices.
+/// The table of the notices on the status page.
 #[derive(Debug, Clone, Default)]
 pub struct Notices {
     rows: Arc<BTreeMap<u64, Arc<Notice>>>,
@@ -107,12 +109,12 @@ impl Notices {
         self.rows.get(&id).map(Arc::as_ref)
     }
 
-    /// From the newest to the oldest.
+    /// Returns all notices, newest first.
     pub fn iter(&self) -> impl Iterator<Item = &Notice> {
         self.rows.values().rev().map(Arc::as_ref)
     }
 
-    /// Put a word before the title.
+    /// Prefixes the title of notice `id` with `word` and a colon.
     pub(super) fn mark(&mut self, id: u64, word: &str) {
         if let Some(notice) = Arc::make_mut(&mut self.rows).get_mut(&id) {
             let title = format!("{word}: {}", notice.title);
@@ -120,7 +122,7 @@ impl Notices {
         }
     }
 
-    /// Open a notice about a migration. The outcome is its ID.
+    /// Opens a notice about a migration, and returns its ID.
     pub(super) fn announce(
         &mut self,
         title: &str,
@@ -199,7 +201,7 @@ impl Notices {
     }
 }
 
-/// Check the texts and times. An end before `now` is refused.
+/// Validates the texts and times of a notice. An end before `now` is refused.
 fn check(notice: &Notice, now: UnixTime) -> Result<(), CommandError> {
     let is_line = |text: &str, max: usize| {
         (1..=max).contains(&text.trim().len()) && !text.chars().any(char::is_control)

@@ -1,4 +1,4 @@
-//! Changes of operators.
+//! Commands that manage operators, and their API tokens, login links and sessions.
 
 use std::sync::Arc;
 
@@ -10,32 +10,32 @@ use crate::clocks::UnixTime;
 use crate::state::settings::console;
 use crate::state::{CommandError, Outcome, State};
 
-/// A change of operators.
+/// A command that changes an operator, or its API token, login links or sessions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperatorCommand {
-    /// Add an operator.
+    /// Adds an operator with a role and an API token.
     Add {
         name: String,
         role: OperatorRole,
-        /// SHA-256 of the token.
+        /// The SHA-256 hash of the API token.
         token: [u8; 32],
         /// When the token expires.
         expires_at: Option<UnixTime>,
     },
-    /// Remove an operator, with its token, its sessions and the links that it made.
+    /// Removes an operator, with its token, its sessions and the login links that it created.
     Remove { name: String },
-    /// Give an operator another token. The fields are those of `Add`.
+    /// Gives an operator a new API token. `token` is the token's SHA-256 hash.
     ReplaceToken { name: String, token: [u8; 32], expires_at: Option<UnixTime> },
-    /// A host has seen the token with this SHA-256.
+    /// Records that the API token with this SHA-256 hash was used on some host.
     TokenUsed { token: [u8; 32] },
-    /// Create a login link. `link` is SHA-256 of its secret.
+    /// Creates a login link to the console. `link` is the SHA-256 hash of its secret.
     IssueLink { name: String, link: [u8; 32] },
-    /// Exchange a login link for a session. Both are SHA-256 of their secrets.
+    /// Exchanges a login link for a session. Both fields are SHA-256 hashes of the secrets.
     LogIn { link: [u8; 32], session: [u8; 32] },
-    /// End a session.
+    /// Ends the console session whose secret has this SHA-256 hash.
     LogOut { session: [u8; 32] },
-    /// End all sessions and login links of an operator.
+    /// Ends all sessions and login links of an operator.
     EndSessions { name: String },
 }
 
@@ -47,7 +47,8 @@ impl OperatorCommand {
             Self::ReplaceToken { name, .. } => format!("operator token {name}"),
             Self::IssueLink { name, .. } => format!("operator link {name}"),
             Self::EndSessions { name } => format!("operator logout {name}"),
-            // The console records logins itself, because single sign-on needs no command.
+            // The console writes logins to the audit log itself, because a login with single
+            // sign-on has no command.
             Self::TokenUsed { .. } | Self::LogIn { .. } | Self::LogOut { .. } => return None,
         })
     }
@@ -68,7 +69,8 @@ impl OperatorCommand {
                 Ok(1)
             }
             Self::ReplaceToken { name, token, expires_at } => {
-                // The holder of the old token may have made links with it.
+                // The operator's links to customer pages are revoked too: anyone with the old token
+                // could have created them.
                 state.links.forget_operator(&name);
                 let operators = &mut state.operators;
                 let operator = Operator { token, expires_at, ..operators.require(&name)?.clone() };
@@ -112,8 +114,8 @@ impl OperatorCommand {
     }
 }
 
-/// The time is that of the request: after a wrong clock, the state's may be far ahead, and a link
-/// would last until then.
+/// Creates a login link or session. Its lifetime counts from the time of the request, because a
+/// wrong clock may have left the state's time far ahead.
 fn begin(state: &mut State, hash: [u8; 32], operator: String, kind: Kind) {
     let lifetime = match kind {
         Kind::Link => state.settings.get(console::LINK_LIFETIME),

@@ -1,6 +1,7 @@
 //! Login links of the web console, and the sessions that they create.
 //!
-//! **Invariant:** a link creates one session. Links and sessions end with their operator.
+//! **Invariant:** a login link creates at most one session. Links and sessions are deleted with
+//! their operator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +11,18 @@ use serde::{Deserialize, Serialize};
 use crate::clocks::UnixTime;
 use crate::state::hosts::Hash;
 
-/// Links, or sessions, of one operator. A new one replaces the one that ends first.
+/// The most login links, and the most sessions, of one operator. Beyond that, the one that expires
+/// first is replaced.
 const OF_OPERATOR_MAX: usize = 20;
 
-/// What a secret is good for.
+/// Whether a secret belongs to a login link or to a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     Link,
     Session,
 }
 
-/// A link or a session.
+/// An operator's login link or session for the web console.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Login {
     pub(super) operator: String,
@@ -53,7 +55,7 @@ impl Logins {
         Arc::make_mut(&mut self.rows).remove(hash)
     }
 
-    /// Returns how many were removed.
+    /// Removes the login links and sessions that match `is_removed`, and returns their number.
     pub(super) fn remove_all(&mut self, is_removed: impl Fn(&Login) -> bool) -> u64 {
         let count = self.rows.values().filter(|login| is_removed(login)).count();
         if count > 0 {

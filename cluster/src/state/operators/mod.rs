@@ -1,8 +1,8 @@
 //! Operators of the web console and programs that use the HTTP API, with their roles.
 //!
-//! The table stores SHA-256 of each token, login link and session, so that nobody who reads the
-//! state can use one. They are kept apart, so that none works as another. To remove an operator
-//! revokes them all.
+//! The table stores only the SHA-256 hash of each token, login link and session, so that reading
+//! the state yields no usable secret. The three kinds are kept apart, so that none works as
+//! another. Removing an operator revokes all three.
 
 mod commands;
 mod logins;
@@ -23,25 +23,27 @@ use super::hosts::Hash;
 use super::{CommandError, Outcome, State};
 use crate::clocks::UnixTime;
 
-/// More are refused.
+/// The most operators that a fleet may have.
 const OPERATORS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 64;
-/// Stands for the hash of a token that was revoked. It is never valid, whatever a clock shows.
+/// The placeholder for the hash of a revoked token. It is never valid, whatever a clock shows.
 const REVOKED: Hash = [0; 32];
 
 /// What an operator may do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperatorRole {
-    /// Everything but the membership of the fleet, and other operators.
+    /// The operator may do everything except manage the fleet's membership and other operators.
     Admin,
-    /// Help customers: find mail, retry and release it, and unblock recipients.
+    /// The operator may find mail, retry and release it, and unblock recipients.
     Support,
-    /// See and change only what belongs to this customer, with the HTTP API.
+    /// The operator may see and change only what belongs to this customer, and only through the
+    /// HTTP API.
     Customer(String),
-    /// Add, change and remove customers and domains, without seeing mail or settings.
+    /// The operator may add, change and remove customers and domains, but sees neither mail nor
+    /// settings.
     Provisioning,
-    /// See what support sees, and change nothing.
+    /// The operator may see what the support role sees, but change nothing.
     ReadOnly,
 }
 
@@ -57,21 +59,21 @@ impl fmt::Display for OperatorRole {
     }
 }
 
-/// An operator, or a program.
+/// The account of a person or program that uses the web console or the HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operator {
-    /// Its name in the audit log.
+    /// The operator's name, as the audit log shows it.
     pub name: String,
     pub role: OperatorRole,
-    /// SHA-256 of its token.
+    /// The SHA-256 hash of the operator's API token.
     pub(crate) token: Hash,
-    /// When it was added.
+    /// When the operator was added.
     pub added_at: UnixTime,
-    /// When its token expires.
+    /// When the operator's API token expires; `None` if it never does.
     pub expires_at: Option<UnixTime>,
 }
 
-/// All operators, by name.
+/// The table of operators, with their login links and sessions.
 #[derive(Debug, Clone, Default)]
 pub struct Operators {
     rows: Arc<BTreeMap<String, Operator>>,
@@ -80,7 +82,7 @@ pub struct Operators {
     uses: Arc<BTreeMap<String, UnixTime>>,
 }
 
-/// What a snapshot has about operators besides their rows.
+/// A part of a snapshot with operators' login links and sessions, or the last uses of their tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AccessPart {
     Logins(Vec<(Hash, Login)>),
@@ -88,55 +90,58 @@ pub(crate) enum AccessPart {
 }
 
 impl State {
-    /// The time of the last applied request. A fleet with a quorum applies one at least every
-    /// minute.
+    /// Returns the time of the last applied request. A fleet with a quorum applies a request at
+    /// least every minute.
     pub fn last_request_at(&self) -> UnixTime {
         self.clock
     }
 }
 
-/// How long before its end a token is reported, and for how long a use counts as recent.
+/// How long before its expiry an API token is reported as expiring, and how long a use of it counts
+/// as recent.
 const TOKEN_NOTICE: std::time::Duration = crate::duration::days(14);
 
 /// An API token that needs to be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExpiringToken<'a> {
-    /// Its operator.
+    /// The name of the operator that owns the token.
     pub name: &'a str,
     pub ends_at: UnixTime,
-    /// Whether it was used recently.
+    /// Whether the token was used within the last two weeks.
     pub is_used: bool,
 }
 
 impl Operators {
-    /// The operator with this token, unless it has expired. `hash` is SHA-256 of the token.
+    /// Returns the operator whose API token has the SHA-256 hash `hash`, unless the token has
+    /// expired or was revoked.
     pub fn find(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
         let found = self.rows.values().find(|operator| operator.token == *hash && *hash != REVOKED);
         found.filter(|operator| operator.expires_at.is_none_or(|expires_at| now < expires_at))
     }
 
-    /// The operator with this name.
+    /// Returns the operator with this name, even if its token has expired.
     pub fn get(&self, name: &str) -> Option<&Operator> {
         self.rows.get(name)
     }
 
-    /// The operator of a login link that is neither used nor expired.
+    /// Returns the operator of a login link that is neither used nor expired.
     pub fn of_link(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
         self.get(&self.logins.valid(hash, Kind::Link, now)?.operator)
     }
 
-    /// The operator of a session that has not ended.
+    /// Returns the operator of a console session that has not ended.
     pub fn of_session(&self, hash: &[u8; 32], now: UnixTime) -> Option<&Operator> {
         self.get(&self.logins.valid(hash, Kind::Session, now)?.operator)
     }
 
-    /// The number of an operator's sessions that have not ended.
+    /// Returns the number of an operator's sessions that have not ended.
     pub fn sessions(&self, name: &str, now: UnixTime) -> usize {
         let open = self.logins.rows().map(|(_, login)| login).filter(|one| now < one.ends_at);
         open.filter(|login| login.kind == Kind::Session && login.operator == name).count()
     }
 
-    /// The API tokens that expire within two weeks, and those that have expired but were in use.
+    /// Returns the API tokens that expire within two weeks, and expired tokens that were recently
+    /// in use.
     pub fn expiring_tokens(&self, now: UnixTime) -> impl Iterator<Item = ExpiringToken<'_>> {
         self.iter().filter_map(move |operator| {
             let (name, ends_at) = (operator.name.as_str(), operator.expires_at?);
@@ -146,12 +151,12 @@ impl Operators {
         })
     }
 
-    /// When the present token of an operator was last reported as used.
+    /// Returns when the current API token of an operator was last reported as used.
     pub fn token_used_at(&self, name: &str) -> Option<UnixTime> {
         self.uses.get(name).copied()
     }
 
-    /// All operators, in order of name.
+    /// Returns all operators, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Operator> {
         self.rows.values()
     }
@@ -189,7 +194,7 @@ impl Operators {
         self.logins.remove_all(|login| login.operator == name);
     }
 
-    /// End all tokens, login links and sessions. The operators remain.
+    /// Revokes all API tokens, login links and sessions. The operators remain.
     pub(super) fn revoke_all(&mut self, now: UnixTime) {
         (self.logins, self.uses) = Default::default();
         for operator in Arc::make_mut(&mut self.rows).values_mut() {
@@ -197,7 +202,8 @@ impl Operators {
         }
     }
 
-    /// A customer was removed. Another one may get its ID later.
+    /// Removes the operators that are restricted to a removed customer, because another customer
+    /// may get its ID later.
     pub(super) fn forget_customer(&mut self, customer: &str) {
         let role = OperatorRole::Customer(customer.to_owned());
         let theirs = self.iter().filter(|operator| operator.role == role);
@@ -206,7 +212,7 @@ impl Operators {
         }
     }
 
-    /// Delete the links and sessions that have expired.
+    /// Deletes the login links and sessions that have expired.
     pub(super) fn sweep(&mut self, now: UnixTime) {
         self.logins.remove_all(|login| login.ends_at <= now);
     }

@@ -1,4 +1,5 @@
-//! The fleet as the planner sees it: from the state, from DNS, or after a migration.
+//! Builds the input for planning moves of MX names: the fleet as intended, as observed in DNS, or
+//! after a migration.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +9,14 @@ use crate::state::names::{FIRST_NAME_WEIGHT, weighted};
 use crate::state::{Host, MxName, NameStage, State};
 
 impl Fleet {
-    /// The fleet once all moves under way are done. Loads are in messages per day, estimated from
-    /// the customers of each name.
+    /// Returns the fleet as it will be once all pending moves are done. Loads are in messages per
+    /// day, estimated from the customers of each MX name.
     pub fn planned(state: &State, now: UnixTime) -> Self {
         Self::of(state, now, is_in_use, state.names().assignments())
     }
 
-    /// The same, with names that are not in DNS yet but planned for `host`, which is to be drained.
+    /// Returns the fleet for planning the drain of `host`. Unlike `planned`, it includes the
+    /// unpublished MX names that are planned for that host.
     pub fn to_drain(state: &State, host: &str, now: UnixTime) -> Self {
         let id = state.hosts.named(host).map(|host| host.id);
         let is_planned = |row: &MxName| {
@@ -24,7 +26,8 @@ impl Fleet {
         Self::of(state, now, is_used, state.names().assignments())
     }
 
-    /// The fleet without the moves that are scheduled for later. Only healthy hosts are usable.
+    /// Returns the fleet for planning a failover: moves scheduled for later are ignored, and only
+    /// healthy hosts are usable.
     pub(in crate::state) fn to_fail_over(
         state: &State,
         is_healthy: impl Fn(&Host) -> bool,
@@ -39,7 +42,7 @@ impl Fleet {
         fleet
     }
 
-    /// The fleet after the newest migration.
+    /// Returns the fleet as it will be after the newest migration.
     pub fn after_migration(state: &State, now: UnixTime) -> Self {
         let newest = state.migrations().newest();
         let Some(migration) = newest else { return Self::planned(state, now) };
@@ -54,8 +57,8 @@ impl Fleet {
         Self::of(state, now, is_used, names)
     }
 
-    /// The fleet as mail arrives now: by the names in customers' MX records, at the hosts that DNS
-    /// answers.
+    /// Returns the fleet as mail arrives now: with the names in customers' MX records, and the
+    /// hosts that DNS points them to.
     pub fn observed(state: &State, now: UnixTime) -> Self {
         let mut fleet = Self::of(state, now, is_in_use, state.migrations().observed_names());
         for name in &mut fleet.names {
@@ -97,7 +100,8 @@ impl Fleet {
     }
 }
 
-/// All hosts. Those that serve are usable once customers had time to allow their addresses.
+/// Returns all hosts for the planner. A host that passes `serves` is usable once customers have had
+/// time to allow its addresses.
 fn hosts(state: &State, serves: impl Fn(&Host) -> bool, now: UnixTime) -> Vec<FleetHost> {
     let is_allowed = |host: &Host| serves(host) && state.allowed_from(host) <= now;
     // A host that customers' servers may not know yet is better than none.

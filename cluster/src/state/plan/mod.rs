@@ -1,4 +1,4 @@
-//! Decides which host each MX name points to. Pure: the state goes in, a plan comes out.
+//! Plans which host each MX name points to, as a pure function of the state.
 //!
 //! The planner makes the best single move until no move helps. A move helps if it separates two
 //! names of one customer, takes noticeable load off the busiest host, or puts an idle host to use.
@@ -9,21 +9,21 @@ mod tests;
 
 use std::cmp::Reverse;
 
-/// A host is balanced up to this part of the lowest load that its busiest host could have, in
-/// percent.
+/// The load up to which the busiest host counts as balanced, in percent of the lowest load that a
+/// busiest host could have.
 const TOLERANCE_PERCENT: u64 = 110;
-/// A move must take this part of the average load off the busiest host, in percent: each one costs
-/// a DNS change.
+/// The least load that a move must take off the busiest host, in percent of the average load. Each
+/// move costs a DNS change.
 const GAIN_PERCENT_MIN: u64 = 1;
 
-/// Hosts, and the MX names that point to them.
+/// The input of the planner: the hosts, and the MX names that point to them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Fleet {
-    /// All hosts.
+    /// All hosts, including those that cannot receive MX names.
     pub hosts: Vec<FleetHost>,
-    /// The names in use.
+    /// The MX names in use.
     pub names: Vec<FleetName>,
-    /// Pairs of names, as indexes in `names`, that at least one customer uses together.
+    /// The pairs of MX names, as indexes in `names`, that at least one customer uses together.
     pub shared: Vec<(usize, usize)>,
 }
 
@@ -31,49 +31,49 @@ pub struct Fleet {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FleetHost {
     pub name: String,
-    /// Whether names may point to it.
+    /// Whether MX names may point to the host.
     pub usable: bool,
 }
 
 /// An MX name, as the planner sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FleetName {
-    /// The hostname.
     pub name: String,
-    /// The index in [`Fleet::hosts`] of the host it points to, or is moving to.
+    /// The index in [`Fleet::hosts`] of the host that the MX name points to, or is moving to.
     pub host: Option<usize>,
-    /// How much mail it brings.
+    /// The estimated volume of mail that arrives through the MX name.
     pub load: u64,
 }
 
-/// A name that should point to another host.
+/// A proposed move of an MX name to another host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    /// The MX name.
+    /// The MX name to move.
     pub name: String,
-    /// The host it points to now.
+    /// The host that the MX name points to now; `None` if that host is not in the fleet.
     pub from: Option<String>,
-    /// The host it should point to.
+    /// The host that the MX name should point to.
     pub to: String,
 }
 
-/// The moves that the planner proposes.
+/// The moves of MX names that the planner proposes, and their effect on the hosts' loads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// In order of the names.
+    /// The proposed moves, sorted by MX name.
     pub moves: Vec<Move>,
-    /// For each host: its load before and after the moves.
+    /// The name of each host, with its load before and after the moves.
     pub loads: Vec<(String, u64, u64)>,
 }
 
 impl Fleet {
-    /// Moves that spread the load evenly and keep the names of each customer on different hosts.
-    /// `None` without a usable host.
+    /// Plans moves that spread the load evenly and keep the MX names of each customer on different
+    /// hosts. Returns `None` if no host is usable.
     pub fn rebalance(&self) -> Option<Plan> {
         let mut placement = Placement::new(self, |host| host.usable);
         let is_lost = |name: &FleetName| name.host.is_none_or(|host| !self.hosts[host].usable);
         placement.replace(is_lost)?;
-        // Ends, because each move reduces the clashes, or else the sum of the squared loads.
+        // The loop terminates: each move reduces either the pairs of a customer's names on one
+        // host, or the sum of the squared loads.
         while let Some((name, host)) =
             placement.separation().or_else(|| placement.relief()).or_else(|| placement.first_name())
         {
@@ -82,16 +82,17 @@ impl Fleet {
         Some(placement.plan())
     }
 
-    /// Moves all names off a host, and no others. `None` without another usable host.
+    /// Plans to move all MX names off `host`, and no other names. Returns `None` if no other host
+    /// is usable.
     pub fn drain(&self, host: &str) -> Option<Plan> {
         let mut placement = Placement::new(self, |row| row.usable && row.name != host);
         placement.replace(|name| name.host.is_some_and(|at| self.hosts[at].name == host))?;
         Some(placement.plan())
     }
 
-    /// Like [`Self::drain`], for a lost host. Nobody checks this plan, so it never puts all names
-    /// on one host, whose failure would then stop all mail: the last one stays if no other host is
-    /// usable.
+    /// Plans to move the MX names off a lost host, like [`Self::drain`]. No operator reviews this
+    /// plan, so it never puts all names on one host, whose failure would stop all mail: if only one
+    /// host is usable, one name may stay behind.
     pub(in crate::state) fn fail_over(&self, host: &str) -> Option<Plan> {
         let lost = self.hosts.iter().position(|row| row.name == host)?;
         let mut placement = Placement::new(self, |row| row.usable && row.name != host);
@@ -107,11 +108,12 @@ impl Fleet {
     }
 }
 
-/// Where each name points while a plan is made. Names and hosts are indexes in the fleet.
+/// Where each MX name points while a plan is made. Names and hosts are indexes into the lists of
+/// `fleet`.
 struct Placement<'a> {
     fleet: &'a Fleet,
     usable: Vec<usize>,
-    /// For each name, the names that share a customer with it.
+    /// For each MX name, the other names that share a customer with it.
     shared: Vec<Vec<usize>>,
     hosts: Vec<Option<usize>>,
     loads: Vec<u64>,
@@ -138,7 +140,7 @@ impl<'a> Placement<'a> {
         self.loads[host] += load;
     }
 
-    /// For each host, how many names on it share a customer with this one.
+    /// Returns, for each host, how many of its MX names share a customer with `name`.
     fn clashes(&self, name: usize) -> Vec<usize> {
         let mut clashes = vec![0; self.loads.len()];
         for host in self.shared[name].iter().filter_map(|other| self.hosts[*other]) {
@@ -147,7 +149,8 @@ impl<'a> Placement<'a> {
         clashes
     }
 
-    /// Find another host for each name that is to leave its own, the largest first.
+    /// Finds a new host for each MX name that matches `leaves`, the busiest name first. Returns
+    /// `None` if no host is usable.
     fn replace(&mut self, leaves: impl Fn(&FleetName) -> bool) -> Option<()> {
         let names = &self.fleet.names;
         let mut leaving: Vec<usize> = (0..names.len()).filter(|at| leaves(&names[*at])).collect();
@@ -160,7 +163,8 @@ impl<'a> Placement<'a> {
         (!self.usable.is_empty()).then_some(())
     }
 
-    /// The smallest name that would share fewer customers with its neighbors on another host.
+    /// Returns a move, as name and host, that separates MX names that share a customer. The name
+    /// with the least load is preferred.
     fn separation(&self) -> Option<(usize, usize)> {
         let moves = (0..self.hosts.len()).filter_map(|name| {
             let (clashes, from) = (self.clashes(name), self.hosts[name]?);
@@ -170,7 +174,8 @@ impl<'a> Placement<'a> {
         moves.min_by_key(|(name, _)| self.fleet.names[*name].load)
     }
 
-    /// The move that helps the busiest host most without a new clash.
+    /// Returns the move, as name and host, that relieves the busiest host most without putting more
+    /// of a customer's MX names together.
     fn relief(&self) -> Option<(usize, usize)> {
         let busiest = *self.usable.iter().max_by_key(|host| self.loads[**host])?;
         let load = self.loads[busiest];
@@ -194,8 +199,8 @@ impl<'a> Placement<'a> {
         (gain > average.saturating_mul(GAIN_PERCENT_MIN) / 100).then_some(step)
     }
 
-    /// A name for a host that has none, such as the successor of a lost host: the one that splits
-    /// the load of its present host best.
+    /// Returns a move to a host without MX names, such as the successor of a lost host. Picks the
+    /// name that best splits the load of its present host.
     fn first_name(&self) -> Option<(usize, usize)> {
         let idle = *self.usable.iter().find(|host| !self.hosts.contains(&Some(**host)))?;
         let gains = self.hosts.iter().enumerate().filter_map(|(name, host)| {
@@ -218,7 +223,7 @@ impl<'a> Placement<'a> {
     }
 }
 
-/// The load of each host if the names point to `hosts`.
+/// Returns the load of each host if each MX name points to its entry in `hosts`.
 fn loads(fleet: &Fleet, hosts: &[Option<usize>]) -> Vec<u64> {
     let mut loads = vec![0; fleet.hosts.len()];
     for (name, host) in fleet.names.iter().zip(hosts) {

@@ -21,13 +21,13 @@ const REPLY_BYTES_MAX: usize = 120;
 /// The answer of a customer's server to a callout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecipientAnswer {
-    /// Whether the server accepts the recipient; `None` if its reply is inconclusive. For a domain:
-    /// whether it accepts any recipient.
+    /// Whether the server accepts the recipient; `None` if its reply is inconclusive. In the answer
+    /// about a domain, whether the server is a catch-all.
     pub is_known: Option<bool>,
-    /// The version that the domain's row had.
+    /// The version of the domain's row at the time of the callout.
     pub version: u64,
     pub at: UnixTime,
-    /// The start of the reply; empty for a domain.
+    /// The start of the server's reply; empty in the answer about a domain.
     pub reply: Arc<str>,
 }
 
@@ -36,37 +36,41 @@ impl RecipientAnswer {
         Self { is_known, version, at, reply: clip(reply, REPLY_BYTES_MAX).into() }
     }
 
-    /// Whether it is at most this old. If it is from a distant future, a clock was ahead, and it
-    /// would otherwise be valid for years.
+    /// Returns whether the answer is dated within `lifetime` of `now`, in either direction. An
+    /// answer from a clock that was far ahead would otherwise be valid for years.
     pub fn is_recent(&self, now: UnixTime, lifetime: Duration) -> bool {
         now.abs_diff(self.at) < lifetime
     }
 
-    /// Decides which of the two rings has it.
+    /// Returns whether the server accepted the recipient, which decides in which ring buffer the
+    /// cache keeps the answer.
     fn is_positive(&self) -> bool {
         self.is_known == Some(true)
     }
 }
 
-/// A chunk of one of the two rings, with answers.
+/// A piece of the callout cache in a snapshot: a chunk of addresses from its `known` or `unknown`
+/// ring buffer, with their answers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AnswersChunk {
     is_known: bool,
     rows: Vec<(Arc<str>, Option<RecipientAnswer>)>,
 }
 
-/// See the module.
+/// The cache of servers' answers to callouts, with separate size limits for positive and other
+/// answers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CalloutResults {
     rows: Sharded<Arc<str>, RecipientAnswer>,
     known: Ring<Arc<str>, KNOWN_MAX>,
     unknown: Ring<Arc<str>, UNKNOWN_MAX>,
-    /// Whether the server of a domain accepts any recipient.
+    /// For each domain, whether its server is a catch-all that accepts every recipient.
     domains: Sharded<Arc<str>, RecipientAnswer>,
 }
 
 impl CalloutResults {
-    /// Set the secret of the fleet, so that attackers cannot choose the leaf of an address.
+    /// Rehashes the cache with the fleet's secret `seed`, so that attackers cannot choose addresses
+    /// that collide in one leaf.
     pub(crate) fn set_seed(&mut self, seed: u64) {
         let before = std::mem::replace(&mut self.rows, Sharded::seeded(seed));
         for row in before.sorted() {
@@ -74,7 +78,7 @@ impl CalloutResults {
         }
     }
 
-    /// Results in the largest leaf.
+    /// Returns the number of answers in the largest leaf of the hash table.
     #[cfg(test)]
     pub(crate) fn leaf_rows_max(&self) -> usize {
         self.rows.leaf_rows_max()
@@ -99,7 +103,8 @@ impl CalloutResults {
             false => self.unknown.push(address),
         };
         for address in dropped.iter().flat_map(|chunk| chunk.iter()) {
-            // After another answer the address is in the other ring.
+            // If a newer answer has put the address into the other ring buffer, that answer must
+            // stay.
             if self.get(address.as_ref()).is_some_and(|other| other.is_positive() == is_positive) {
                 self.rows.remove(address);
             }
@@ -110,7 +115,7 @@ impl CalloutResults {
         self.domains.put(domain.into(), 0, answer);
     }
 
-    /// Delete answers that are older than `lifetime`.
+    /// Deletes the answers that are older than `lifetime`.
     pub(crate) fn sweep(&mut self, now: UnixTime, lifetime: Duration) {
         for ring in [&self.known, &self.unknown] {
             for address in ring.iter() {
@@ -125,7 +130,8 @@ impl CalloutResults {
         self.unknown.remove(|address| rows.get(address.as_ref()).is_none());
     }
 
-    /// Delete the answers about some addresses, and the addresses. Returns their number.
+    /// Deletes the addresses that match `is_meant` from the cache, with their answers. Returns
+    /// their number.
     pub(crate) fn erase(&mut self, is_meant: impl Fn(&str) -> bool) -> usize {
         let matches = |address: &Arc<str>| is_meant(address);
         let meant: BTreeSet<_> = self
@@ -141,7 +147,7 @@ impl CalloutResults {
         meant.len()
     }
 
-    /// Returns whether there was an answer.
+    /// Deletes the cached answer for `address`, and returns whether there was one.
     pub(crate) fn remove(&mut self, address: &str) -> bool {
         self.rows.remove(address).is_some()
     }
@@ -172,7 +178,7 @@ impl CalloutResults {
         }
     }
 
-    /// The answers for domains, in order.
+    /// Returns the results of the catch-all tests, sorted by domain.
     pub(crate) fn domains(&self) -> impl Iterator<Item = (Arc<str>, RecipientAnswer)> {
         self.domains.sorted().into_iter().map(|row| (row.key.clone(), row.value.clone()))
     }

@@ -1,41 +1,42 @@
-//! Changes of the recipients that a domain accepts.
+//! Commands that upload, edit and remove the recipient lists of domains.
 
 use serde::{Deserialize, Serialize};
 
 use super::RecipientLists;
 use crate::state::{Outcome, RowKey, State};
 
-/// A change of the recipients that a domain accepts.
+/// A command that changes the recipient list of a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecipientsCommand {
-    /// Upload a part of a list. Nothing changes until `Commit`.
+    /// Uploads one part of a recipient list. The list takes effect only with `Commit`.
     Stage {
-        /// The ID of the customer whose share of the uploads it takes.
+        /// The ID of the customer whose upload quota the part counts against.
         customer: String,
         /// The request ID of the `Commit` that will follow.
         upload: u128,
-        /// Counted from 0, without gaps.
+        /// The number of this part of the upload, counted from 0 without gaps.
         part: u32,
         /// Local parts in NFC and case-folded; `*` matches any text.
         entries: Vec<String>,
     },
-    /// Replace the domain's list with the staged one. All other recipients are rejected.
+    /// Replaces the domain's recipient list with the staged upload. Recipients that are not listed
+    /// are then rejected.
     Commit {
         domain: String,
         upload: u128,
-        /// The number of its parts.
+        /// The number of parts in the upload.
         parts: u32,
     },
-    /// Remove the domain's list.
+    /// Removes the domain's recipient list.
     Remove { domain: String },
-    /// Add entries to the domain's list and remove others. The outcome is the number of entries
-    /// that changed.
+    /// Adds entries to the domain's recipient list and removes others. The outcome is the number of
+    /// entries that changed.
     Change {
         domain: String,
-        /// As in `Stage`.
+        /// The local parts to add, in NFC and case-folded; `*` matches any text.
         add: Vec<String>,
-        /// Entries of the list.
+        /// The entries to remove, which must be on the list.
         remove: Vec<String>,
     },
 }
@@ -50,7 +51,8 @@ impl RecipientsCommand {
         }
     }
 
-    /// A list belongs to its domain's row.
+    /// Returns the key of the row that the command changes. A recipient list counts as part of its
+    /// domain's row.
     pub(in crate::state) fn row(&self) -> Option<RowKey<'_>> {
         match self {
             Self::Stage { .. } => None,
@@ -91,7 +93,8 @@ impl RecipientsCommand {
     }
 }
 
-/// Change the list of a domain, within the budget of its customer.
+/// Applies `change` to the recipient list of a domain, unless that exceeds the storage budget of
+/// its customer.
 fn change_list(
     state: &mut State,
     domain: &str,

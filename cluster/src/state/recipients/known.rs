@@ -1,8 +1,8 @@
 //! Known recipients: those for which their server accepted mail, with the time when it last did.
 //!
-//! They are recorded for all domains, because they are needed when the server can no longer be
-//! asked. A server that accepts any address has endless ones. So when the table is full, those who
-//! use most of it lose their oldest recipients: first among customers, then among their domains.
+//! Known recipients are recorded for all domains, because they are needed when the server can no
+//! longer be asked. A catch-all server has an unlimited number of them. So when the table is full,
+//! the customers that use most of it lose the oldest recipients of their largest domains.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,31 +13,32 @@ use crate::clocks::UnixTime;
 use crate::state::collections::{Sharded, in_pieces};
 use crate::state::domains::Domains;
 
-/// Bytes of one domain: about 200,000 recipients.
+/// The most bytes for the known recipients of one domain: about 200,000 recipients.
 const DOMAIN_BYTES_MAX: usize = 8 << 20;
-/// Bytes of all domains: about 3 million recipients.
+/// The most bytes for the known recipients of all domains: about 3 million recipients.
 const ALL_BYTES_MAX: usize = 128 << 20;
-/// Rows of a chunk, which each change copies.
+/// The most recipients in one chunk. Each change copies a whole chunk.
 const CHUNK_ROWS_MAX: usize = 128;
 
 /// A recipient, and when it last received mail.
 type Row = (CompactString, UnixTime);
-/// A domain with some of its rows, in a snapshot.
+/// A domain with some of its known recipients, as a snapshot stores them.
 pub(crate) type KnownPiece = (String, Vec<(String, UnixTime)>);
 
 fn bytes_of(recipient: &str) -> usize {
     size_of::<[u64; 4]>() + recipient.len()
 }
 
-/// What remains of a limit after rows were dropped, so that this is rarely needed.
+/// Returns the size to shrink to when `bytes_max` is exceeded: seven eighths of it, so that
+/// eviction is rare.
 fn with_room(bytes_max: usize) -> usize {
     bytes_max / 8 * 7
 }
 
-/// The recipients of one domain.
+/// The known recipients of one domain.
 #[derive(Debug, Clone, Default)]
 struct Known {
-    /// In order of recipient. None is empty.
+    /// The recipients in sorted order, split into chunks. No chunk is empty.
     chunks: Vec<Arc<Vec<Row>>>,
     bytes: usize,
 }
@@ -47,7 +48,7 @@ impl Known {
         self.chunks.iter().flat_map(|chunk| chunk.iter()).map(|row| (row.0.as_str(), row.1))
     }
 
-    /// The number of the chunk that a recipient belongs into.
+    /// Returns the index of the chunk that holds `recipient`, or would hold it.
     fn chunk_of(&self, recipient: &str) -> usize {
         let is_before =
             |chunk: &Arc<Vec<Row>>| chunk.first().is_some_and(|row| row.0.as_str() <= recipient);
@@ -81,7 +82,7 @@ impl Known {
         }
     }
 
-    /// A copy with the rows that pass.
+    /// Returns a copy with only the recipients for which `passes` is true.
     fn filter(&self, passes: impl Fn(&str, UnixTime) -> bool) -> Self {
         let rows = self.iter().filter(|(recipient, at)| passes(recipient, *at));
         let rows: Vec<_> = rows.map(|(recipient, at)| (recipient.into(), at)).collect();
@@ -91,7 +92,7 @@ impl Known {
         Self { bytes, ..kept }
     }
 
-    /// A copy with the newest rows that fit.
+    /// Returns a copy with the recipients that received mail most recently, up to `bytes_max`.
     fn newest(&self, bytes_max: usize) -> Self {
         let mut by_age: Vec<(UnixTime, &str)> = self.iter().map(|(name, at)| (at, name)).collect();
         by_age.sort_unstable();
@@ -104,7 +105,8 @@ impl Known {
     }
 }
 
-/// The largest size to which all `sizes` can be cut so that their sum is at most `total`.
+/// Returns the largest size at which all `sizes` can be capped so that their sum is at most
+/// `total`.
 fn fair_share(sizes: impl Iterator<Item = usize>, mut total: usize) -> usize {
     let mut sizes: Vec<usize> = sizes.collect();
     sizes.sort_unstable();
@@ -117,7 +119,7 @@ fn fair_share(sizes: impl Iterator<Item = usize>, mut total: usize) -> usize {
     usize::MAX
 }
 
-/// See the module.
+/// The recipients for which each domain's server has accepted mail, with the time when it last did.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownRecipients {
     domains: Sharded<Arc<str>, Arc<Known>>,
@@ -129,7 +131,8 @@ impl KnownRecipients {
         self.domains.get(domain)?.value.get(recipient)
     }
 
-    /// The recipients of a domain, in order.
+    /// Returns the known recipients of a domain in sorted order, each with the time of its last
+    /// mail.
     pub(super) fn of_domain(
         &self,
         domain: &str,
@@ -137,7 +140,8 @@ impl KnownRecipients {
         self.domains.get(domain).into_iter().flat_map(|row| row.value.iter())
     }
 
-    /// Record a recipient, and drop others if there is no room.
+    /// Records that `recipient` received mail, and evicts the oldest recipients if a size limit is
+    /// exceeded.
     pub(super) fn record(&mut self, owners: &Domains, domain: &str, recipient: &str, at: UnixTime) {
         self.put(domain, recipient, at);
         if self.domains.get(domain).is_some_and(|row| row.value.bytes > DOMAIN_BYTES_MAX) {
@@ -169,7 +173,8 @@ impl KnownRecipients {
         }
     }
 
-    /// Drop old recipients until the table has at most `bytes_max`.
+    /// Evicts the oldest recipients of the largest customers until the table has at most
+    /// `bytes_max`.
     fn cut_to<C: Ord>(&mut self, bytes_max: usize, customer_of: impl Fn(&str) -> C) {
         let before = self.domains.clone();
         let mut customers: BTreeMap<C, Vec<(&str, usize)>> = BTreeMap::new();
@@ -186,7 +191,7 @@ impl KnownRecipients {
         }
     }
 
-    /// Delete some recipients of a domain. Returns their number.
+    /// Deletes the known recipients of a domain that match `is_meant`, and returns their number.
     pub(crate) fn erase(&mut self, domain: &str, is_meant: impl Fn(&str) -> bool) -> usize {
         let count = self.of_domain(domain).filter(|(recipient, _)| is_meant(recipient)).count();
         if count > 0 {
@@ -199,7 +204,7 @@ impl KnownRecipients {
         self.replace(domain, |_| Known::default());
     }
 
-    /// Delete the recipients that received no mail since `since`.
+    /// Deletes the recipients whose last mail is older than `since`.
     pub(super) fn sweep(&mut self, since: UnixTime) {
         for row in self.domains.clone().sorted() {
             if row.value.iter().any(|(_, at)| at < since) {
@@ -208,7 +213,8 @@ impl KnownRecipients {
         }
     }
 
-    /// All rows in order. Where the chunks end makes no difference.
+    /// Returns all known recipients in sorted pieces for a snapshot. The pieces do not depend on
+    /// the chunk boundaries in memory.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = KnownPiece> {
         self.domains.sorted().into_iter().flat_map(|row| {
             let rows = row.value.iter().map(|(recipient, at)| (recipient.to_owned(), at));

@@ -1,7 +1,7 @@
 //! Recipient lists: the valid recipients of a domain, uploaded by its customer.
 //!
-//! A list is uploaded in parts, which are staged and then replace the old list at once. A list
-//! never changes, so it is stored as one text with an index.
+//! A recipient list is uploaded in parts, which are staged and then replace the old list
+//! atomically. A list is never modified in place, so it is stored as one string with an index.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,28 +11,28 @@ use serde::{Deserialize, Serialize};
 use crate::state::collections::{Sharded, Staged, Staging, in_pieces};
 use crate::state::{CommandError, Outcome};
 
-/// Entries of one list, which take about 4 MiB.
+/// The most entries in one recipient list. That many take about 4 MiB.
 const ENTRIES_MAX: usize = 300_000;
-/// Patterns of one list. A lookup tries each of them.
+/// The most wildcard patterns in one recipient list. A lookup tries each of them.
 const PATTERNS_MAX: usize = 200;
-/// Bytes of one list.
+/// The maximum size of one recipient list.
 const BYTES_MAX: usize = 16 << 20;
-/// Bytes of all lists.
+/// The maximum size of all recipient lists together.
 const ALL_BYTES_MAX: usize = 512 << 20;
 const ENTRY_BYTES_MAX: usize = 255;
 
-/// The recipients of one domain.
+/// The valid recipients of one domain, as exact local parts and wildcard patterns.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecipientList {
     version: u64,
-    /// The exact local parts, sorted and joined.
+    /// The local parts without wildcards, sorted and concatenated.
     text: String,
-    /// The end of each in `text`.
+    /// The offset in `text` at which each local part ends.
     ends: Vec<u32>,
     patterns: Vec<String>,
 }
 
-/// A piece of a list in a snapshot.
+/// A piece of a recipient list in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ListPiece {
     pub(crate) domain: String,
@@ -42,28 +42,29 @@ pub(crate) struct ListPiece {
 }
 
 impl RecipientList {
-    /// The list that an upload of these entries would make.
+    /// Creates the recipient list that an upload of `entries` would produce.
     pub fn new(entries: &[String]) -> Self {
         Self::of(0, entries.iter().map(String::as_str).collect())
     }
 
-    /// Whether the list has a recipient with this local part (NFC, case-folded).
+    /// Returns whether an entry or pattern of the list matches this local part (NFC, case-folded).
     pub fn has(&self, local: &str) -> bool {
         self.find(local) || self.patterns.iter().any(|pattern| matches(pattern, local))
     }
 
-    /// The entries: exact ones in order, then patterns.
+    /// Returns the entries of the list: first the exact local parts in sorted order, then the
+    /// patterns.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         let exact = (0..self.exact_len()).map(|at| self.get(at));
         exact.chain(self.patterns.iter().map(String::as_str))
     }
 
-    /// The number of exact entries.
+    /// Returns the number of entries without a wildcard.
     pub fn exact_len(&self) -> usize {
         self.ends.len()
     }
 
-    /// The number of patterns.
+    /// Returns the number of entries with a wildcard.
     pub fn patterns_len(&self) -> usize {
         self.patterns.len()
     }
@@ -72,7 +73,7 @@ impl RecipientList {
         self.exact_len() + self.patterns_len()
     }
 
-    /// The log index at which it was uploaded.
+    /// Returns the Raft log index at which the list was last uploaded or changed.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -104,10 +105,10 @@ impl RecipientList {
         self.text.len() + 4 * self.ends.len() + self.patterns.iter().map(String::len).sum::<usize>()
     }
 
-    /// Append a local part that sorts after all others.
+    /// Appends a local part, which must sort after all others in the list.
     fn push(&mut self, local: &str) {
         self.text.push_str(local);
-        // `BYTES_MAX` is far below.
+        // The offset always fits, because `BYTES_MAX` is far below `u32::MAX`.
         self.ends.push(u32::try_from(self.text.len()).unwrap_or(u32::MAX));
     }
 
@@ -128,7 +129,7 @@ impl RecipientList {
     }
 }
 
-/// Whether the pattern matches the whole text; `*` matches any text.
+/// Returns whether `pattern` matches all of `text`; `*` matches any sequence of characters.
 fn matches(pattern: &str, text: &str) -> bool {
     let mut pieces = pattern.split('*');
     let Some(mut rest) = text.strip_prefix(pieces.next().unwrap_or_default()) else { return false };
@@ -155,7 +156,7 @@ fn check(entries: &[String]) -> Result<(), CommandError> {
     }
 }
 
-/// The lists of all domains, and unfinished uploads.
+/// The recipient lists of all domains, and unfinished uploads.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RecipientLists {
     lists: Sharded<Arc<str>, Arc<RecipientList>>,
@@ -168,7 +169,7 @@ impl RecipientLists {
         self.lists.get(domain).map(|row| row.value.as_ref())
     }
 
-    /// The size of a domain's list; 0 if it has none.
+    /// Returns the size of a domain's recipient list in bytes, or 0 if it has none.
     pub(crate) fn bytes_of(&self, domain: &str) -> u64 {
         self.get(domain).map_or(0, RecipientList::bytes) as u64
     }
@@ -188,7 +189,8 @@ impl RecipientLists {
         self.uploads.abandon(upload);
     }
 
-    /// Replace the domain's list. The outcome is the number of entries.
+    /// Replaces the domain's recipient list with a staged upload, and returns the number of
+    /// entries.
     pub(crate) fn commit(&mut self, at: u64, domain: &str, upload: u128, parts: u32) -> Outcome {
         let entries = self.uploads.finish(upload, parts)?;
         let list = RecipientList::of(at, entries.iter().map(String::as_str).collect());
@@ -197,7 +199,8 @@ impl RecipientLists {
         Ok(count)
     }
 
-    /// Add and remove entries. The outcome is the number of entries that changed.
+    /// Adds and removes entries of a domain's recipient list, and returns the number of entries
+    /// that changed.
     pub(crate) fn change(
         &mut self,
         at: u64,
@@ -259,14 +262,14 @@ impl RecipientLists {
         Ok(())
     }
 
-    /// Returns whether the domain had a list.
+    /// Removes the domain's recipient list, and returns whether it had one.
     pub(crate) fn remove(&mut self, domain: &str) -> bool {
         let Some(row) = self.lists.remove(domain) else { return false };
         self.bytes -= row.value.bytes();
         true
     }
 
-    /// The lists in pieces, in order of domain.
+    /// Returns the recipient lists in pieces for a snapshot, sorted by domain.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = ListPiece> {
         self.lists.sorted().into_iter().flat_map(|row| {
             let list = &row.value;
@@ -293,7 +296,7 @@ impl RecipientLists {
         self.lists.put(piece.domain.as_str().into(), piece.version, Arc::new(list));
     }
 
-    /// Drop abandoned uploads. Called about once a minute.
+    /// Drops abandoned uploads. Runs about once a minute.
     pub(crate) fn tick(&mut self) {
         self.uploads.tick();
     }

@@ -25,11 +25,11 @@ use crate::clocks::UnixTime;
 /// Whether a callout is needed for a recipient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verification {
-    /// No: the recipient is accepted.
+    /// The recipient is accepted without a callout.
     Passes,
-    /// No: its server rejected it lately.
+    /// No callout is needed, because the server has recently rejected the recipient.
     Unknown,
-    /// Yes.
+    /// A callout must ask the server whether the recipient exists.
     Ask,
 }
 
@@ -41,12 +41,13 @@ pub struct RecipientsView<'a> {
 }
 
 impl<'a> RecipientsView<'a> {
-    /// The valid recipients of a domain, if its customer uploaded a list.
+    /// Returns the valid recipients of a domain, if its customer has uploaded a list.
     pub fn list(self, domain: &str) -> Option<&'a RecipientList> {
         self.state.recipient_lists.get(domain)
     }
 
-    /// Whether a callout is needed for a recipient.
+    /// Returns whether `address` needs a callout, or is decided by its domain's options or a cached
+    /// answer.
     pub fn verification(self, address: &str, now: UnixTime) -> Verification {
         let domain = domain_of(address);
         let verify = self.state.domains.get(domain).map(|row| row.options.verify);
@@ -63,7 +64,7 @@ impl<'a> RecipientsView<'a> {
             answer.is_recent(now, lifetime).then_some(verification)
         });
         let blacklist = &self.state.blacklist;
-        // Mail that the server accepted is an answer too.
+        // A recent successful delivery to the address counts like a positive answer to a callout.
         let is_accepted = || {
             blacklist.is_allowed(address, now) || blacklist.accepted_within(address, positive, now)
         };
@@ -73,13 +74,14 @@ impl<'a> RecipientsView<'a> {
         })
     }
 
-    /// The last answer of a recipient's server to a callout, unless the domain changed since.
+    /// Returns the server's last answer to a callout for `address`, unless the domain has changed
+    /// since.
     pub fn last_answer(self, address: &str) -> Option<&'a RecipientAnswer> {
         let answer = self.state.answers.get(address)?;
         self.is_current(domain_of(address), answer.version).then_some(answer)
     }
 
-    /// Whether a domain's server accepts any recipient; `None` if that is not known.
+    /// Returns whether a domain's server accepts every recipient, or `None` if that is not known.
     pub fn is_catch_all(self, domain: &str, now: UnixTime) -> Option<bool> {
         let answer = self.state.answers.of_domain(domain)?;
         let lifetime = self.state.settings.get(callout::POSITIVE_LIFETIME);
@@ -87,7 +89,8 @@ impl<'a> RecipientsView<'a> {
         answer.is_known.filter(|_| is_valid)
     }
 
-    /// Whether the domain still has this version. A change may have moved it to another server.
+    /// Returns whether the domain's row still has this version. A change may have routed the domain
+    /// to another server.
     fn is_current(self, domain: &str, version: u64) -> bool {
         version != 0 && self.state.domains.version(domain) == version
     }

@@ -1,7 +1,7 @@
-//! What nodes observe about recipients. Nodes keep it in memory, send it at least once, and lose it
-//! when they stop.
+//! Observations that nodes make about recipients. A node buffers them in memory and sends them at
+//! least once, but loses unsent ones when it stops.
 //!
-//! Nothing here is counted, so repetitions do no harm. Rejections, which are counted, come in
+//! Observations are not counted, so duplicates do no harm. Rejections, which are counted, arrive in
 //! [`crate::state::BlacklistCommand::Report`].
 
 use serde::{Deserialize, Serialize};
@@ -13,37 +13,37 @@ use crate::state::{CommandError, Outcome, State, domain_of};
 
 const OBSERVATIONS_MAX: usize = 5_000;
 
-/// An observation of one node. Addresses have the form that [`crate::state::RecipientEvent`]
-/// describes.
+/// What one node has learned about a recipient from a delivery or callout. Addresses have the form
+/// that [`crate::state::RecipientEvent`] describes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecipientObservation {
-    /// The server accepted mail for an address without rejections.
+    /// The server accepted mail for an address that has no recorded rejections.
     Accepted { address: String, at: UnixTime },
     /// The server answered a callout.
     Answered {
         address: String,
-        /// Whether it accepts the recipient; `None` if its reply is inconclusive.
+        /// Whether the server accepts the recipient; `None` if its reply is inconclusive.
         is_known: Option<bool>,
-        /// The version that the domain's row had then.
+        /// The version of the domain's row at the time of the callout.
         version: u64,
         at: UnixTime,
-        /// The start of its reply, for people.
+        /// The start of the server's reply, for display.
         reply: String,
     },
     /// The server answered a callout for a random address.
     CatchAll {
-        /// The domain, as lowercase A-label.
+        /// The domain name, in lowercase A-labels.
         domain: String,
-        /// Whether it accepted the address.
+        /// Whether the server accepted the random address.
         is_catch_all: bool,
-        /// The version that the domain's row had then.
+        /// The version of the domain's row at the time of the callout.
         version: u64,
         at: UnixTime,
     },
 }
 
 impl RecipientObservation {
-    /// The address or domain.
+    /// Returns the address or domain that the observation is about.
     pub fn subject(&self) -> &str {
         match self {
             Self::Accepted { address, .. } | Self::Answered { address, .. } => address,
@@ -52,7 +52,7 @@ impl RecipientObservation {
     }
 }
 
-/// Record what a node observed.
+/// Applies a node's observations to the blacklist, the callout cache and the known recipients.
 pub(in crate::state) fn record(
     state: &mut State,
     observations: &[RecipientObservation],
@@ -91,9 +91,9 @@ pub(in crate::state) fn record(
     Ok(observations.len() as u64)
 }
 
-/// A recipient is known and leaves the blacklist, because its server accepts it. Domains with VERP
-/// return paths are excluded: their servers accept any recipient at RCPT, and report failures
-/// later. `is_current`: the domain has not changed since the callout.
+/// Records as known a recipient that a callout has confirmed, and removes it from the blacklist if
+/// the domain has not changed since (`is_current`). Domains with VERP return paths are skipped:
+/// their servers accept any recipient at RCPT, and report failures later.
 fn confirm(state: &mut State, address: &str, at: UnixTime, is_current: bool) {
     if state.domains.uses_verp(domain_of(address)) {
         return;
@@ -103,7 +103,7 @@ fn confirm(state: &mut State, address: &str, at: UnixTime, is_current: bool) {
         let (policies, blacklist) = state.blacklist_mut();
         blacklist.correct(policies, address, at, now);
     }
-    // The delivery that follows at once is not reported while this answer is on its way. So the
-    // answer counts in its place, whatever has changed meanwhile.
+    // The delivery that follows a callout is not reported while the callout's answer is still being
+    // sent. So the answer makes the recipient known in its place, even if the domain has changed.
     record_known(state, address, at);
 }

@@ -1,4 +1,5 @@
-//! Which recipients are accepted while a domain's server is down, and who is known for that.
+//! Records and queries the known recipients, for which mail is accepted while a domain's server is
+//! down.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -10,27 +11,28 @@ use crate::state::settings::{outage, recipient};
 use crate::state::text::ADDRESS_BYTES_MAX;
 use crate::state::{State, domain_of};
 
-/// Mail for a known recipient is recorded again after this part of `outage.known_lifetime`, a day
-/// by default. Records last that much longer.
+/// How often the record of a known recipient is renewed within `outage.known_lifetime`, which is
+/// daily by default. Records last one renewal interval longer than that lifetime.
 const RENEWALS: u32 = 90;
-/// The known recipients of a domain that are searched for a recent one, which bounds the time.
+/// The most known recipients of a domain that `known_neighbors` scans, which bounds its run time.
 const NEIGHBORS_MAX: usize = 1000;
 
 impl<'a> RecipientsView<'a> {
-    /// Whether the server of an address accepted mail for it within `outage.known_lifetime`.
+    /// Returns whether the server of an address has accepted mail for it within
+    /// `outage.known_lifetime`.
     pub fn is_known(self, address: &str, now: UnixTime) -> bool {
         let since = known_since(self.state, now);
         last_received(self.state, address).is_some_and(|at| at >= since)
     }
 
-    /// The local parts of a domain's known recipients, in order.
+    /// Returns the local parts of a domain's known recipients, sorted.
     pub fn known(self, domain: &str, now: UnixTime) -> impl Iterator<Item = &'a str> + use<'a> {
         let since = known_since(self.state, now);
         let rows = self.state.known.of_domain(domain).filter(move |row| row.1 >= since);
         rows.map(|(recipient, _)| split(recipient).0)
     }
 
-    /// The keys of at most `count` known recipients of a domain, spread evenly over all of them.
+    /// Returns the address keys of at most `count` known recipients of a domain, sampled evenly.
     pub fn known_sample(self, domain: &str, now: UnixTime, count: usize) -> Vec<String> {
         let since = known_since(self.state, now);
         let rows = || self.state.known.of_domain(domain).filter(move |row| row.1 >= since);
@@ -38,8 +40,9 @@ impl<'a> RecipientsView<'a> {
         rows().step_by(step).map(|(recipient, _)| format!("{recipient}@{domain}")).collect()
     }
 
-    /// The local parts of other mailboxes in the domain of `address` that have received mail, the
-    /// latest first. Role addresses are left out, because servers exempt them from their checks.
+    /// Returns the local parts of other mailboxes in the domain of `address` that have received
+    /// mail, most recent first. `postmaster` and `abuse` are left out, because servers exempt them
+    /// from their checks.
     pub fn known_neighbors(self, address: &str, now: UnixTime) -> Vec<&'a str> {
         let Some((domain, recipient)) = key(self.state, address) else { return Vec::new() };
         let (since, (own, wanted)) = (known_since(self.state, now), split(&recipient));
@@ -53,14 +56,16 @@ impl<'a> RecipientsView<'a> {
         rows.into_iter().rev().map(|(_, (local, _))| local).collect()
     }
 
-    /// Whether it matters to any table that mail was accepted for an address without rejections.
+    /// Returns whether a delivery to an address without rejections should be reported, because it
+    /// would update the blacklist or the known recipients.
     pub fn wants_accepted(self, address: &str, now: UnixTime) -> bool {
         self.state.blacklist().wants_accepted(address, now) || is_due(self.state, address, now)
     }
 }
 
-/// The domain and the recipient under which an address is recorded. An extension is removed, or
-/// one mailbox could fill the table. `mary-ann` stays, because `mary` need not exist.
+/// Returns the domain and the recipient under which an address is recorded. An address extension is
+/// removed, so that one mailbox cannot fill the table. `mary-ann` stays, because `mary` need not
+/// exist.
 fn key<'a>(state: &State, address: &'a str) -> Option<(&'a str, Cow<'a, str>)> {
     let (recipient, domain) = address.rsplit_once('@')?;
     if state.domains.get(domain).is_none() || address.len() > ADDRESS_BYTES_MAX {
@@ -75,7 +80,8 @@ fn key<'a>(state: &State, address: &'a str) -> Option<(&'a str, Cow<'a, str>)> {
     Some((domain, mailbox))
 }
 
-/// The local part of a recipient, and the `@` with the subdomain that follows it in a wildcard.
+/// Splits a stored recipient into its local part and the `@subdomain` suffix, which is empty unless
+/// the domain is a wildcard.
 fn split(recipient: &str) -> (&str, &str) {
     recipient.split_at(recipient.find('@').unwrap_or(recipient.len()))
 }
@@ -89,17 +95,18 @@ fn renewal_interval(state: &State) -> Duration {
     (state.settings.get(outage::KNOWN_LIFETIME) / RENEWALS).min(DAY)
 }
 
-/// The time of the oldest record that counts.
+/// Returns the cutoff time: a recipient whose last recorded mail is older no longer counts as
+/// known.
 fn known_since(state: &State, now: UnixTime) -> UnixTime {
     now - (state.settings.get(outage::KNOWN_LIFETIME) + renewal_interval(state))
 }
 
-/// Whether the record of an address is missing or old, or from a clock that was ahead.
+/// Returns whether the record of a known recipient is missing, old, or from a clock that was ahead.
 fn is_due(state: &State, address: &str, now: UnixTime) -> bool {
     last_received(state, address).is_none_or(|at| at.abs_diff(now) >= renewal_interval(state))
 }
 
-/// The server of an address accepted it, in a delivery or a callout.
+/// Records `address` as known, after its server accepted it in a delivery or a callout.
 pub(in crate::state) fn record_known(state: &mut State, address: &str, at: UnixTime) {
     if at < state.domains.former.ended_at(domain_of(address)) {
         return; // it was on its way while the domain left its owner
@@ -110,7 +117,7 @@ pub(in crate::state) fn record_known(state: &mut State, address: &str, at: UnixT
     }
 }
 
-/// Delete the recipients that are no longer known.
+/// Deletes the known recipients whose records have expired.
 pub(in crate::state) fn sweep_known(state: &mut State) {
     state.known.sweep(known_since(state, state.request_time));
 }

@@ -1,18 +1,19 @@
-//! Changes of return paths.
+//! The command that rotates the key for signing VERP return paths.
 
 use serde::{Deserialize, Serialize};
 
 use crate::state::{Outcome, State};
 
-/// A change of return paths.
+/// A command that changes the keys for signing VERP return paths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReturnPathCommand {
-    /// Add the key that signs return paths from now on.
+    /// Adds the key that signs return paths from now on.
     AddKey {
-        /// One more than the newest.
+        /// The number of the new key, which must be one more than that of the newest key.
         number: u32,
-        /// The key, sealed for [`super::ReturnKey::about`] this number.
+        /// The key, encrypted with the context that [`super::ReturnKey::about`] returns for
+        /// `number`.
         sealed: Vec<u8>,
     },
 }

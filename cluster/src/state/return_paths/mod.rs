@@ -11,38 +11,38 @@ pub use commands::ReturnPathCommand;
 use super::{CommandError, Outcome};
 use crate::clocks::UnixTime;
 
-/// The newest key, and two older ones whose signatures are still valid.
+/// How many signing keys are kept: the newest, and two older keys whose signatures are still valid.
 const KEYS_MAX: usize = 3;
-/// A sealed key of 32 bytes has 60.
+/// The maximum size of an encrypted key. A key of 32 bytes takes 60 bytes when encrypted.
 const SEALED_BYTES_MAX: usize = 256;
 
 /// A key that signs return paths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReturnKey {
-    /// Counted from 1.
+    /// The sequence number of the key, starting at 1.
     pub number: u32,
-    /// Since when it is used.
+    /// When the key began to sign return paths.
     pub since: UnixTime,
-    /// The key, sealed by [`crate::Cluster::seal`] for [`ReturnKey::about`].
+    /// The key, encrypted by [`crate::Cluster::seal`] with the context from [`ReturnKey::about`].
     pub sealed: Vec<u8>,
 }
 
 impl ReturnKey {
-    /// The context that the key with this number is sealed for.
+    /// Returns the context to which the encryption of the key with this number is bound.
     pub fn about(number: u32) -> Vec<u8> {
         format!("return path key {number}").into_bytes()
     }
 }
 
-/// The keys.
+/// The table of the keys that sign VERP return paths.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ReturnPaths {
-    /// The newest first.
+    /// The signing keys, newest first.
     keys: Arc<Vec<ReturnKey>>,
 }
 
 impl ReturnPaths {
-    /// The sealed keys, the newest first.
+    /// Returns the encrypted signing keys, newest first.
     pub fn keys(&self) -> &[ReturnKey] {
         &self.keys
     }
@@ -51,7 +51,8 @@ impl ReturnPaths {
         Arc::make_mut(&mut self.keys).as_mut_slice()
     }
 
-    /// Two nodes may propose the next key at the same time: one of them is refused.
+    /// Adds a signing key, which must have the next `number`. So if two nodes propose a key at the
+    /// same time, the second is refused.
     fn add_key(&mut self, number: u32, sealed: &[u8], now: UnixTime) -> Outcome {
         if sealed.len() > SEALED_BYTES_MAX {
             return Err(CommandError::invalid("a sealed key has at most 256 bytes"));

@@ -1,24 +1,26 @@
-//! Changes of the fleet's rules about senders and clients.
+//! The command that changes the fleet's rules about senders and clients.
 
 use serde::{Deserialize, Serialize};
 
 use super::{BYTES_MAX, pattern};
 use crate::state::{CommandError, Outcome, SenderRule, State};
 
-/// A change of the rules for the whole fleet.
+/// A command that changes the fleet-wide rules about senders and clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SenderCommand {
-    /// Add, replace and remove rules; all or none. The outcome is the number that differed.
+    /// Adds, replaces and removes rules atomically. The outcome is the number of rules that
+    /// changed.
     Change {
-        /// Patterns as [`super::sender_pattern`] returns them, and their new rules; `None` removes
-        /// one.
+        /// Patterns as [`super::sender_pattern`] returns them, each with its new rule; `None`
+        /// removes the rule.
         rules: Vec<(String, Option<SenderRule>)>,
     },
 }
 
 impl SenderCommand {
-    /// So that a command with the longest patterns fits into a request.
+    /// The most rules in one command, chosen so that it fits into a request even with the longest
+    /// patterns.
     pub const RULES_MAX: usize = 1500;
 
     pub(in crate::state) fn summary(&self) -> String {

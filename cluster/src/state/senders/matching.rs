@@ -10,29 +10,30 @@ use super::pattern::{self, BELOW, CLIENT};
 /// What happens to mail from a sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SenderRule {
-    /// Only milters check it, since they may find malware.
+    /// The sender's mail skips all filters except milters, which may find malware.
     Allow,
-    /// It is rejected.
+    /// The sender's mail is rejected.
     Block,
 }
 
-/// Rules by pattern; see [`super::sender_pattern`].
+/// A table of rules that allow or block senders and clients, keyed by pattern; see
+/// [`super::sender_pattern`].
 pub trait RuleTable {
-    /// The rule with exactly this pattern.
+    /// Returns the rule with exactly this pattern.
     fn get(&self, pattern: &str) -> Option<SenderRule>;
 
-    /// The smallest network with a rule that contains a client.
+    /// Returns the smallest network that contains `client` and has a rule, with that rule.
     fn network_rule(&self, client: IpAddr) -> Option<(IpNet, SenderRule)>;
 
-    /// Whether a rule needs the name of a client, which takes two lookups in DNS.
+    /// Returns whether any rule needs the client's hostname, which takes two DNS lookups.
     fn has_client_names(&self) -> bool;
 
-    /// Whether a rule blocks an address or a domain, so that the From field matters.
+    /// Returns whether any rule blocks an address or a domain, so that the From field matters.
     fn blocks_senders(&self) -> bool;
 
-    /// The rule for a sender, in the order of Postfix's access(5): its address, its address without
-    /// the extension that begins with one of `delimiters`, its domain, and the parents of that.
-    /// `domain` is a lowercase A-label.
+    /// Returns the rule for a sender. Like Postfix's access(5), it tries the address, the address
+    /// without an extension that begins with one of `delimiters`, the domain, and the parent
+    /// domains. `domain` is in lowercase A-labels.
     fn sender_rule(&self, local_part: &str, domain: &str, delimiters: &str) -> Option<SenderRule> {
         let local_part = local_part.to_ascii_lowercase();
         let address = |local_part: &str| self.get(&format!("{local_part}@{domain}"));
@@ -40,8 +41,8 @@ pub trait RuleTable {
         address(&local_part).or_else(|| address(user?)).or_else(|| name_rule(self, "", domain))
     }
 
-    /// The rule for a client: for its address, its `name` or a parent of that, or else the smallest
-    /// network. `name` must lead back to the client in DNS.
+    /// Returns the rule for a client, trying its exact IP address, then its `name` and the parent
+    /// domains, then the smallest network. `name` must resolve to the client in DNS.
     fn client_rule(&self, client: IpAddr, name: Option<&str>) -> Option<SenderRule> {
         match self.network_rule(client) {
             Some((network, rule)) if network.prefix_len() == network.max_prefix_len() => Some(rule),
@@ -52,9 +53,11 @@ pub trait RuleTable {
     }
 }
 
-/// The rule for a name, or else for the subdomains of its nearest parent.
+/// Returns the rule for exactly `name`, or else the wildcard rule of its nearest parent domain.
+/// `kind` is the prefix of the patterns.
 fn name_rule(table: &(impl RuleTable + ?Sized), kind: &str, name: &str) -> Option<SenderRule> {
-    // A sender at `192.0.2.7` must not get the rule of that client.
+    // A sender whose domain is `192.0.2.7` must not match the rule for the client with that IP
+    // address.
     if pattern::network(name).is_some() {
         return None;
     }

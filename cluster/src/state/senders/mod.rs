@@ -20,18 +20,21 @@ pub use pattern::{PatternError, sender_pattern};
 
 use super::collections::Sharded;
 
-/// The memory of all rules on each host: enough for more than 300,000 usual ones.
+/// The most memory that the fleet's sender rules may take on each host: enough for more than
+/// 300,000 typical rules.
 const BYTES_MAX: usize = 32 << 20;
-/// The memory of a rule besides its pattern.
+/// The memory that one rule takes in addition to its pattern.
 const ROW_BYTES: usize = 64;
 
-/// The fleet's rules. A lookup takes the same time for any number of them.
+/// The fleet-wide rules that allow or block senders and clients. A lookup takes the same time for
+/// any number of rules.
 #[derive(Debug, Clone, Default)]
 pub struct Senders {
     rows: Sharded<CompactString, SenderRule>,
-    /// The number of rules of each shape, so that only shapes in use are looked up.
+    /// The number of rules of each kind and network prefix length, so that lookups try only those
+    /// in use.
     shapes: Arc<BTreeMap<Shape, usize>>,
-    /// Counts against [`BYTES_MAX`].
+    /// The estimated memory of all rules, which is limited by [`BYTES_MAX`].
     bytes: usize,
 }
 
@@ -57,22 +60,22 @@ impl Shape {
 }
 
 impl Senders {
-    /// Whether there is no rule.
+    /// Returns whether the fleet has no sender rules.
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }
 
-    /// The rule with exactly this pattern.
+    /// Returns the rule with exactly this pattern.
     pub fn get(&self, pattern: &str) -> Option<SenderRule> {
         self.rows.get(pattern).map(|row| row.value)
     }
 
-    /// All patterns with their rules, in order of pattern. It sorts them first.
+    /// Returns all patterns with their rules, ordered by pattern. Each call sorts the whole table.
     pub fn iter(&self) -> impl Iterator<Item = (&str, SenderRule)> {
         self.rows.sorted().into_iter().map(|row| (row.key.as_str(), row.value))
     }
 
-    /// The first `count` rules whose patterns come after `after` and contain `text`.
+    /// Returns the first `count` rules whose patterns sort after `after` and contain `text`.
     pub fn page(
         &self,
         after: &str,
@@ -83,7 +86,8 @@ impl Senders {
         rows.into_iter().map(|row| (row.key.as_str(), row.value))
     }
 
-    /// Add, replace or remove a rule. Returns whether it differed.
+    /// Adds or replaces the rule for `pattern`, or removes it if `rule` is `None`. Returns whether
+    /// anything changed.
     fn set(&mut self, pattern: &str, rule: Option<SenderRule>) -> bool {
         let old = self.get(pattern);
         if old == rule {
@@ -104,7 +108,7 @@ impl Senders {
         true
     }
 
-    /// The rules as a snapshot stores them.
+    /// Returns the rules in the form in which a snapshot stores them.
     pub(super) fn rows(&self) -> impl Iterator<Item = (String, SenderRule)> {
         self.iter().map(|(pattern, rule)| (pattern.to_owned(), rule))
     }

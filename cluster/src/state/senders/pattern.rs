@@ -1,4 +1,5 @@
-//! The patterns of rules about senders and clients, and their one spelling in all tables.
+//! The patterns of rules about senders and clients, and the canonical form in which all tables
+//! store them.
 //!
 //! | Pattern | Matches |
 //! | --- | --- |
@@ -14,16 +15,17 @@ use ipnet::{IpNet, Ipv4Net};
 
 use crate::state::text::is_host_name;
 
-/// The longest path of RFC 5321 section 4.5.3.1.3, without its brackets.
+/// The maximum length of a pattern: that of a path in RFC 5321 section 4.5.3.1.3, without its angle
+/// brackets.
 const PATTERN_BYTES_MAX: usize = 254;
-/// The longest text that is converted. IDNA takes quadratic time.
+/// The longest input that is normalized to a pattern, because IDNA conversion takes quadratic time.
 const TEXT_BYTES_MAX: usize = 1024;
-/// Precedes the name of a client, to distinguish it from the domain of a sender.
+/// The prefix that distinguishes a pattern for a client's hostname from one for a sender's domain.
 pub(super) const CLIENT: &str = "client:";
-/// Precedes a domain whose subdomains are meant.
+/// The prefix of a pattern that matches all subdomains of a domain.
 pub(super) const BELOW: &str = "*.";
 
-/// A text that is no pattern.
+/// The error for a text that is not a valid pattern for senders or clients.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not an address, a domain, *.DOMAIN, an IP address, a network such as \
@@ -31,12 +33,14 @@ pub(super) const BELOW: &str = "*.";
 )]
 pub struct PatternError(String);
 
-/// A pattern as tables store it: in lower case, with its domain as A-label, a network without host
-/// bits, and a network of one address as that address. Commands must carry this spelling, since the
-/// state machine cannot depend on the version of Unicode.
+/// Normalizes a pattern to the form that tables store: in lowercase, with its domain in A-labels, a
+/// network without host bits, and a network of one address as that address. Commands must carry
+/// this form, since the state machine cannot depend on the version of Unicode.
 ///
 /// # Errors
-/// If the text is no pattern.
+///
+/// Fails if `text` is not an email address, a domain, `*.DOMAIN`, an IP address, a network or
+/// `client:HOSTNAME`, or if the result exceeds 254 bytes.
 pub fn sender_pattern(text: &str) -> Result<String, PatternError> {
     let text = text.trim();
     let lower = Some(text).filter(|text| text.len() <= TEXT_BYTES_MAX).map(str::to_ascii_lowercase);
@@ -52,7 +56,7 @@ pub fn sender_pattern(text: &str) -> Result<String, PatternError> {
     pattern.ok_or_else(|| PatternError(text.chars().take(PATTERN_BYTES_MAX).collect()))
 }
 
-/// Whether a table can have this pattern.
+/// Returns whether `pattern` is valid and in lowercase, so that a rule table can store it.
 pub(in crate::state) fn is_pattern(pattern: &str) -> bool {
     let is_lower = !pattern.bytes().any(|b| b.is_ascii_uppercase() || b.is_ascii_control());
     let (start, domain) = split(pattern);
@@ -60,23 +64,24 @@ pub(in crate::state) fn is_pattern(pattern: &str) -> bool {
     pattern.len() <= PATTERN_BYTES_MAX && is_lower && (is_name || network(pattern).is_some())
 }
 
-/// Whether a pattern concerns the name of a client.
+/// Returns whether `pattern` matches clients by hostname.
 pub(in crate::state) fn is_client_name(pattern: &str) -> bool {
     pattern.starts_with(CLIENT) && !pattern.contains('@')
 }
 
-/// Whether a pattern concerns senders, and not clients.
+/// Returns whether `pattern` matches senders rather than clients.
 pub(in crate::state) fn is_sender(pattern: &str) -> bool {
     !is_client_name(pattern) && network(pattern).is_none()
 }
 
-/// The network of a pattern that is one, or an IP address.
+/// Parses `pattern` as a network or a single IP address. Returns `None` for other patterns.
 pub(in crate::state) fn network(pattern: &str) -> Option<IpNet> {
     let address = || pattern.parse::<IpAddr>().ok().map(IpNet::from);
     pattern.parse().ok().or_else(address)
 }
 
-/// The one spelling of a network. Clients never have IPv4-mapped addresses.
+/// Returns the canonical pattern of a network. IPv4-mapped networks become IPv4, because clients
+/// never have IPv4-mapped addresses.
 pub(super) fn network_pattern(network: IpNet) -> String {
     let network = network.trunc();
     let mapped = match network.addr().to_canonical() {
@@ -90,7 +95,7 @@ pub(super) fn network_pattern(network: IpNet) -> String {
     }
 }
 
-/// What precedes the domain of a pattern, and that domain.
+/// Splits a pattern into its prefix, such as `jane@`, `client:` or `*.`, and its domain.
 fn split(pattern: &str) -> (&str, &str) {
     let domain = pattern.rsplit_once('@').map_or_else(
         || {

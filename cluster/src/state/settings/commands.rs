@@ -1,4 +1,4 @@
-//! Changes of settings.
+//! The command that changes fleet-wide settings.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,9 +10,9 @@ use crate::state::{CommandError, Outcome, State};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SettingCommand {
-    /// Set a value.
+    /// Sets the value of one setting, or restores its default.
     Set {
-        /// The setting, for example `queue.lifetime`.
+        /// The name of the setting, for example `queue.lifetime`.
         name: String,
         /// The value as text; `None` restores the default.
         value: Option<String>,

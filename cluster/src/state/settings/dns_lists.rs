@@ -6,33 +6,37 @@ use std::ops::RangeInclusive;
 
 use crate::state::text::is_host_name;
 
-/// What stands in the place of a key.
+/// The placeholder that is displayed instead of a subscriber key.
 pub(super) const HIDDEN: &str = "***";
-/// Labels of this length count as keys. The longest usual words, such as `combined`, `hostkarma`
-/// and `blackholes`, are shorter.
+/// The length from which a label of a zone is taken for a subscriber key. The longest usual words,
+/// such as `combined`, `hostkarma` and `blackholes`, are shorter.
 const KEY_BYTES_MIN: usize = 11;
-/// The same for labels with digits, such as `dnsbl-1`.
+/// The length from which a label with digits is taken for a subscriber key. Usual labels such as
+/// `dnsbl-1` are shorter.
 const KEY_WITH_DIGITS_BYTES_MIN: usize = 8;
-/// Labels below which countries register domains, as in `example.co.uk`.
+/// The second-level labels below which countries register domains, as in `example.co.uk`.
 const REGISTRIES: [&str; 5] = ["ac", "co", "com", "net", "org"];
 
-/// A list of clients in DNS (RFC 5782), and which of its answers count.
+/// A DNS blocklist or allowlist of clients (RFC 5782), with the answers that count as a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsList {
     /// The zone in which addresses are looked up.
     pub zone: Zone,
-    /// The allowed values of each byte of an answer; `None` allows all.
+    /// For each octet of a DNS answer, the values that count as a listing; `None` if every answer
+    /// counts.
     answers: Option<Vec<Vec<RangeInclusive<u8>>>>,
-    /// What an entry adds to the sum of all lists. Lists of good clients have a negative weight.
+    /// The amount that a listing adds to the client's total score. Allowlists have a negative
+    /// weight.
     pub weight: i32,
 }
 
-/// The zone of a list. Paid lists have the subscriber's key in it, so it cannot be displayed.
+/// The zone of a DNS list. Paid lists embed the subscriber's key in the zone, so it must not be
+/// displayed.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Zone(String);
 
 impl DnsList {
-    /// Whether this answer of the zone counts.
+    /// Returns whether this DNS answer counts as a listing of the client.
     pub fn counts(&self, answer: Ipv4Addr) -> bool {
         let mut bytes = self.answers.iter().flatten().zip(answer.octets());
         bytes.all(|(allowed, byte)| allowed.iter().any(|range| range.contains(&byte)))
@@ -40,17 +44,19 @@ impl DnsList {
 }
 
 impl Zone {
-    /// The whole name, for queries only.
+    /// Returns the full zone name, including any subscriber key. Use it only for DNS queries.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// The domain of the list's provider, such as `spamhaus.net`. It never has a key.
+    /// Returns the domain of the list's provider, such as `spamhaus.net`, which never contains a
+    /// subscriber key.
     pub fn provider(&self) -> &str {
         provider(&self.0)
     }
 
-    /// A text of the list without the zone and its keys, which some lists repeat.
+    /// Redacts a text from the DNS list, because some lists repeat their zone in it: the zone
+    /// becomes the provider's domain, and subscriber keys become `***`.
     pub fn hidden_in(&self, text: &str) -> String {
         let mut text = text.to_owned();
         let secrets = keys(&self.0).map(|key| (key, HIDDEN));
@@ -75,7 +81,7 @@ pub(super) fn parse_dns_lists(text: &str) -> Option<Vec<DnsList>> {
 }
 
 fn parse_list(entry: &str) -> Option<DnsList> {
-    // `zone=-2` can only mean a weight.
+    // In the short form `zone=-2`, the value has no dots, so it is a weight and not an answer.
     let short = entry.split_once('=').filter(|(_, weight)| !weight.contains('.'));
     let (site, weight) = entry.split_once('*').or(short).unwrap_or((entry, "1"));
     let weight = weight.parse().ok().filter(|weight| (-100..=100).contains(weight))?;
@@ -86,7 +92,8 @@ fn parse_list(entry: &str) -> Option<DnsList> {
     is_host_name(zone).then(|| DnsList { zone: Zone(zone.to_ascii_lowercase()), answers, weight })
 }
 
-/// Reads `127.0.[0..255].[2;4..7]`. Only answers in 127.0.0.0/8 are entries (RFC 5782 section 2.1).
+/// Parses an answer pattern such as `127.0.[0..255].[2;4..7]`. Only answers in 127.0.0.0/8 are
+/// listings (RFC 5782 section 2.1).
 fn parse_answers(pattern: &str) -> Option<Vec<Vec<RangeInclusive<u8>>>> {
     let range = |text: &str| {
         let (low, high) = text.split_once('~').unwrap_or((text, text));
@@ -109,7 +116,7 @@ fn provider(zone: &str) -> &str {
     dot.map_or(zone, |(at, _)| &zone[at + 1..])
 }
 
-/// The labels of a zone that look like keys.
+/// Returns the labels of a zone that look like subscriber keys.
 fn keys(zone: &str) -> impl Iterator<Item = &str> {
     zone[..zone.len() - provider(zone).len()].split('.').filter(|label| {
         let has_digits = label.bytes().any(|byte| byte.is_ascii_digit());
@@ -117,7 +124,8 @@ fn keys(zone: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The text of the setting for operators. It may be invalid.
+/// Returns a value of `filter.dns_lists` with its subscriber keys redacted. The value need not be
+/// valid.
 pub(super) fn without_keys(text: &str) -> String {
     let entries = text.split_inclusive([',', ' ']).map(|entry| {
         let zone = entry.split(['=', '*', ',', ' ']).next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Which filters are configured.
+//! The kinds of mail filters, and which of them the settings enable.
 
 use strum::{Display, EnumString, IntoStaticStr, VariantArray};
 
@@ -7,12 +7,12 @@ use super::{
 };
 use crate::state::State;
 
-/// What can refuse mail because of its client, its sender or its text, in the order in which each
-/// is asked. Logs and metrics have these names.
+/// The checks that can refuse mail because of its client, its sender or its text, in the order in
+/// which they run. Logs and metrics use these names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "snake_case")]
 pub enum FilterKind {
-    /// A rule of the recipient's domain.
+    /// A sender rule of the recipient's domain blocks the mail.
     BlockedSender,
     FleetBlockedSender,
     FleetBlockedClient,
@@ -29,7 +29,7 @@ pub enum FilterKind {
 impl FilterKind {
     pub const ALL: &[Self] = Self::VARIANTS;
 
-    /// The setting that names its servers, if it has any.
+    /// Returns the setting that lists the servers of this filter, if it uses any.
     pub fn servers(self) -> Option<&'static Setting> {
         match self {
             Self::DnsList => Some(filter::DNS_LISTS.setting),
@@ -44,7 +44,7 @@ impl FilterKind {
         }
     }
 
-    /// Whether its servers get the whole message.
+    /// Returns whether the filter's servers receive the whole message.
     fn reads_text(self) -> bool {
         match self {
             Self::Milter | Self::Rspamd => true,
@@ -59,13 +59,13 @@ impl FilterKind {
     }
 }
 
-/// The filters that are configured, found out once instead of for each message.
+/// The filters that the settings enable, computed once instead of for each message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfiguredFilters {
-    /// Rspamd or a milter, which read the text.
+    /// Whether a content filter, Rspamd or a milter, is configured.
     pub text: bool,
     pub dns_lists: bool,
-    /// SPF, DKIM and DMARC for all mail.
+    /// Whether all mail is checked with SPF, DKIM and DMARC.
     pub authentication: bool,
     /// The setting `sender.unknown_domain`.
     pub unknown_domain: UnknownDomain,
@@ -90,7 +90,7 @@ impl ConfiguredFilters {
 }
 
 impl State {
-    /// Whether filters or DNS lists check the mail of this domain.
+    /// Returns whether content filters or DNS lists check the mail of this domain.
     pub fn is_filtered(&self, domain: &str) -> bool {
         let ConfiguredFilters { text, dns_lists, .. } = self.filters();
         let fleet_mode = || self.settings().get(filter::MODE);
@@ -98,8 +98,8 @@ impl State {
         (text || dns_lists) && mode().is_some_and(|mode| mode != FilterMode::Off)
     }
 
-    /// Whether a permanent `reply` to RCPT, with its codes, was declared to mean an unknown
-    /// recipient, for the fleet or for the `row` of a domain.
+    /// Returns whether a permanent `reply` to RCPT, including its codes, contains a phrase that is
+    /// configured to mean an unknown recipient, for the fleet or for the domain named `row`.
     pub fn is_unknown_reply(&self, row: &str, reply: &str) -> bool {
         let own = self.domains().get(row).map(|row| &self.domains().target(row).options);
         own.is_some_and(|own| own.unknown_replies.is_in(reply))

@@ -38,34 +38,37 @@ use super::{CommandError, Outcome};
 use crate::duration::parse_duration;
 
 const VALUE_BYTES_MAX: usize = 1024;
-/// The smaller and the larger setting of each pair.
+/// The pairs of settings in which the first must not exceed the second.
 const ORDERED: [(Key<Duration>, Key<Duration>); 3] = [
     (queue::RETRY_MIN, queue::RETRY_MAX),
     (queue::WARN_AFTER, queue::LIFETIME),
     (mx::TTL_DURING_MOVE, mx::TTL),
 ];
 
-/// The description of a setting.
+/// The declaration of a fleet-wide setting: its name, default, valid values and documentation.
 #[derive(Debug)]
 pub struct Setting {
-    /// Dotted name, for example `queue.lifetime`.
+    /// The dotted name of the setting, for example `queue.lifetime`.
     pub name: &'static str,
-    /// The default as text.
+    /// The default value, as text.
     pub default: &'static str,
-    /// Which values are valid.
+    /// The format and range of the setting's valid values.
     pub kind: SettingKind,
-    /// What it controls.
+    /// A description of what the setting controls.
     pub about: &'static str,
-    /// What goes wrong when it is too low or too high.
+    /// A warning about what goes wrong when the value is too low or too high.
     pub caution: &'static str,
-    /// The first cluster version that has it. Older hosts would refuse what others apply.
+    /// The first cluster version that has the setting. Older hosts would refuse a change that newer
+    /// hosts apply.
     pub since: u16,
-    /// For each cluster version that added values, the oldest first: what was valid before it.
+    /// The cluster versions that added values to the setting, oldest first, each with the values
+    /// that were valid before it.
     pub before: &'static [(u16, SettingKind)],
 }
 
 impl Setting {
-    /// The cluster version that a change to this value needs; `None` is the default.
+    /// Returns the cluster version that is needed to set `value`. `None` stands for the default
+    /// value.
     pub(in crate::state) fn needs(&self, value: Option<&str>) -> u16 {
         let is_new = |kind: &SettingKind| {
             value.is_some_and(|value| self.kind.accepts(value) && !kind.accepts(value))
@@ -74,7 +77,12 @@ impl Setting {
         versions.map(|(version, _)| *version).fold(self.since, u16::max)
     }
 
-    /// Check a value for this setting.
+    /// Validates a value for this setting.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CommandError::Invalid`] if `value` has the wrong format, is out of range, or
+    /// exceeds 1024 bytes. The text describes the valid values.
     pub fn check(&self, value: &str) -> Result<(), CommandError> {
         if value.len() <= VALUE_BYTES_MAX && self.kind.accepts(value) {
             return Ok(());
@@ -83,10 +91,10 @@ impl Setting {
     }
 }
 
-/// A setting with values of type `T`, for example [`queue::LIFETIME`].
+/// The typed key of a setting with values of type `T`, for example [`queue::LIFETIME`].
 #[derive(Debug)]
 pub struct Key<T: ?Sized> {
-    /// Its description.
+    /// The declaration of the setting, with its name and default.
     pub setting: &'static Setting,
     value: PhantomData<fn() -> Box<T>>,
 }
@@ -105,38 +113,39 @@ impl<T: ?Sized> Key<T> {
     }
 }
 
-/// The values in force.
+/// The current values of the fleet-wide settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// The value and log index of the last change of each setting that is not at its default.
+    /// The settings that were set explicitly, each with its value and the log index of its last
+    /// change.
     changed: Arc<BTreeMap<String, (String, u64)>>,
 }
 
 impl Settings {
-    /// The value of a setting.
+    /// Returns the parsed value of a setting, or its default if it is not set.
     pub fn get<T: Value + ?Sized>(&self, key: Key<T>) -> T::Out<'_> {
         let value = T::read(self.text(key.setting)).or_else(|| T::read(key.setting.default));
         #[expect(clippy::expect_used, reason = "a test reads every default")]
         value.expect("the default is valid")
     }
 
-    /// The value of a setting as text.
+    /// Returns the value of a setting as text.
     pub fn text(&self, setting: &Setting) -> &str {
         self.changed.get(setting.name).map_or(setting.default, |(value, _)| value)
     }
 
-    /// Whether a setting differs from its default.
+    /// Returns whether a setting was set explicitly, even if to its default value.
     pub fn is_changed(&self, setting: &Setting) -> bool {
         self.changed.contains_key(setting.name)
     }
 
-    /// The log index of the last change; 0 for a setting that was never changed.
+    /// Returns the log index of a setting's last change, or 0 if it is not set explicitly.
     pub fn version(&self, name: &str) -> u64 {
         let changed = find(name).and_then(|setting| self.changed.get(setting.name));
         changed.map_or(0, |(_, version)| *version)
     }
 
-    /// Set a value, or restore the default with `None`.
+    /// Sets the setting `name` to `value`, or restores its default if `value` is `None`.
     pub(super) fn set(&mut self, at: u64, name: &str, value: Option<&str>) -> Outcome {
         let setting = find(name).ok_or_else(|| unknown(name))?;
         let mut next = self.clone();
@@ -163,12 +172,14 @@ fn unknown(name: &str) -> CommandError {
     CommandError::not_found(format!("there is no setting {name}; {hint}"))
 }
 
-/// Reject settings in which `changed` contradicts another setting.
+/// Checks that the setting `changed` does not contradict the setting that it is paired with, as a
+/// minimum above its maximum would.
 fn check_order(settings: &Settings, changed: &str) -> Result<(), CommandError> {
     for (smaller, larger) in ORDERED {
         let (smaller, larger) = (smaller.setting, larger.setting);
         let is_affected = [smaller.name, larger.name].contains(&changed);
-        // A lifetime below the default of the warning just means that there is no warning.
+        // `queue.lifetime` may be below the default of `queue.warn_after`: senders then just get no
+        // delay warning.
         let is_default_warning =
             smaller.name == queue::WARN_AFTER.setting.name && !settings.is_changed(smaller);
         let ms = |setting| parse_duration(settings.text(setting));
@@ -192,17 +203,19 @@ fn check_order(settings: &Settings, changed: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A value of the setting `name` as people may see it: without the keys of DNS lists.
+/// Returns a value of the setting `name` for display, with the subscriber keys of DNS lists
+/// redacted.
 pub fn without_secrets<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     match find(name).map(|setting| setting.kind) {
         Some(SettingKind::DnsLists { .. }) => dns_lists::without_keys(value).into(),
         Some(_) => value.into(),
-        // The name of a setting with secrets may have been mistyped.
+        // The value of an unknown setting is hidden, because its name may be a typo for a setting
+        // with secrets.
         None => dns_lists::HIDDEN.into(),
     }
 }
 
-/// The setting with this name.
+/// Looks up the declaration of a setting by its dotted name.
 pub fn find(name: &str) -> Option<&'static Setting> {
     let at = SETTINGS.binary_search_by_key(&name, |setting| setting.name).ok()?;
     SETTINGS.get(at).copied()

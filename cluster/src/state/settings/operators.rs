@@ -1,35 +1,39 @@
 //! The settings about the service itself: its own domain, and its operators.
 //!
-//! **Invariant:** when it is set, no operator's address is in the service's domain or a customer's
-//! domain. Their mail must arrive even if this fleet does not work.
+//! **Invariant:** at the time when an operator's address is set, it is neither in the service's
+//! domain nor in a customer's domain. Mail to operators must arrive even if this fleet does not
+//! work.
 
 use super::{Settings, service};
 use crate::state::{CommandError, State, domain_of};
 
 impl Settings {
-    /// The service's own domain, if it has one.
+    /// Returns the service's own domain (`service.domain`), if it is set.
     pub fn service_domain(&self) -> Option<&str> {
         self.get(service::DOMAIN)
     }
 
-    /// The domains of the service that receive mail by MX records.
+    /// Returns the service's own domains that receive mail through MX records: `service.domain` and
+    /// `service.test_domain`.
     pub fn own_domains(&self) -> impl Iterator<Item = &str> {
         [self.service_domain(), self.get(service::TEST_DOMAIN)].into_iter().flatten()
     }
 
-    /// The address that customers get mail from, and can write to, if there is one.
+    /// Returns the address that customers get mail from and can write to: `service.address`, or
+    /// else `support@` at the service's domain.
     pub fn service_address(&self) -> Option<String> {
         let support = || Some(format!("support@{}", self.service_domain()?));
         self.get(service::ADDRESS).map(str::to_owned).or_else(support)
     }
 
-    /// The addresses of the operators.
+    /// Returns the email addresses of the operators.
     pub fn operators(&self) -> impl Iterator<Item = &str> {
         addresses(self.get(service::OPERATORS))
     }
 }
 
-/// Check a new value of the settings `service.domain` and `service.operators`.
+/// Checks that a new value of `service.domain` or `service.operators` causes no mail loop and
+/// involves no customer's domain.
 pub(super) fn check_service(state: &State, name: &str, value: &str) -> Result<(), CommandError> {
     if name == service::DOMAIN.setting.name {
         if state.domains.get(value).is_some() {

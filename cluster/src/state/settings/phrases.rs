@@ -1,24 +1,24 @@
-//! Replies that an operator has declared to mean an unknown recipient.
+//! Phrases in SMTP replies that an operator has declared to mean an unknown recipient.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A shorter phrase, such as `550`, would match replies about anything.
+/// The minimum length of a phrase. A shorter phrase, such as `550`, would match unrelated replies.
 const PHRASE_BYTES_MIN: usize = 5;
-/// Each rejection is searched for all of them.
+/// The maximum length of all phrases together. Each rejection is searched for every phrase.
 const BYTES_MAX: usize = 1024;
 
-/// Parts of replies, separated by `|`.
+/// The phrases to search for in SMTP replies, separated by `|`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Phrases(String);
 
-/// The text is no list of phrases.
+/// The error for a text that is not a valid list of phrases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("phrases of at least 5 characters, separated by `|`, and at most 1024 bytes in all")]
 pub struct NoPhrases;
 
 impl Phrases {
-    /// Whether a text contains one of them, whatever its case is.
+    /// Returns whether `text` contains any of the phrases, ignoring case.
     pub(super) fn is_in(&self, text: &str) -> bool {
         let contains = |phrase: &str| text.to_lowercase().contains(&phrase.trim().to_lowercase());
         self.0.split_terminator('|').any(contains)

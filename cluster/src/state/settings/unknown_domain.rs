@@ -2,14 +2,14 @@
 
 use super::Value;
 
-/// What happens to mail from a domain that cannot receive any.
+/// What happens to mail whose sender's domain cannot receive mail, according to DNS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnknownDomain {
-    /// The domain is not looked up.
+    /// The mail is accepted without a lookup of the sender's domain.
     Accept,
-    /// It is rejected temporarily.
+    /// The mail is rejected temporarily, with 450.
     Defer,
-    /// It is rejected.
+    /// The mail is rejected permanently, with 550.
     Reject,
 }
 

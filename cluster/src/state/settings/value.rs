@@ -12,96 +12,97 @@ use crate::duration::{parse_duration, render_duration};
 use crate::state::text::is_host_name;
 use crate::state::{Route, Size, parse_size};
 
-/// The punctuation marks of a local part without quotes (RFC 5322 section 3.2.3).
+/// The punctuation marks that are allowed in an unquoted local part (RFC 5322 section 3.2.3).
 const DELIMITERS: &str = "!#$%&'*+-./=?^_`{|}~";
 
 const OFF: &str = "off";
 
-/// Which texts a setting accepts.
+/// The format and range of the values that a setting accepts.
 #[derive(Debug, Clone, Copy)]
 pub enum SettingKind {
-    /// A duration such as `90s`, `4h` or `5d`.
+    /// The value is a duration such as `90s`, `4h` or `5d`.
     Duration {
-        /// Minimum in milliseconds.
+        /// The shortest duration allowed.
         min: Duration,
-        /// Maximum in milliseconds.
+        /// The longest duration allowed.
         max: Duration,
     },
-    /// A duration, or `off`.
+    /// The value is a duration, or `off`.
     DurationOrOff {
-        /// Minimum in milliseconds.
+        /// The shortest duration allowed.
         min: Duration,
-        /// Maximum in milliseconds.
+        /// The longest duration allowed.
         max: Duration,
     },
-    /// A whole number.
+    /// The value is a whole number.
     Count {
-        /// Minimum.
+        /// The smallest number allowed.
         min: u64,
-        /// Maximum.
+        /// The largest number allowed.
         max: u64,
     },
-    /// A number of bytes, such as `10240000` or `25MiB`.
+    /// The value is a number of bytes, such as `10240000` or `25MiB`.
     Size {
-        /// Minimum.
+        /// The smallest size allowed.
         min: Size,
-        /// Maximum.
+        /// The largest size allowed.
         max: Size,
     },
-    /// One of these words.
+    /// The value is one of these words.
     Choice(&'static [&'static str]),
-    /// A number of events within a period, such as `100/1h`; 0 allows none.
+    /// The value is a number of events within a period, such as `100/1h`; 0 allows none.
     Rate {
-        /// Maximum number.
+        /// The largest number of events that the rate may specify.
         count_max: u64,
-        /// Longest period in milliseconds.
+        /// The longest period that the rate may specify.
         period_max: Duration,
     },
-    /// A domain name, or empty.
+    /// The value is a domain name, or empty.
     DomainName,
-    /// `address:port`, separated by commas, or empty.
+    /// The value is a comma-separated list of `address:port`, or empty.
     Servers {
-        /// Maximum number.
+        /// The most servers in the list.
         max: usize,
     },
-    /// IP addresses or networks, separated by commas, or empty.
+    /// The value is a comma-separated list of IP addresses or networks, or empty.
     Networks,
-    /// Parts of replies, separated by `|`, or empty.
+    /// The value is a list of phrases from SMTP replies, separated by `|`, or empty.
     Phrases,
-    /// Mail addresses, separated by commas, or empty.
+    /// The value is a comma-separated list of email addresses, or empty.
     MailAddresses {
-        /// Maximum number.
+        /// The most addresses in the list.
         max: usize,
     },
-    /// A route with fixed servers, or empty.
+    /// The value is a route with fixed servers, or empty.
     Route,
-    /// Punctuation marks that may be in a local part, or empty.
+    /// The value consists of punctuation marks that may be in a local part, or is empty.
     Delimiters,
-    /// An `https://` URL, or empty.
+    /// The value is an `https://` URL, or empty.
     Url,
-    /// One line of text.
+    /// The value is one line of text.
     Line {
-        /// Maximum length in bytes.
+        /// The maximum length of the line.
         bytes_max: usize,
     },
-    /// `http://host` or `https://host`, optionally with a port, or empty.
+    /// The value is `http://host` or `https://host`, optionally with a port, or empty.
     WebSite,
-    /// `http://host`, optionally with a port, or empty.
+    /// The value is `http://host`, optionally with a port, or empty.
     LocalServer,
-    /// `host:port`, `inet:host:port` or `unix:/path`, separated by commas, or empty.
+    /// The value is a comma-separated list of `host:port`, `inet:host:port` or `unix:/path`, or
+    /// empty.
     Sockets {
-        /// Maximum number.
+        /// The most sockets in the list.
         max: usize,
     },
-    /// DNS lists with weights, separated by commas, or empty.
+    /// The value names DNS lists with weights, separated by commas, or is empty.
     DnsLists {
-        /// Maximum number.
+        /// The most DNS lists allowed.
         max: usize,
     },
 }
 
 impl SettingKind {
-    /// Whether `text` is a valid value.
+    /// Returns whether `text` is a valid value for a setting of this kind.
     pub(super) fn accepts(self, text: &str) -> bool {
         match self {
             Self::Duration { min, max } => {
@@ -147,7 +148,7 @@ impl SettingKind {
     }
 }
 
-/// Completes the sentence "NAME must be ...".
+/// Describes the valid values, in words that complete the sentence "NAME must be ...".
 impl fmt::Display for SettingKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -209,10 +210,10 @@ impl fmt::Display for SettingKind {
 
 /// The type of a setting's value, and how it is read from valid text.
 pub trait Value {
-    /// What [`Settings::get`](super::Settings::get) returns.
+    /// The type that [`Settings::get`](super::Settings::get) returns.
     type Out<'a>;
 
-    /// `None` if the text is not valid.
+    /// Parses the text of a setting. Returns `None` if it is not valid.
     fn read(text: &str) -> Option<Self::Out<'_>>;
 }
 
@@ -223,7 +224,7 @@ impl Value for Duration {
     }
 }
 
-/// `None` when the setting is `off`.
+/// An optional duration is `None` when the setting is `off`.
 impl Value for Option<Duration> {
     type Out<'a> = Self;
     fn read(text: &str) -> Option<Self> {
@@ -252,7 +253,7 @@ impl Value for str {
     }
 }
 
-/// `None` when the setting is empty.
+/// An optional text is `None` when the setting is empty.
 impl Value for Option<&'static str> {
     type Out<'a> = Option<&'a str>;
     fn read(text: &str) -> Option<Option<&str>> {
@@ -299,7 +300,7 @@ impl Value for Option<SocketAddr> {
 /// A number of events within a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
-    /// Maximum number of events.
+    /// The most events allowed within `period`.
     pub count: u64,
     pub period: Duration,
 }
@@ -352,7 +353,7 @@ fn parse_servers(text: &str) -> Option<Vec<SocketAddr>> {
     text.split(',').map(server).collect()
 }
 
-/// Reads `100/1h`.
+/// Parses a rate such as `100/1h` into its count and period.
 fn parse_rate(text: &str) -> Option<(u64, Duration)> {
     let (count, period) = text.split_once('/')?;
     if !count.bytes().all(|b| b.is_ascii_digit()) {

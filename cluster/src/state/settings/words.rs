@@ -10,16 +10,16 @@ use super::Value;
 )]
 #[strum(serialize_all = "lowercase")]
 pub enum NonCustomers {
-    /// Nobody.
+    /// No sender outside the customers' domains receives a bounce.
     Suppress,
-    /// Senders confirmed by SPF or DKIM.
+    /// Only senders confirmed by SPF or DKIM receive a bounce.
     Verified,
-    /// Everybody.
+    /// Every sender outside the customers' domains receives a bounce.
     Send,
 }
 
-/// Whether messages are copied to a second host before they are acknowledged. The strictest rule is
-/// the last one.
+/// Whether messages are copied to a second host before they are acknowledged. The variants are
+/// ordered from the weakest rule to the strictest.
 #[derive(
     Debug,
     Clone,
@@ -35,11 +35,11 @@ pub enum NonCustomers {
 )]
 #[strum(serialize_all = "lowercase")]
 pub enum CopyRule {
-    /// They are not.
+    /// Messages are not copied to a second host.
     Off,
-    /// They are, if another host can store them.
+    /// Messages are copied if another host can store them, and are accepted either way.
     Prefer,
-    /// Messages without a copy are not accepted.
+    /// Messages that cannot be copied to a second host are deferred.
     Require,
 }
 
@@ -47,9 +47,9 @@ pub enum CopyRule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, VariantArray, VariantNames)]
 #[strum(serialize_all = "lowercase")]
 pub enum AuthenticatedMail {
-    /// Mail for which the relay itself needs the result.
+    /// Mail is authenticated only if the relay itself needs the result.
     Needed,
-    /// All mail.
+    /// All mail is checked with SPF, DKIM and DMARC.
     All,
 }
 
@@ -57,9 +57,9 @@ pub enum AuthenticatedMail {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, VariantArray, VariantNames)]
 #[strum(serialize_all = "lowercase")]
 pub enum BlockScope {
-    /// That in MAIL FROM.
+    /// Blocking rules apply only to the address in MAIL FROM.
     Envelope,
-    /// Also those in the From field.
+    /// Blocking rules apply to MAIL FROM and to the addresses in the From field.
     Author,
 }
 
@@ -81,9 +81,9 @@ pub enum BlockScope {
 pub enum FilterMode {
     /// Mail is not filtered.
     Off,
-    /// It is accepted with header fields that mark it.
+    /// Spam is accepted with header fields that mark it.
     Tag,
-    /// It is rejected.
+    /// Spam is rejected.
     Reject,
 }
 
@@ -103,9 +103,9 @@ pub enum FilterMode {
 )]
 #[strum(serialize_all = "lowercase")]
 pub enum FilterFailure {
-    /// It is accepted with a header field that states this.
+    /// Mail is accepted with a header field that reports the filter's failure.
     Accept,
-    /// It is deferred.
+    /// Mail is deferred until the filter works again.
     Defer,
 }
 
@@ -113,11 +113,11 @@ pub enum FilterFailure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumString, VariantArray, VariantNames)]
 #[strum(serialize_all = "lowercase")]
 pub enum Tlsa {
-    /// They are not touched.
+    /// The fleet leaves TLSA records alone.
     Ignore,
-    /// They are created from the fleet's certificates.
+    /// The fleet publishes TLSA records for its certificates.
     Publish,
-    /// They are deleted.
+    /// The fleet deletes the TLSA records of its MX names.
     Remove,
 }
 

@@ -1,30 +1,33 @@
-//! Changes of the table of sources.
+//! Commands with which `mxfleet apply` records the sources of rows, and makes removals reversible.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Removed, SourceRow, Tombstone};
 use crate::state::{CommandError, Outcome, RowKey, State, customers, names};
 
-/// The size of all tombstones without their lists: about 100,000 accounts.
+/// The maximum size of all tombstones, without their recipient lists: enough for about 100,000
+/// accounts.
 const BYTES_MAX: usize = 64 << 20;
 
-/// A change that `apply` makes beside that of a row.
+/// A bookkeeping command that `mxfleet apply` issues along with a change of a customer or domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceCommand {
-    /// Give a row to a source, or with `None` to none.
+    /// Sets the source that manages a customer or domain; `None` clears it.
     Mark(SourceRow, Option<String>),
-    /// Write the tombstone of a row that the next command removes, or gives to another customer.
+    /// Writes the tombstone of a row that the next command removes, or gives to another customer.
     Remember(SourceRow),
-    /// Add the customer with this ID again, as the same owner and with its MX names.
+    /// Restores the customer with this ID from its tombstone, with the same owner ID and MX names.
     Restore(String),
 }
 
 impl SourceCommand {
-    /// Check the name of a source.
+    /// Validates the name of a source.
     ///
     /// # Errors
-    /// If it does not have the form of a customer ID.
+    ///
+    /// Fails unless `name` has the form of a customer ID: 1 to 64 lowercase letters, digits and
+    /// hyphens.
     pub fn check_name(name: &str) -> Result<(), CommandError> {
         let invalid =
             || CommandError::invalid("a source is 1 to 64 lowercase letters, digits and hyphens");
@@ -66,7 +69,8 @@ impl SourceCommand {
     }
 }
 
-/// The present values of a row. Fails if there is no such row.
+/// Returns the current values of a customer or domain, as a tombstone stores them. Fails if there
+/// is no such row.
 fn values(state: &State, row: &SourceRow) -> Result<Removed, CommandError> {
     Ok(match row {
         SourceRow::Customer(id) => Removed::Customer {
@@ -104,7 +108,8 @@ fn restore(state: &mut State, at: u64, id: &str) -> Result<(), CommandError> {
     };
     state.sources.remove_tombstone(&key.key());
     state.customers.restore(vec![(at, owner, row)]);
-    // Its MX records still have these names, so it gets them even if new customers would not.
+    // The customer's MX records still have its former names, so it gets them back even if new
+    // customers would not get them.
     let exists = |name: &String| state.names.get(name).is_some_and(|row| !row.is_removed());
     match names.into_iter().filter(exists).collect::<Vec<_>>() {
         names if names.is_empty() => names::assign_new(state, id),

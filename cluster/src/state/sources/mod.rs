@@ -1,7 +1,7 @@
-//! Sources: the files and panels from which `apply` takes customers and domains.
+//! Sources: the files and hosting panels from which `mxfleet apply` takes customers and domains.
 //!
 //! The table records which source has added a row, and keeps a tombstone with the values of each
-//! row that `apply` has removed. So the next run can undo a run that lacked the row by mistake.
+//! row that `apply` has removed. So if a row was left out by mistake, the next run can restore it.
 
 mod commands;
 #[cfg(test)]
@@ -22,22 +22,24 @@ use crate::clocks::UnixTime;
 use crate::codec;
 use crate::duration::days;
 
-/// How long a removal can be undone: longer than the default lifetime of queued mail.
+/// How long a removal by `mxfleet apply` can be undone: longer than the default lifetime of queued
+/// mail.
 const RETENTION: Duration = days(7);
-/// What a tombstone takes in memory besides its encoded values.
+/// The memory that a tombstone takes in addition to its encoded values.
 const ROW_BYTES: usize = 256;
 
-/// Names a row that can have a source.
+/// Identifies a customer or domain that a source of `mxfleet apply` can manage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceRow {
-    /// A customer, by its ID.
+    /// The row is the customer with this ID.
     Customer(String),
-    /// A domain, by its name.
+    /// The row is the domain with this name.
     Domain(String),
 }
 
 impl SourceRow {
-    /// No domain begins with `@`.
+    /// Returns the row's key in the table. Customer IDs get the prefix `@`, with which no domain
+    /// begins.
     fn key(&self) -> CompactString {
         match self {
             Self::Customer(id) => format_compact!("@{id}"),
@@ -46,7 +48,7 @@ impl SourceRow {
     }
 }
 
-/// A row as it was when `apply` removed it.
+/// A customer or domain as it was when `mxfleet apply` removed it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Tombstone {
     at: UnixTime,
@@ -65,7 +67,7 @@ impl Tombstone {
     }
 }
 
-/// A part of the table, in a snapshot.
+/// A part of the table of sources in a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum SourcesPart {
     Marks(Vec<(String, String)>),
@@ -73,10 +75,11 @@ pub(crate) enum SourcesPart {
     List(ListPiece),
 }
 
-/// See the module.
+/// The table that records which source of `mxfleet apply` manages each customer and domain, with
+/// tombstones of the rows that it removed.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
-    /// The source of each row that has one, by [`SourceRow::key`].
+    /// The source of each customer or domain that has one, keyed by [`SourceRow::key`].
     marks: Sharded<CompactString, CompactString>,
     tombstones: Sharded<CompactString, Arc<Tombstone>>,
     /// The size of all tombstones.
@@ -86,12 +89,14 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// The source of a row. A removed domain keeps its source until somebody adds the name again.
+    /// Returns the source that manages a customer or domain. A removed domain keeps its source
+    /// until the name is added again.
     pub fn of(&self, row: &SourceRow) -> Option<&str> {
         self.marks.get(row.key().as_str()).map(|mark| mark.value.as_str())
     }
 
-    /// The customer with this ID that `apply` has removed lately, and its source.
+    /// Returns the customer with this ID and its source, if `mxfleet apply` has removed it
+    /// recently.
     pub fn removed_customer(&self, id: &str) -> Option<(&Customer, Option<&str>)> {
         match self.removed(&SourceRow::Customer(id.to_owned()))? {
             Removed::Customer { row, source, .. } => Some((row, source.as_deref())),
@@ -99,7 +104,8 @@ impl Sources {
         }
     }
 
-    /// The domain with this name that `apply` has taken from its customer lately, with its list.
+    /// Returns the domain with this name and its recipient list, if `mxfleet apply` has recently
+    /// taken it from its customer.
     pub fn removed_domain(&self, name: &str) -> Option<(&Domain, Option<&RecipientList>)> {
         match self.removed(&SourceRow::Domain(name.to_owned()))? {
             Removed::Domain(row) => Some((row, self.lists.get(name))),
@@ -111,12 +117,13 @@ impl Sources {
         self.tombstones.get(row.key().as_str()).map(|tombstone| &tombstone.value.values)
     }
 
-    /// A customer was removed.
+    /// Forgets the source of a removed customer.
     pub(super) fn forget_customer(&mut self, id: &str) {
         self.unmark(&SourceRow::Customer(id.to_owned()));
     }
 
-    /// A domain was added, so the source that had its name before no longer counts.
+    /// Forgets which source managed an earlier domain of this name. Runs when the name is added
+    /// again.
     pub(super) fn forget_domain(&mut self, name: &str) {
         self.unmark(&SourceRow::Domain(name.to_owned()));
     }
@@ -135,7 +142,8 @@ impl Sources {
         self.lists.remove(key);
     }
 
-    /// Delete old tombstones, and the sources of names that the fleet has forgotten.
+    /// Deletes expired tombstones, and the sources of domains that neither exist nor have a
+    /// remembered owner.
     pub(super) fn sweep(&mut self, domains: &Domains, now: UnixTime) {
         for row in self.tombstones.clone().sorted() {
             if row.value.at + RETENTION <= now {

@@ -1,4 +1,4 @@
-//! What hosts report about the places of the trace.
+//! Commands that record handovers of trace logs, and erasures of addresses.
 
 use std::sync::Arc;
 
@@ -8,25 +8,28 @@ use super::Erasure;
 use crate::state::text::clip;
 use crate::state::{HostId, Outcome, State};
 
-/// A reason fits into two lines of a terminal.
+/// The maximum length of the text that explains what a handover waits for.
 const REASON_BYTES_MAX: usize = 300;
-/// Erasures that are remembered, 4 MB. A host that is down for more keeps the oldest addresses.
+/// The most erasures that are remembered, which take 4 MB. A host that misses more while it is down
+/// never erases the oldest of those addresses.
 const ERASURES_MAX: usize = 100_000;
 
-/// A change that concerns the trace.
+/// A command that records the handover of a trace log, or the erasure of an address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TraceLogCommand {
-    /// A drained host reports whether others have its records. It is not retired before.
+    /// A drained host reports whether other hosts have all of its trace records. It is not retired
+    /// until they do.
     Handover {
-        /// The host's ID.
+        /// The drained host.
         id: HostId,
-        /// What it waits for; `None` if nothing.
+        /// What the handover still waits for; `None` if it is complete.
         waits_for: Option<String>,
     },
-    /// All hosts must erase an address. The outcome is the number of this erasure.
+    /// All hosts must erase an address from the trace. The outcome is the sequence number of this
+    /// erasure.
     Erase {
-        /// SHA-256 of [`State::mailbox_of`] the address.
+        /// The SHA-256 hash of the address in the form that [`State::mailbox_of`] returns.
         hash: [u8; 32],
     },
 }

@@ -1,5 +1,6 @@
-//! What the fleet must agree on so that the trace outlives its host: who keeps the records of each
-//! host, which hosts have left, and which addresses were erased. The records are not here.
+//! The replicated metadata that lets the trace outlive its host: which hosts keep the records of
+//! each host, which hosts have left, and which addresses were erased. The trace records themselves
+//! are stored elsewhere.
 
 mod commands;
 #[cfg(test)]
@@ -17,18 +18,17 @@ use super::{Host, HostId, HostState, State, settings};
 use crate::clocks::UnixTime;
 use crate::duration::DAY;
 
-/// The time during which a host served, and so wrote records.
+/// The period during which a host served, and so wrote trace records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenure {
-    /// The ID of the host.
     pub id: HostId,
-    /// Its name. A later host may have the same.
+    /// The name of the host, which a later host may reuse.
     pub name: String,
-    /// When it joined.
+    /// When the host joined the fleet.
     pub joined_at: UnixTime,
-    /// When it was retired or removed, in the same unit; `None` while it serves.
+    /// When the host was retired or removed; `None` while it serves.
     pub left_at: Option<UnixTime>,
-    /// Whether it left with an empty queue.
+    /// Whether the host left service with an empty queue.
     pub is_drained: bool,
 }
 
@@ -43,26 +43,28 @@ impl Tenure {
     }
 }
 
-/// An address that was erased. A host that was down finds it by the hash.
+/// The hash of an address that was erased from the trace, kept so that a host that was down can
+/// erase it later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Erasure {
     hash: [u8; 32],
     at: UnixTime,
 }
 
-/// The tables.
+/// The replicated metadata of the trace logs: removed hosts, pending handovers and erased
+/// addresses.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TraceLog {
-    /// Removed hosts whose records have not expired, with the time of the removal.
+    /// The removed hosts whose trace records have not expired, each with the time of its removal.
     removed: Arc<BTreeMap<HostId, (Tenure, UnixTime)>>,
-    /// What drained hosts wait for before their records are on others.
+    /// For each drained host, what it waits for before other hosts have all of its trace records.
     handovers: Arc<BTreeMap<HostId, String>>,
-    /// By their numbers, which begin with 1.
+    /// The erased addresses, keyed by sequence numbers that start at 1.
     erasures: Arc<BTreeMap<u64, Erasure>>,
     last_erasure: u64,
 }
 
-/// A part of a snapshot. There is none while the tables are unused.
+/// A part of the trace log metadata in a snapshot. Unused tables produce no part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TraceLogPart {
     Removed(Vec<(Tenure, UnixTime)>),
@@ -94,21 +96,23 @@ impl TraceLog {
     }
 }
 
-/// Queries about the places of the trace.
+/// A read-only view of which hosts keep trace records, and which addresses were erased.
 #[derive(Debug, Clone, Copy)]
 pub struct TraceLogView<'a> {
     state: &'a State,
 }
 
 impl<'a> TraceLogView<'a> {
-    /// All hosts that may have records: the members, and those that were removed recently.
+    /// Returns the periods of service of all hosts that may have trace records: the members, and
+    /// recently removed hosts.
     pub fn tenures(self) -> impl Iterator<Item = Tenure> + 'a {
         let removed = self.state.trace_log.removed.values().map(|(tenure, _)| tenure.clone());
         removed.chain(self.state.hosts.iter().map(Tenure::of))
     }
 
-    /// The other hosts that must have the records of `origin`, so that two hosts in service have
-    /// them: the next ones after it, in different failure zones if possible.
+    /// Returns the other hosts that must keep the trace log of `origin`, so that two hosts in
+    /// service have it. They follow `origin` in order of ID, and are in different failure zones if
+    /// possible.
     pub fn replicas(self, origin: HostId) -> Vec<HostId> {
         let state = self.state;
         let serves = |host: &&Host| host.is_in_service() && state.losses.epoch(host.id).is_none();
@@ -126,17 +130,17 @@ impl<'a> TraceLogView<'a> {
         chosen.iter().map(|host| host.id).filter(|id| *id != origin).collect()
     }
 
-    /// What a drained host waits for before other hosts have its records.
+    /// Returns what a drained host still waits for before other hosts have its trace records.
     pub fn handover(self, host: HostId) -> Option<&'a str> {
         self.state.trace_log.handovers.get(&host).map(String::as_str)
     }
 
-    /// The number of the last erasure; 0 if there was none.
+    /// Returns the sequence number of the last erasure of an address, or 0 if there was none.
     pub fn last_erasure(self) -> u64 {
         self.state.trace_log.last_erasure
     }
 
-    /// The hashes of the addresses that were erased after the erasure with this number.
+    /// Returns the hashes of the addresses that were erased after the erasure with this number.
     pub fn erased_after(self, number: u64) -> impl Iterator<Item = [u8; 32]> + 'a {
         let later = self.state.trace_log.erasures.range(number.saturating_add(1)..);
         later.map(|(_, erasure)| erasure.hash)
@@ -144,12 +148,13 @@ impl<'a> TraceLogView<'a> {
 }
 
 impl State {
-    /// The places of the trace.
+    /// Returns a view of which hosts keep trace records, and which addresses were erased.
     pub fn trace_log(&self) -> TraceLogView<'_> {
         TraceLogView { state: self }
     }
 
-    /// Remember the hosts that are about to be removed.
+    /// Saves the periods of service of the hosts that are about to be removed, because their trace
+    /// records outlive them.
     pub(super) fn remember_hosts(&mut self, is_removed: impl Fn(HostId) -> bool) {
         for host in self.hosts.iter().filter(|host| is_removed(host.id)) {
             let mut tenure = Tenure::of(host);
@@ -159,9 +164,10 @@ impl State {
         }
     }
 
-    /// Delete what concerns only records that have expired.
+    /// Forgets removed hosts and erasures once the trace records that they concern have expired.
     pub(super) fn sweep_trace_log(&mut self) {
-        // Records are deleted by days, so they may be a day older than `trace.retention`.
+        // Trace records are deleted a whole day at a time, so they may be a day older than
+        // `trace.retention`.
         let retention = self.settings.get(settings::trace::RETENTION) + DAY;
         let first_at = self.request_time - retention;
         let TraceLog { removed, erasures, .. } = &mut self.trace_log;

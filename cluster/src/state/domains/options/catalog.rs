@@ -1,9 +1,10 @@
 //! The options of a domain. The row, the command line, the API, `export`, `apply`, the audit log
 //! and the reference all follow from these declarations.
 
-/// Pass the declarations to a macro. Each has its help text, its attributes for clap, and then
-/// `NAME: TYPE = DEFAULT`. It may end with `, check: FUNCTION` for limits that the type does not
-/// have. One that is added after a release ends with `, since: CLUSTER_VERSION`.
+/// Passes the declarations of all domain options to another macro. Each has its help text, its
+/// attributes for clap, and then `NAME: TYPE = DEFAULT`. It may end with `, check: FUNCTION` for
+/// limits that the type does not enforce. An option that is added after a release ends with
+/// `, since: CLUSTER_VERSION`.
 #[macro_export]
 macro_rules! domain_options {
     ($generate:ident) => {

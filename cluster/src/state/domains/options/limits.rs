@@ -1,4 +1,4 @@
-//! The limits of options that their types do not have.
+//! Checks the limits of domain options that their types do not enforce.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use crate::state::route::SERVERS_MAX;
 use crate::state::settings::Key;
 use crate::state::{CommandError, TlsPolicy, is_host_name};
 
-/// No mail server takes more from one client.
+/// The valid range of `connections_max`. No mail server takes more connections from one client.
 const CONNECTIONS: RangeInclusive<u32> = 1..=1000;
-/// Mail that waits for longer would fill the spool for nobody.
+/// The valid range of `queue_lifetime`. Mail that waits longer would only fill the spool.
 const LIFETIME: RangeInclusive<Duration> = Duration::from_hours(1)..=Duration::from_hours(30 * 24);
 
 type Checked = Result<(), CommandError>;
@@ -36,12 +36,13 @@ pub(super) fn lifetime(lifetime: &Option<Duration>) -> Checked {
     require(holds, "the queue lifetime is 1 hour to 30 days")
 }
 
-/// RFC 5321 section 4.5.3.1.7. A smaller number probably lacks its unit.
+/// Checks that a size limit is at least 64 KiB (RFC 5321 section 4.5.3.1.7). A smaller number
+/// probably lacks its unit.
 pub(super) fn message_size(size: &Option<Size>) -> Checked {
     require(size.is_none_or(|Size(bytes)| bytes >= 64 << 10), "the size limit is at least 64KiB")
 }
 
-/// The limits of the setting that the option overrides.
+/// Returns a check that applies the limits of the setting `key` to the option that overrides it.
 pub(super) fn like<T, V: OptionValue>(key: Key<T>) -> impl Fn(&V) -> Checked {
     move |value| value.text().map_or(Ok(()), |text| key.setting.check(&text))
 }

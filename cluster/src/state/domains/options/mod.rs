@@ -40,14 +40,15 @@ macro_rules! generate {
         }
 
         impl DomainOptions {
-            /// Each name, with the cluster version that it needs.
+            /// The name of each option, with the cluster version that it needs.
             pub(crate) const NAMES: &[(&str, u16)] =
                 &[$((stringify!($name), [$($since,)? 0][0])),*];
 
-            /// Give an option the value in `text`, or its default for [`Self::DEFAULT`].
+            /// Sets the option `name` to the value in `text`, or to its default if `text` is
+            /// [`Self::DEFAULT`].
             ///
             /// # Errors
-            /// If there is no such option, or the text is no value of its type.
+            /// Fails if there is no such option, or `text` is not a value of its type.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), CommandError> {
                 match name {
                     $(stringify!($name) if text == Self::DEFAULT => self.$name = $default,
@@ -59,7 +60,7 @@ macro_rules! generate {
                 Ok(())
             }
 
-            /// The options that differ from the other ones.
+            /// Returns the options whose values differ from those in `other`, as text.
             pub fn unlike(&self, other: &Self) -> OptionTexts {
                 let mut texts = OptionTexts::new();
                 $(if self.$name != other.$name {
@@ -83,12 +84,12 @@ impl DomainOptions {
     /// The text that restores the default of any option.
     pub const DEFAULT: &str = "default";
 
-    /// The options that differ from their defaults.
+    /// Returns the options that differ from their defaults, as text.
     pub fn own(&self) -> OptionTexts {
         self.unlike(&Self::default())
     }
 
-    /// How the domain's servers are addressed.
+    /// Returns the options that control SMTP sessions with the domain's servers.
     pub fn smtp(&self) -> SmtpOptions {
         SmtpOptions {
             without: self.without,
@@ -101,7 +102,7 @@ impl DomainOptions {
     }
 }
 
-/// The cluster version that a command with these options needs.
+/// Returns the cluster version that a command with these options needs.
 pub(in crate::state) fn version_needed(texts: &OptionTexts) -> u16 {
     let used = DomainOptions::NAMES.iter().filter(|(name, _)| texts.contains_key(*name));
     used.map(|(_, version)| *version).max().unwrap_or(0)

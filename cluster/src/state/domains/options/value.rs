@@ -9,20 +9,26 @@ use crate::duration::{parse_duration, render_duration};
 use crate::state::settings::{CopyRule, FilterFailure, FilterMode, Phrases};
 use crate::state::{Extensions, Size, TlsPolicy, parse_size};
 
-/// The type of an option.
+/// A type that a domain option can have, with its conversions to and from text.
 ///
-/// **Invariant:** `parse` reads `text` back as the same value, because that is what is stored.
+/// **Invariant:** `parse` must read the result of `text` back as the same value, because options
+/// are stored as text.
 pub trait OptionValue: Sized {
-    /// Its type in JSON and TOML.
+    /// The type that represents the value in JSON and TOML.
     type Plain: ToString;
 
-    /// Read a value. The error describes the valid ones.
+    /// Parses a value from its text on a command line or in the replicated state.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message that describes the valid values if `text` is not one of them.
     fn parse(text: &str) -> Result<Self, String>;
 
-    /// The value in JSON and TOML; `None` stands for the fleet's setting.
+    /// Returns the value for JSON and TOML, or `None` if the fleet's setting applies.
     fn plain(&self) -> Option<Self::Plain>;
 
-    /// The same on a command line.
+    /// Returns the value as it is written on a command line, or `None` if the fleet's setting
+    /// applies.
     fn text(&self) -> Option<String> {
         self.plain().map(|plain| plain.to_string())
     }
@@ -32,10 +38,10 @@ pub trait OptionValue: Sized {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Display, VariantArray)]
 #[strum(serialize_all = "lowercase")]
 pub enum Verify {
-    /// It is not.
+    /// The domain's server is not asked about recipients.
     #[default]
     Off,
-    /// By a callout to the domain's server, if it is up.
+    /// Recipients are verified by a callout to the domain's server, if it is up.
     Callout,
 }
 
@@ -43,25 +49,26 @@ pub enum Verify {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Display, VariantArray)]
 #[strum(serialize_all = "lowercase")]
 pub enum OutageRecipients {
-    /// The same as at other times, and those that a callout would have rejected.
+    /// All usual recipients are accepted, as well as those that a callout would have rejected.
     #[default]
     All,
-    /// Known recipients, and `outage.unknown_per_hour` others.
+    /// Only known recipients are accepted, plus `outage.unknown_per_hour` others each hour.
     Known,
 }
 
-/// What senders do if an MX host is not in the policy or has no valid certificate.
+/// The mode of an MTA-STS policy, which decides what senders do if an MX host is not in the policy
+/// or has no valid certificate.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Display, VariantArray,
 )]
 #[strum(serialize_all = "lowercase")]
 pub enum MtaStsMode {
-    /// They deliver. In a policy, this is `none`.
+    /// Senders deliver regardless of the policy. A policy file calls this mode `none`.
     #[default]
     Off,
-    /// They deliver, and report it (RFC 8460).
+    /// Senders deliver despite a policy failure, and report it (RFC 8460).
     Testing,
-    /// They do not deliver to that host.
+    /// Senders do not deliver to a host that fails the policy.
     Enforce,
 }
 
@@ -69,9 +76,10 @@ pub enum MtaStsMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Display, VariantArray)]
 #[strum(serialize_all = "lowercase")]
 pub enum ReturnPath {
-    /// The original one.
+    /// Relayed mail keeps its original envelope sender.
     Plain,
-    /// A signed address of the fleet, so that bounces come back to it.
+    /// The envelope sender is a signed address of the fleet, so that bounces come back to the
+    /// fleet.
     Verp,
 }
 
@@ -80,7 +88,7 @@ pub enum ReturnPath {
 pub struct Score(u32);
 
 impl Score {
-    /// Ten times the score.
+    /// Returns the score in tenths of a point.
     pub fn tenths(self) -> u32 {
         self.0
     }
@@ -134,7 +142,7 @@ option_values! {
         |value: &Self| value.map(|Score(tenths)| format!("{}.{}", tenths / 10, tenths % 10));
 }
 
-/// For this and the next three, 0 stands for the default.
+/// Parses a count. As with sizes, durations and scores, 0 stands for the default and yields `None`.
 fn count<T: std::str::FromStr + Default + PartialEq>(text: &str) -> Result<Option<T>, String> {
     let count: T = text.parse().map_err(|_| is_not(text, "a number"))?;
     Ok((count != T::default()).then_some(count))

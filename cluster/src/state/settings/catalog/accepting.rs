@@ -1,7 +1,7 @@
 //! Settings that decide which mail is accepted.
 
 super::settings! {
-    /// When recipients are blacklisted.
+    /// Settings that decide when recipients are blacklisted.
     blacklist {
         HOLD: Duration {
             name: "blacklist.hold", default: "5d", kind: UP_TO_60_DAYS,
@@ -39,7 +39,7 @@ super::settings! {
         }
     }
 
-    /// Asking customers' servers whether a recipient exists.
+    /// Settings of callouts, which ask a customer's server whether a recipient exists.
     callout {
         NEGATIVE_LIFETIME: Duration {
             name: "callout.negative_lifetime", default: "2h", kind: UP_TO_60_DAYS,
@@ -55,7 +55,7 @@ super::settings! {
         }
     }
 
-    /// Filters that check mail before it is accepted.
+    /// Settings of the filters that check mail before it is accepted.
     filter {
         AUTHENTICATION: AuthenticatedMail {
             name: "filter.authentication", default: "all",
@@ -135,7 +135,7 @@ super::settings! {
         }
     }
 
-    /// Recipients while a customer's server is down.
+    /// Settings that decide which recipients are accepted while a customer's server is down.
     outage {
         KNOWN_LIFETIME: Duration {
             name: "outage.known_lifetime", default: "90d",
@@ -154,7 +154,7 @@ super::settings! {
         }
     }
 
-    /// The recipients of customers' domains.
+    /// Settings for the recipient addresses in customers' domains.
     recipient {
         DELIMITER: str {
             name: "recipient.delimiter", default: "+", kind: SettingKind::Delimiters,
@@ -164,7 +164,7 @@ super::settings! {
         }
     }
 
-    /// Checks of senders.
+    /// Settings for the checks of sender addresses.
     sender {
         BLOCK_SCOPE: BlockScope {
             name: "sender.block_scope", default: "author",
@@ -184,11 +184,11 @@ super::settings! {
         }
     }
 
-    /// Sessions of senders.
+    /// Settings of inbound SMTP sessions.
     smtp {
         MESSAGE_SIZE_MAX: Size {
             name: "smtp.message_size_max", default: "50MiB",
-            // RFC 5321 section 4.5.3.1.7 requires the minimum.
+            // RFC 5321 section 4.5.3.1.7 requires servers to accept messages of at least 64 KiB.
             kind: SettingKind::Size { min: Size(64 << 10), max: Size(1 << 30) },
             about: "largest message that is accepted; a domain can have a lower limit",
             caution: "too low: large mail is returned to its senders; too high: filters and \

@@ -1,7 +1,7 @@
 //! Settings of queues, deliveries and bounces.
 
 super::settings! {
-    /// Who receives bounces.
+    /// Settings that decide who receives bounces.
     bounce {
         BUDGET: Rate {
             name: "bounce.budget", default: "100/1h",
@@ -23,7 +23,7 @@ super::settings! {
         }
     }
 
-    /// Connections to customers' servers.
+    /// Settings of outbound SMTP connections.
     delivery {
         ADDRESS_NOTICE: Duration {
             name: "delivery.address_notice", default: "7d",
@@ -50,7 +50,7 @@ super::settings! {
         }
     }
 
-    /// How long and how often delivery is attempted.
+    /// Settings for how long and how often delivery is attempted.
     queue {
         KEEP_FAILED: Duration {
             name: "queue.keep_failed", default: "5d",
@@ -88,7 +88,7 @@ super::settings! {
         }
     }
 
-    /// VERP return paths.
+    /// Settings of VERP return paths.
     return_path {
         LIFETIME: Duration {
             name: "return_path.lifetime", default: "10d", kind: UP_TO_60_DAYS,
@@ -98,7 +98,7 @@ super::settings! {
         }
     }
 
-    /// The queues of the hosts.
+    /// Settings for the copies of queued mail on a second host.
     spool {
         COPIES: CopyRule {
             name: "spool.copies", default: "prefer",

@@ -1,7 +1,7 @@
 //! Settings of hosts, their MX names and their records.
 
 super::settings! {
-    /// The fleet itself.
+    /// Settings of the Raft cluster.
     cluster {
         VOTERS_MAX: u64 {
             name: "cluster.voters_max", default: "5",
@@ -11,11 +11,12 @@ super::settings! {
         }
     }
 
-    /// The hosts of the fleet.
+    /// Settings for the detection of lost hosts.
     host {
         LOST_AFTER: Duration {
             name: "host.lost_after", default: "30s",
-            // A host that is cut off needs some seconds to notice it.
+            // The minimum gives a host that is cut off the few seconds that it needs to notice its
+            // isolation.
             kind: SettingKind::Duration { min: Duration::from_secs(10), max: DAY },
             about: "how long a host must be unreachable from all other hosts before they deliver \
                     their copies of its queued mail",
@@ -24,7 +25,7 @@ super::settings! {
         }
     }
 
-    /// MTA-STS policies (RFC 8461) that the fleet hosts for customers.
+    /// Settings of the MTA-STS policies (RFC 8461) that the fleet hosts for customers.
     mta_sts {
         MAX_AGE: Duration {
             name: "mta_sts.max_age", default: "7d",
@@ -42,7 +43,7 @@ super::settings! {
         }
     }
 
-    /// MX names, their DNS records and certificates.
+    /// Settings of MX names, their DNS records and certificates.
     mx {
         ACME_DIRECTORY: Option<&'static str> {
             name: "mx.acme_directory", default: "", kind: SettingKind::Url,
@@ -132,7 +133,7 @@ super::settings! {
         }
     }
 
-    /// What happened to each message.
+    /// Settings of the trace, which records what happened to each message.
     trace {
         RETENTION: Duration {
             name: "trace.retention", default: "30d",

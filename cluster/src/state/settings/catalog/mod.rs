@@ -1,8 +1,8 @@
 //! Every fleet-wide setting, declared once: type, default, range, purpose and risks.
 //!
-//! To add one, declare it in the file of its subject, and read it with
-//! [`Settings::get`](super::Settings::get). A new one needs `since`, the cluster version of the
-//! next release, and a new value needs `before`.
+//! To add a setting, declare it in the file of its subject, and read it with
+//! [`Settings::get`](super::Settings::get). A new setting needs `since`, the cluster version of the
+//! next release, and a new value of an existing setting needs `before`.
 
 mod accepting;
 mod delivering;

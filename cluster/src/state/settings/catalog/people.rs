@@ -1,7 +1,7 @@
 //! Settings of the pages and notifications for operators and customers.
 
 super::settings! {
-    /// The web console.
+    /// Settings of the web console.
     console {
         LINK_LIFETIME: Duration {
             name: "console.link_lifetime", default: "15m",
@@ -24,7 +24,7 @@ super::settings! {
         }
     }
 
-    /// Customers and their page.
+    /// Settings for customers' storage budgets and login links.
     customer {
         BUDGET_MIB: u64 {
             name: "customer.budget_mib", default: "64",
@@ -44,7 +44,7 @@ super::settings! {
         }
     }
 
-    /// Faults of customers' servers.
+    /// Settings that decide when a failure of a customer's server becomes an incident.
     incident {
         AFTER: Duration {
             name: "incident.after", default: "1m",
@@ -56,7 +56,7 @@ super::settings! {
         }
     }
 
-    /// The service and the people who run it.
+    /// Settings for the service's own domains and addresses, and its operators.
     service {
         ADDRESS: Option<&'static str> {
             name: "service.address", default: "",
@@ -97,7 +97,7 @@ super::settings! {
         }
     }
 
-    /// The status page.
+    /// Settings of the public status page.
     site {
         TITLE: str {
             name: "site.title", default: "Mail relay",

@@ -1,4 +1,5 @@
-//! Deletes records about people: old ones every hour, and those about one address on request.
+//! Deletes personal data: expired records every hour, and the records about one mail address on
+//! request.
 
 use std::io;
 use std::time::Duration;
@@ -17,51 +18,51 @@ use tokio_util::sync::CancellationToken;
 /// Interval between two deletions of old records.
 const EVERY: Duration = Duration::from_hours(1);
 
-/// All records of a node about people. Clones share their state.
+/// The stores of this node that hold personal data, for expiry and erasure. Clones share them.
 #[derive(Clone)]
 pub struct Retention {
-    /// Has the setting `trace.retention`.
+    /// The replicated state, for the setting `trace.retention`.
     pub cluster: Cluster,
-    /// All mail.
+    /// The trace, which records the senders and recipients of all mail.
     pub trace: Trace,
-    /// Has the mail that is kept after a failure.
+    /// The queue, which holds the mail that is kept after a failure.
     pub queue: QueueManager,
-    /// Senders of mail that was sent with a VERP return path.
+    /// The original senders of the mail that was relayed with a VERP return path.
     pub returns: VerpRecords,
-    /// Has the authors of mail to the operators who got an acknowledgement.
+    /// The local store, which remembers who got an automatic reply from a role address.
     pub store: Store,
     /// The fleet's time, which decides which records are old.
     pub clock: Clock,
 }
 
-/// A request to forget somebody.
+/// A request to erase all records about a mail address.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Forget {
     pub address: String,
-    /// All its spellings.
+    /// All spellings of the address to erase.
     pub person: Person,
     /// The number of this erasure in the replicated state.
     pub number: u64,
 }
 
-/// Number of records that a node has deleted.
+/// The number of records that a node has erased, by store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Erased {
-    /// In the trace, with the records that the node keeps for other hosts.
+    /// The number of trace records erased, including those that the node keeps for other hosts.
     pub trace: u64,
-    /// Days of the trace that were deleted with all their records, because they were damaged and
-    /// might have named the address.
+    /// The number of days whose whole trace was deleted, because it was damaged and might have
+    /// contained the address.
     pub damaged_days: u64,
-    /// In the records of return paths.
+    /// The number of erased records of VERP return paths.
     pub returns: u64,
-    /// In the records of acknowledgements.
+    /// The number of erased records of automatic replies.
     pub answered: u64,
-    /// Recipients for which mail was kept after a failure.
+    /// The number of recipients erased from the mail that was kept after a failure.
     pub kept: u64,
 }
 
 impl Retention {
-    /// Delete old records until `stop`.
+    /// Deletes expired records every hour, until `stop` is canceled.
     pub async fn run(self, stop: CancellationToken) {
         let mut every = tokio::time::interval(EVERY);
         while stop.run_until_cancelled(every.tick()).await.is_some() {
@@ -103,7 +104,8 @@ impl QueryHandler for Retention {
 
     async fn answer(&self, question: Forget) -> Result<Erased, String> {
         let author = question.address.to_lowercase();
-        // A store that fails has logged why, and it keeps only a hash of the address.
+        // An error of the local store is ignored: the store has logged it, and keeps only a hash of
+        // the address.
         let answered = self.store.remove(Table::AutoReplies, &author).await.unwrap_or(false);
         let kept = self.queue.erase_kept(question.person.clone()).await;
         let (this, kept) = (self.clone(), kept.map_err(|error| error.to_string())?);

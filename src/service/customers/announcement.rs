@@ -1,4 +1,4 @@
-//! The leader notifies all customers of new addresses that we deliver from.
+//! Notifies all customers, from the leader, of new IP addresses that the fleet delivers from.
 //!
 //! Notifications are queued first and recorded after that. If the leader stops in between, the next
 //! one sends some again with the same Message-ID.
@@ -13,19 +13,20 @@ use tokio::time::sleep;
 use super::mail::variables::{HostAddress, KindVariables, Time};
 use super::mail::{Draft, MailError, Mailer, NotificationKind, are_notifications_on};
 
-/// The pause between two steps.
+/// The pause between two batches of notifications.
 const STEP_EVERY: Duration = Duration::from_secs(1);
-/// Customers in one step.
+/// The maximum number of customers that are notified in one batch.
 const STEP_MAX: usize = 100;
-/// Hosts are often added together, and a mistyped address is corrected soon. So the notification
-/// waits for this time, but at most for a hundredth of `delivery.address_notice`.
+/// How long an announcement waits for further changes, since hosts are often added together and a
+/// mistyped address is corrected soon. The wait is at most a hundredth of
+/// `delivery.address_notice`.
 const SETTLE_MAX: Duration = Duration::from_mins(15);
 /// The pause after a notification could not be queued.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
-/// For the log of commands.
+/// The actor named in the commands that record the progress of an announcement.
 const ACTOR: &str = "fleet";
 
-/// Run until this future is dropped.
+/// Sends pending announcements whenever this node acts for the fleet, until the future is dropped.
 pub async fn run(mailer: Mailer) {
     loop {
         tick(STEP_EVERY).await;
@@ -49,7 +50,8 @@ pub async fn run(mailer: Mailer) {
     }
 }
 
-/// Returns the last customer of this step; `None` if there is nobody left to notify.
+/// Notifies the next batch of customers. Returns the ID of the last, or `None` if nobody is left to
+/// notify.
 async fn notify_next(
     mailer: &Mailer,
     state: &State,
@@ -58,7 +60,8 @@ async fn notify_next(
     let addresses = HostAddress::all(state);
     let mut new_addresses: Vec<String> = open.addresses.iter().map(ToString::to_string).collect();
     new_addresses.retain(|new| addresses.iter().any(|row| row.address == *new));
-    // After a pilot, the list is new to customers anyway.
+    // With notifications off, as in a pilot, the announcement is dropped: afterward, all addresses
+    // are new to customers anyway.
     if new_addresses.is_empty() || !are_notifications_on(state) {
         return Ok(None);
     }

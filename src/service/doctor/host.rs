@@ -1,4 +1,4 @@
-//! The checks of this machine.
+//! The checks that a host runs on its own disk, clock, certificates, filters and configuration.
 
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use crate::health::Severity::Degraded;
 use crate::health::local::RESOLVER;
 use crate::health::{Check, NetworkPath, Problem};
 
-/// These three are the thresholds of the alerts.
+/// The clock skew above which a problem is reported. The thresholds in this file match the alerts.
 const SKEW_MAX: Duration = Duration::from_secs(5);
 const CERTIFICATE_NOTICE: Duration = days(21);
-/// The room for mail, as a multiple of `disk_reserve_bytes`.
+/// The free space for mail below which a problem is reported, as a multiple of
+/// `disk_reserve_bytes`.
 const ROOM_MIN: u64 = 3;
 
-/// Run all checks of this host.
+/// Runs all checks of this host concurrently.
 pub(super) fn examine(parts: &Parts) -> BoxFuture<'_, Examination> {
     Box::pin(async move {
         let local = parts.health.local();
@@ -59,7 +60,7 @@ pub(super) fn examine(parts: &Parts) -> BoxFuture<'_, Examination> {
     })
 }
 
-/// The checks that wait for nothing, without what the health of the host already reports.
+/// Runs the checks that need no waiting, and omits problems that the host's health already reports.
 pub(super) fn quick_checks(parts: &Parts) -> Vec<Problem> {
     let known = parts.health.own().problems;
     let is_new = |new: &Problem| known.iter().all(|known| known.check != new.check);
@@ -67,7 +68,8 @@ pub(super) fn quick_checks(parts: &Parts) -> Vec<Problem> {
     found.chain(certificates(parts)).chain(clock(parts)).collect()
 }
 
-/// The checks that need DNS. Without a resolver, their findings would only mislead.
+/// Runs the checks that need DNS. If no name server answers, only that is reported, because their
+/// results would mislead.
 async fn with_resolver(parts: &Parts) -> Examination {
     let responds = timeout(CHECK_TIMEOUT, parts.health.local().parts.dns.responds());
     match tokio::join!(responds, outbound::examine(parts)) {

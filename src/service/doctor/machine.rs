@@ -1,4 +1,4 @@
-//! What a host knows about its machine without any test, for its page.
+//! Describes a host's machine for the host's page in the console, without running slow tests.
 
 use mxfleet_cluster::UnixTime;
 use mxfleet_inbound::connection::CertificatePair;
@@ -13,18 +13,18 @@ use crate::health::{NetworkPath, Problem};
 pub struct Machine {
     /// The free disk space that mail may use.
     pub room_bytes: u64,
-    /// The certificates of its configuration file. It also has those of all MX names.
+    /// The certificates from the host's configuration file, not including those of the MX names.
     pub certificates: Vec<OwnCertificate>,
-    /// Its paths to the other hosts.
+    /// The quality of the network paths from this host to the other hosts.
     pub paths: Vec<NetworkPath>,
-    /// The findings of those checks of `doctor` that take no time.
+    /// The problems found by the checks of `mxfleet doctor` that finish instantly.
     pub findings: Vec<Problem>,
 }
 
-/// A certificate of one host.
+/// A TLS certificate from a host's configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnCertificate {
-    /// The names that it is valid for.
+    /// The DNS names for which the certificate is valid.
     pub names: Vec<String>,
     /// When the certificate expires.
     #[serde(rename = "ends")]

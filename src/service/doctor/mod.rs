@@ -1,8 +1,8 @@
 //! Checks on request whether each host is installed completely, and works.
 //!
-//! A host checks itself with the node's own rights (`host.rs`, `outbound.rs`), and others connect
-//! to its SMTP port (`port.rs`). Health is only about mail now; this also finds what will fail
-//! later, or only for some senders.
+//! A host checks itself with the node's own permissions (`host.rs`, `outbound.rs`), and other hosts
+//! connect to its SMTP port (`port.rs`). A host's health shows only whether mail flows now; these
+//! checks also find what will fail later, or only for some senders.
 
 mod host;
 mod machine;
@@ -29,73 +29,73 @@ use crate::customers::mail::Mailer;
 use crate::health::{Check, Monitor, NetworkPath, Problem, Severity};
 use crate::probe::Prober;
 
-/// Time for each check. They all run at once.
+/// The time limit of each check. All checks run concurrently.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for the answer of a host.
+/// How long to wait for a host to return the results of its checks.
 const TIMEOUT: Duration = Duration::from_secs(12);
-/// Time for an answer that needs no check.
+/// How long to wait for the answer to a query that runs no slow check.
 const QUICK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Hosts that connect to another one.
+/// The maximum number of hosts that test the SMTP port of another host.
 const WITNESSES_MAX: usize = 2;
-/// Examinations of this host at a time. Each may look up thousands of names.
+/// The maximum number of concurrent examinations of this host. Each may look up thousands of names.
 const TURNS_MAX: usize = 2;
 
-/// Examines all hosts.
+/// A handle that sends the queries of `mxfleet doctor` to all hosts.
 pub type Doctor = QueryAll<Examiner>;
 
-/// What the checks use.
+/// The components of a node that the checks of `mxfleet doctor` use.
 pub struct Parts {
     pub health: Monitor,
     /// The certificates of the SMTP port.
     pub tls: Arc<TlsIdentity>,
     pub router: Router,
-    /// Checks reverse DNS.
+    /// The prober that checks the reverse DNS of this host's addresses.
     pub prober: Prober,
-    /// Checks SPF.
+    /// The authenticator that checks whether SPF allows this host's addresses.
     pub authenticator: Authenticator,
-    /// Knows the sender of notifications.
+    /// The mailer of notifications, whose hostname is checked in DNS.
     pub mailer: Mailer,
-    /// Connects to other hosts, so it must not take them for a mail loop.
+    /// The SMTP client that tests other hosts. It must not treat them as a mail loop.
     pub client: Client,
-    /// The limit `disk_reserve_bytes`.
+    /// The free disk space below which no mail is accepted (`limits.disk_reserve_bytes`).
     pub reserve_bytes: u64,
 }
 
-/// Examines this host.
+/// The handler that answers the queries of `mxfleet doctor` on this host.
 pub struct Examiner {
     parts: Parts,
     turns: Semaphore,
 }
 
-/// A query to a host.
+/// A query that `mxfleet doctor` or the console sends to a host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DoctorQuery {
-    /// Check yourself.
+    /// The host runs all checks on itself.
     Host,
-    /// Where do senders expect you?
+    /// The host returns the addresses at which senders expect its SMTP port.
     Ports,
-    /// Connect to the ports of another host.
+    /// The host connects to these SMTP ports of another host.
     Connect(Ports),
-    /// Describe your machine.
+    /// The host describes its disk, certificates and network paths.
     Machine,
 }
 
-/// The answer of a host.
+/// A host's answer to a `DoctorQuery`. Only the fields that concern the query are filled.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Examination {
-    /// What is wrong.
+    /// The problems that the checks have found.
     pub problems: Vec<Problem>,
     /// What was not checked, and why.
     pub omissions: Vec<String>,
-    /// Its paths to the other hosts.
+    /// The quality of the network paths from the examined host to the other hosts.
     pub paths: Vec<NetworkPath>,
     ports: Option<Ports>,
     machine: Option<Machine>,
 }
 
 impl Examiner {
-    /// Checks nothing until it is asked.
+    /// Creates an examiner, which runs checks only when it receives a query.
     pub fn new(parts: Parts) -> Self {
         Self { parts, turns: Semaphore::new(TURNS_MAX) }
     }
@@ -122,14 +122,15 @@ impl QueryHandler for Examiner {
     }
 }
 
-/// Examine every host that is not retired. The answers are in order of their names.
+/// Examines every host that is not retired, and returns the answers sorted by host name.
 pub async fn examine(doctor: &Doctor) -> Vec<NodeAnswer<Examination>> {
     let (mut hosts, ports) =
         tokio::join!(doctor.ask(&DoctorQuery::Host, TIMEOUT).all(), connect_all(doctor));
     for (name, problems) in ports {
         let host = hosts.iter_mut().find(|host| host.node == name);
         if let Some(Ok(found)) = host.map(|host| &mut host.answer) {
-            // A host that knows that it accepts no mail also knows the cause.
+            // Port problems are omitted for a failing host, which already reports why it accepts no
+            // mail.
             let is_known = found.problems.iter().any(|it| it.severity == Severity::Failing);
             found.problems.extend(problems.into_iter().filter(|_| !is_known));
             found.problems.sort();
@@ -138,13 +139,14 @@ pub async fn examine(doctor: &Doctor) -> Vec<NodeAnswer<Examination>> {
     hosts
 }
 
-/// The machine of a host; `None` if it does not answer.
+/// Asks `host` to describe its machine. Returns `None` if it does not answer.
 pub async fn machine(doctor: &Doctor, host: &str) -> Option<Machine> {
     let mut answers = doctor.ask_host(host, &DoctorQuery::Machine, QUICK_TIMEOUT)?.all().await;
     answers.pop()?.answer.ok()?.machine
 }
 
-/// What other hosts find at the ports of each one. A host without others connects to itself.
+/// Has other hosts connect to each host's SMTP ports, and returns the problems by host. A sole host
+/// connects to itself.
 async fn connect_all(doctor: &Doctor) -> Vec<(String, Vec<Problem>)> {
     let answers = doctor.ask(&DoctorQuery::Ports, QUICK_TIMEOUT).all().await;
     let up: Vec<_> =
@@ -155,14 +157,15 @@ async fn connect_all(doctor: &Doctor) -> Vec<(String, Vec<Problem>)> {
         let asked =
             others.take(WITNESSES_MAX).filter_map(|other| doctor.ask_host(other, &query, TIMEOUT));
         let seen = join_all(asked.map(|answers| answers.all())).await.into_iter().flatten();
-        // A witness that fails is reported for its own examination.
+        // A probing host that does not answer is ignored here, because its own examination reports
+        // that.
         let seen = seen.map(|one| Ok::<_, QueryError>((one.node, one.answer?.problems)));
         Some((name.clone(), port::combine(seen.flatten().collect())))
     };
     join_all(up.iter().map(visit)).await.into_iter().flatten().collect()
 }
 
-/// The result of a check, or the problem that it takes too long.
+/// Returns the result of `work`, or a problem if it takes longer than `CHECK_TIMEOUT`.
 async fn in_time<T>(check: Check, what: &str, work: impl Future<Output = T>) -> Result<T, Problem> {
     timeout(CHECK_TIMEOUT, work).await.map_err(|_| {
         let cause = format!("{what} did not end within {} seconds", CHECK_TIMEOUT.as_secs());

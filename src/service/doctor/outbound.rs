@@ -1,4 +1,4 @@
-//! The checks of what this host sends: its addresses in DNS, and where it may connect.
+//! The checks of outgoing mail: this host's DNS records, and the routes that it may use.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -17,12 +17,12 @@ use crate::health::Severity::Degraded;
 use crate::health::{Check, Problem};
 use crate::probe::is_private;
 
-/// Routes that are looked up at a time.
+/// The maximum number of routes that are resolved concurrently.
 const LOOKUPS_MAX: usize = 64;
-/// Forbidden routes that are named.
+/// The maximum number of forbidden routes that are listed individually.
 const NAMED_MAX: usize = 5;
 
-/// Run these checks.
+/// Checks this host's outbound addresses, the DKIM record, the operators' mailboxes and all routes.
 pub(super) async fn examine(parts: &Parts) -> Examination {
     let state = parts.mailer.cluster.view();
     let (addresses, dkim, roles, mut found) = tokio::join!(
@@ -58,8 +58,9 @@ async fn addresses(parts: &Parts, state: &State) -> Vec<Problem> {
     join_all(all.into_iter().map(check)).await.into_iter().flatten().flatten().collect()
 }
 
-/// Generated mail has no envelope sender, so receivers check the hostname (RFC 7208 section 2.4).
-/// With a smarthost, it comes from the addresses of that.
+/// Checks that the SPF record of the hostname allows `ip`. Generated mail has no envelope sender,
+/// so receivers check the hostname (RFC 7208 section 2.4). The check is skipped with a smarthost,
+/// which sends from its own addresses.
 async fn spf(parts: &Parts, state: &State, ip: IpAddr) -> Option<Problem> {
     let is_direct = state.settings().get(settings::delivery::SMARTHOST).is_none();
     let sender = Address::parse(&format!("postmaster@{}", parts.mailer.hostname), true);
@@ -91,7 +92,7 @@ async fn dkim(parts: &Parts, state: &State) -> Option<Problem> {
     Some(Degraded.of(Check::Notification, cause, remedy))
 }
 
-/// Whether mail to postmaster@, abuse@ and the others can reach the operators.
+/// Checks that mail to role addresses such as `postmaster@` can reach the operators.
 async fn roles(parts: &Parts, state: &State) -> Vec<Problem> {
     let remedy = "Name mailboxes outside the fleet: `mxfleet settings set service.operators \
                   ADDRESS`.";
@@ -108,7 +109,8 @@ async fn roles(parts: &Parts, state: &State) -> Vec<Problem> {
     join_all(state.settings().operators().map(check)).await.into_iter().flatten().collect()
 }
 
-/// The routes that this host will not use. A server that is down or unknown is an incident instead.
+/// Reports the routes that this host is forbidden to use. A server that is down or unknown causes
+/// an incident instead.
 async fn routes(parts: &Parts, state: &State) -> Examination {
     let mut seen = HashSet::new();
     let is_new = |row: &&Domain| match &row.route {

@@ -1,4 +1,4 @@
-//! The SMTP port of a host, as another one sees it.
+//! Tests the SMTP port of a host from another host.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,12 +14,12 @@ use tokio::time::timeout;
 use super::Parts;
 use crate::health::{Check, PORT, Problem, Severity};
 
-/// Time for the connection, the greeting and TLS.
+/// The time limit for connecting, the greeting and the TLS handshake together.
 const TIMEOUT: Duration = timers::round_trips(24);
 const STARTTLS: &str = "Check that no firewall or proxy in front of the host inspects SMTP, and \
                         read the log of the node.";
 
-/// Where senders expect a host.
+/// The addresses at which senders expect a host's SMTP port, and whether it should offer TLS.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Ports {
     hostname: String,
@@ -28,7 +28,7 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Those of this host; `None` if it is not in service.
+    /// Returns the SMTP ports of this host, or `None` if the host is not in service.
     pub(super) fn own(parts: &Parts) -> Option<Self> {
         let local = &parts.health.local().parts;
         let state = local.cluster.view();
@@ -41,7 +41,8 @@ impl Ports {
         })
     }
 
-    /// Begin a session at each address, with TLS if the host has a certificate.
+    /// Opens an SMTP session at each address, and returns the problems. TLS is required if the host
+    /// has a certificate.
     pub(super) async fn connect(&self, client: &Client) -> Vec<Problem> {
         let found = join_all(self.addresses.iter().map(|address| self.try_one(client, *address)));
         found.await.into_iter().flatten().collect()
@@ -72,8 +73,8 @@ impl Ports {
     }
 }
 
-/// The problems that hosts have seen, each once and with their names. A provider may block outgoing
-/// connections to port 25, so this is no proof that the host fails.
+/// Merges identical problems, and adds the names of the hosts that saw each. A provider may block
+/// outgoing connections to port 25, so a problem does not prove that the tested host fails.
 pub(super) fn combine(seen: Vec<(String, Vec<Problem>)>) -> Vec<Problem> {
     let mut witnesses: BTreeMap<Problem, Vec<String>> = BTreeMap::new();
     for (name, problems) in seen {

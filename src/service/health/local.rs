@@ -1,8 +1,8 @@
 //! The health of this host.
 //!
-//! **Invariant:** no sender can make a host fail. What happens to senders' mail is only a reason
-//! for a test, which contains nothing that they chose. A failed test does not count while mail
-//! passes, because a flood may have delayed it.
+//! **Invariant:** no sender can make a host fail. Trouble with senders' mail only triggers a test,
+//! which contains no data that a sender chose. A failed test does not count while mail passes,
+//! because a flood may have delayed the test.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,18 +23,19 @@ use tokio::time::timeout;
 use super::Severity::{Degraded, Failing, Paused};
 use super::{Check, HostHealth, Listening, Problem, network};
 
-/// How often the disk is looked at.
+/// How often the spool is checked for disk faults.
 const DISK_EVERY: Duration = Duration::from_secs(1);
-/// How often a part is tested while there is a doubt about it.
+/// How often the filters are tested while one is suspected of failing.
 const TEST_EVERY: Duration = Duration::from_secs(3);
-/// How often filters are tested without one. A host without mail would not notice otherwise.
+/// How often the filters are tested when none is suspect, so that a host without mail notices
+/// failures.
 const ROUTINE_EVERY: Duration = Duration::from_secs(30);
 /// How often the files of the configuration, and the resolver, are checked.
 const FILES_EVERY: Duration = Duration::from_secs(10);
-/// Domains under attack that are named. Each has a series in the metrics.
+/// The maximum number of attacked domains that are listed. Each has a time series in the metrics.
 const ATTACKED_MAX: usize = 50;
 
-/// What the health of a host depends on.
+/// The components of a node that determine the health of its host.
 pub struct Parts {
     pub cluster: Cluster,
     pub spool: Spool,
@@ -42,19 +43,18 @@ pub struct Parts {
     pub copies: Copies,
     pub admission: Admission,
     pub policy: Arc<Policy>,
-    /// The resolver.
     pub dns: Dns,
     pub listening: Listening,
-    /// The option `delivery.paused`.
+    /// Whether the option `delivery.paused` stops all deliveries from this host.
     pub is_paused: bool,
-    /// Reads the configuration, and returns what is not in effect. Blocks.
+    /// A blocking check that reads the configuration file, and reports what is not in effect.
     pub configuration: Arc<dyn Fn() -> Vec<Problem> + Send + Sync>,
 }
 
-/// Tests this host.
+/// Runs the health checks of this host, and keeps their results.
 pub(crate) struct Local {
     pub(crate) parts: Parts,
-    /// The results of the tests that take time.
+    /// The latest results of the checks that run in the background.
     results: Mutex<BTreeMap<Check, Vec<Problem>>>,
 }
 
@@ -63,7 +63,7 @@ impl Local {
         Self { parts, results: Mutex::default() }
     }
 
-    /// The health now. Cheap.
+    /// Returns the current health from cached results, without running any test.
     pub(super) fn health(&self) -> HostHealth {
         let Parts { cluster, spool, copies, is_paused, .. } = &self.parts;
         let mut problems: Vec<Problem> = self.results.lock().values().flatten().cloned().collect();
@@ -105,15 +105,17 @@ impl Local {
         self.results.lock().insert(check, problems.into_iter().collect());
     }
 
-    /// Test the host forever. `is_reported`: whether any host has a problem of this kind. This one
-    /// may have it too, and MX names must not move here because it has had no mail to notice that.
+    /// Runs the health checks forever. `is_reported` returns whether any host has a problem of a
+    /// kind. This host then tests for the same problem, so that MX names do not move here only
+    /// because it has had no mail to notice the problem.
     pub(super) async fn run(&self, is_reported: impl Fn(Check) -> bool) {
         let (filters, files) = (self.watch_filters(&is_reported), self.watch_files());
         tokio::join!(self.watch_disk(), filters, self.watch_resolver(), files);
     }
 
-    /// The spool recovers after each error, and a very slow disk finishes each write at last. So
-    /// after either, a test decides.
+    /// Watches the spool for disk faults. After an error or a stall, a test write decides whether
+    /// the disk is healthy, because the spool recovers from each error and even a very slow disk
+    /// finishes each write.
     async fn watch_disk(&self) {
         let (spool, mut errors) = (&self.parts.spool, 0);
         loop {
@@ -160,7 +162,7 @@ impl Local {
         }
     }
 
-    /// Test all filters; see [`Filters::examine`].
+    /// Tests all filters with [`Filters::examine`], and stores the problems.
     pub(crate) async fn test_filters(&self, with_sample: bool) {
         let Parts { filters, cluster, .. } = &self.parts;
         let test = async |(filter, before): (Filter, Tally)| {
@@ -173,7 +175,8 @@ impl Local {
         self.set(Check::Filter, problems.into_iter().flatten());
     }
 
-    /// Mail is accepted without the resolver, unless the domains of senders are checked.
+    /// Watches the DNS resolver. An outage makes the host fail only if senders' domains are
+    /// checked, because mail is otherwise accepted without DNS.
     async fn watch_resolver(&self) {
         let (Parts { cluster, dns, .. }, mut replies) = (&self.parts, 0);
         loop {
@@ -199,14 +202,14 @@ impl Local {
 
     pub(crate) async fn test_files(&self) {
         let check = Arc::clone(&self.parts.configuration);
-        // It fails only when the node stops.
+        // The blocking task fails only when the node stops.
         if let Ok(problems) = tokio::task::spawn_blocking(move || check()).await {
             self.set(Check::Configuration, problems);
         }
     }
 }
 
-/// The remedy for a resolver that does not work.
+/// The advice to operators when the DNS resolver does not work.
 pub(crate) const RESOLVER: &str =
     "Repair the resolver, or name others in `[dns] servers` and reload the node.";
 
@@ -220,7 +223,8 @@ fn disk_problem(fault: DiskFault) -> Problem {
     Failing.of(Check::Disk, fault.to_string(), remedy)
 }
 
-/// Only the fleet's settings count: the option of one domain does not make a host fail.
+/// Converts a filter's fault to a problem. The severity depends only on the fleet's settings, so
+/// that the option of one domain cannot make a host fail.
 fn filter_problem(state: &State, filter: &Filter, fault: &FilterFault) -> Problem {
     let settings = state.settings();
     let is_deferred = match fault {

@@ -30,21 +30,22 @@ pub use self::port::Listening;
 use self::port::Reachability;
 pub use self::problem::{Check, HostHealth, Problem, Severity};
 
-/// How often all hosts are asked, and how long they have to answer.
+/// How often all hosts are asked for their health, and how long they have to answer.
 const POLL_EVERY: Duration = Duration::from_secs(2);
-/// How often the port is probed while no client arrives.
+/// How often this host's SMTP port is probed while no client connects.
 const PROBE_EVERY: Duration = Duration::from_secs(8);
-/// Hosts that are asked for one probe. The first may have a problem of its own.
+/// The maximum number of hosts asked to probe the SMTP port. The first may have a problem of its
+/// own.
 const PROBERS_MAX: usize = 2;
-/// The remedy for a port that cannot be reached.
+/// The advice to operators when the SMTP port cannot be reached.
 pub(crate) const PORT: &str = "Check the firewall, that `[smtp] listen` has port 25, and the addresses in `mxfleet host list`.";
-/// For the log of commands.
+/// The actor named in the commands that record the health of hosts.
 const ACTOR: &str = "fleet";
 
 /// The health of the hosts that answer, by name.
 pub type FleetHealth = BTreeMap<String, HostHealth>;
 
-/// Knows the health of all hosts. Clones share it.
+/// Tests this host, and polls the health of all other hosts. Clones share their state.
 #[derive(Clone)]
 pub struct Monitor {
     /// The name of this host.
@@ -53,13 +54,14 @@ pub struct Monitor {
     polled: Arc<Mutex<FleetHealth>>,
 }
 
-/// A query to a host.
+/// A query from one host's health monitor to another host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum HealthQuery {
-    /// What is your health?
+    /// The host returns its current health.
     Health,
-    /// Does a server answer you at one of these addresses? If not, the query is refused.
+    /// The host connects to these addresses, and refuses the query if no SMTP server answers at
+    /// any.
     Probe(Vec<SocketAddr>),
 }
 
@@ -78,7 +80,7 @@ impl QueryHandler for Local {
 }
 
 impl Monitor {
-    /// For the node with this name. It tests nothing until [`Monitor::run`].
+    /// Creates the monitor for the node `name`. No test runs until [`Monitor::run`].
     pub fn new(name: &str, parts: Parts) -> Self {
         let hosts = QueryAll::new(parts.cluster.clone(), name, Local::new(parts));
         Self { name: name.into(), hosts, polled: Arc::default() }
@@ -88,26 +90,27 @@ impl Monitor {
         self.hosts.local()
     }
 
-    /// The health of this host.
+    /// Returns the current health of this host.
     pub fn own(&self) -> HostHealth {
         self.local().health()
     }
 
-    /// The health of all hosts that have answered in the last seconds.
+    /// Returns the health of this host and of all hosts that answered the last poll.
     pub fn fleet(&self) -> FleetHealth {
         let mut all = self.polled.lock().clone();
         all.insert(self.name.to_string(), self.own());
         all
     }
 
-    /// The hosts that may get mail which this one cannot deliver. None while it is paused.
+    /// Returns the hosts that may take over mail that this host cannot deliver; none while this
+    /// host is paused.
     pub fn receivers(&self) -> Vec<String> {
         let is_paused = self.own().problems.iter().any(|it| it.severity == Severity::Paused);
         let relaying = self.fleet().into_iter().filter(|(_, health)| health.relays() && !is_paused);
         relaying.map(|(name, _)| name).collect()
     }
 
-    /// Run until `stop`.
+    /// Tests this host and polls the others until `stop` is canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let is_reported = |check| {
@@ -140,7 +143,8 @@ impl Monitor {
         }
     }
 
-    /// As the leader, record the hosts that have begun or ceased to fail.
+    /// Records in the replicated state which hosts have begun or ceased to fail, if this node is
+    /// the leader.
     async fn record(&self) {
         let (cluster, fleet) = (&self.local().parts.cluster, self.fleet());
         for host in cluster.view().hosts().iter().filter(|_| cluster.acts_for_fleet()) {
@@ -171,8 +175,8 @@ impl Monitor {
         }
     }
 
-    /// Let one host after the other connect to this one, until one succeeds. An error is the reason
-    /// of the first. A host without others connects to itself.
+    /// Asks other hosts in turn to connect to this host's SMTP port. If none succeeds, returns the
+    /// first failure. A sole host connects to itself.
     async fn probe(&self) -> Result<(), String> {
         let Parts { cluster, listening, .. } = &self.local().parts;
         let state = cluster.view();
@@ -202,7 +206,7 @@ impl Monitor {
     }
 }
 
-/// Log the problems that are new, and that the host accepts mail again.
+/// Logs each new problem, and the recovery of a host that accepted no mail.
 fn log_change(before: &HostHealth, now: &HostHealth) {
     let kind = |problem: &Problem| (problem.check, problem.severity);
     let is_new = |problem: &&Problem| !before.problems.iter().any(|old| kind(old) == kind(problem));

@@ -1,4 +1,4 @@
-//! The paths from this host to the others, and what it lacks because of them.
+//! Reports the quality of the network paths to other hosts, and the problems that they cause.
 
 use mxfleet_cluster::{Cluster, Host, timers};
 use mxfleet_fleet::copies::Copies;
@@ -8,27 +8,29 @@ use serde::{Deserialize, Serialize};
 use super::Severity::Degraded;
 use super::{Check, Problem};
 
-/// The packet loss of the worst supported path.
+/// The highest packet loss between hosts that mxfleet supports.
 const LOSS_PERCENT_MAX: f64 = 2.0;
-/// A path is reported if it exceeds a limit by these factors. Measurements vary, that of loss most.
+/// The factor by which a round-trip time must exceed its limit to be reported, because measurements
+/// vary. Packet loss varies more, so its margin is larger.
 const ROUND_TRIP_MARGIN: f64 = 1.2;
 const LOSS_MARGIN: f64 = 3.0;
 
-/// The path from one host to another.
+/// The measured quality of the network path from one host to another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NetworkPath {
-    /// The name of the host that has measured it.
+    /// The name of the host that measured the path.
     pub from: String,
     /// The name of the other host.
     pub to: String,
-    /// Null if there is no connection.
+    /// The round-trip time in seconds. Null if there is no connection.
     pub round_trip_seconds: Option<f64>,
-    /// Of the packets in this direction, in the last minutes. Null until enough were sent.
+    /// The percentage of packets lost in this direction in the last minutes. Null until enough were
+    /// sent.
     pub loss_percent: Option<f64>,
 }
 
 impl NetworkPath {
-    /// The paths from this host to all others that are not retired.
+    /// Returns the paths from this host to all other hosts that are not retired.
     pub(crate) fn all(cluster: &Cluster) -> Vec<Self> {
         let state = cluster.view();
         let Some(own) = cluster.node_id().and_then(|id| state.hosts().get(id)) else {
@@ -51,18 +53,19 @@ impl NetworkPath {
             .collect()
     }
 
-    /// The round trip for people.
+    /// Formats the round-trip time for display, such as "12 ms".
     pub fn round_trip(&self) -> String {
         self.round_trip_seconds
             .map_or("no connection".to_owned(), |it| format!("{:.0} ms", (it * 1000.0).ceil()))
     }
 
-    /// The packet loss for people.
+    /// Formats the packet loss for display, such as "0.5%".
     pub fn loss(&self) -> String {
         self.loss_percent.map_or("-".to_owned(), |percent| format!("{percent:.1}%"))
     }
 
-    /// The problem of a path that is worse than the supported ones.
+    /// Returns a problem if the path's round-trip time or packet loss is well beyond the supported
+    /// limit.
     fn problem(&self) -> Option<Problem> {
         let longest = timers::ROUND_TRIP_MAX;
         let fault = if self.round_trip_seconds? > longest.as_secs_f64() * ROUND_TRIP_MARGIN {
@@ -82,7 +85,7 @@ impl NetworkPath {
     }
 }
 
-/// What is wrong between this host and the others. Cheap.
+/// Returns this host's problems with reaching other hosts, without sending any packets.
 pub(super) fn problems(cluster: &Cluster, copies: &Copies) -> Vec<Problem> {
     let paths = NetworkPath::all(cluster);
     let mut problems: Vec<Problem> = paths.iter().filter_map(NetworkPath::problem).collect();

@@ -1,6 +1,7 @@
 //! Whether clients can reach this host's SMTP port.
 //!
-//! A connection from any client shows that they can. While none arrives, other hosts connect.
+//! A connection from any client proves that the port is reachable. While no client connects, other
+//! hosts probe the port.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -11,25 +12,27 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Time for a connection and its greeting.
+/// The time limit for a probe to connect and receive the greeting.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(4);
-/// Probes in a row that must fail. One may have met a short outage of the network.
+/// The number of probes that must fail in a row before the port counts as closed. A single probe
+/// may hit a short network outage.
 const FAILURES_MIN: u32 = 2;
-/// MX records cannot name another port.
+/// The port at which senders expect every host, because MX records cannot name a port.
 const SMTP_PORT: u16 = 25;
 
-/// Where this host listens.
+/// The local addresses at which this host can receive SMTP connections.
 #[derive(Debug, Clone)]
 pub struct Listening {
-    /// The option `smtp.listen`.
+    /// The addresses of the SMTP listeners, from the option `smtp.listen`.
     pub listeners: Vec<SocketAddr>,
-    /// The addresses of its interfaces.
+    /// The IP addresses of this host's network interfaces.
     pub interfaces: HashSet<IpAddr>,
 }
 
 impl Listening {
-    /// Where senders expect this host: at the addresses of its MX names. Without those, at its own,
-    /// unless it listens only on other ports, as in a pilot or behind a load balancer.
+    /// Returns the addresses at which senders expect this host: those that its MX names point to,
+    /// or else its own addresses on port 25. The list may be empty, as in a pilot or behind a load
+    /// balancer.
     pub(crate) fn expected(&self, host: &Host) -> Vec<SocketAddr> {
         let own = || {
             let cluster = host.address.parse::<SocketAddr>().ok().map(|address| address.ip());
@@ -44,8 +47,9 @@ impl Listening {
         ips.map(|ip| SocketAddr::new(ip, SMTP_PORT)).collect()
     }
 
-    /// Those of these addresses that decide about the host's health. That of a load balancer does
-    /// not: it stops forwarding to a host that is not ready, which would then never recover.
+    /// Returns the expected addresses that are local and so determine the host's health. A load
+    /// balancer's address is excluded: it stops forwarding to a host that is not ready, which would
+    /// then never recover.
     pub(super) fn watched(&self, host: &Host) -> Vec<SocketAddr> {
         let mut addresses = self.expected(host);
         let is_bound = |ip| self.listeners.iter().any(|listener| listener.ip() == ip);
@@ -55,7 +59,8 @@ impl Listening {
     }
 }
 
-/// Whether a server replies to a connection, if only that it is busy. An error is the reason.
+/// Succeeds if a server at `address` sends any greeting, even a busy reply. The error describes the
+/// failure.
 pub(super) async fn probe(address: SocketAddr) -> Result<(), String> {
     let dialog = async {
         let mut stream = TcpStream::connect(address).await?;
@@ -71,22 +76,24 @@ pub(super) async fn probe(address: SocketAddr) -> Result<(), String> {
     }
 }
 
-/// Concludes from probes and clients. Pure.
+/// Decides from probe results and client connections whether the SMTP port is reachable.
 #[derive(Debug, Default)]
 pub(super) struct Reachability {
-    /// Probes in a row that have failed.
+    /// The number of consecutive probes that have failed.
     failures: u32,
-    /// Clients have arrived between those, so only the other hosts cannot reach the port.
+    /// Whether clients connected between the failed probes, so that only other hosts cannot reach
+    /// the port.
     has_clients: bool,
 }
 
 impl Reachability {
-    /// Whether a probe would show anything. `has_clients`: some have arrived since the last round.
+    /// Returns whether the port should be probed. `has_clients` is whether any client has connected
+    /// since the last round.
     pub(super) fn needs_probe(&self, has_clients: bool) -> bool {
         !has_clients || self.failures > 0
     }
 
-    /// Record a probe. Returns whether the port is closed.
+    /// Records the result of a probe, and returns whether the port now counts as closed.
     pub(super) fn record(&mut self, is_reached: bool, has_clients: bool) -> bool {
         if is_reached {
             *self = Self::default();

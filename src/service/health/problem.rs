@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The subject of a problem.
+/// The check that found a problem, named after what it examines.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -18,7 +18,7 @@ pub enum Check {
     Cluster,
     Configuration,
     Network,
-    // Only `mxfleet doctor` checks the following.
+    // Only `mxfleet doctor` runs the checks from `Tls` on.
     Tls,
     Clock,
     Address,
@@ -29,7 +29,7 @@ pub enum Check {
 }
 
 impl Check {
-    /// The name in metrics and in JSON.
+    /// Returns the name of the check in metrics and JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Port => "port",
@@ -52,7 +52,7 @@ impl Check {
     }
 }
 
-/// What a problem means for mail, the worst first.
+/// How a problem affects mail. The values are ordered from worst to mildest.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -60,14 +60,14 @@ impl Check {
 pub enum Severity {
     /// The host does not accept mail.
     Failing,
-    /// It accepts mail, but delivers none.
+    /// The host accepts mail, but delivers none.
     Paused,
     /// Mail flows, but not everything works as it should.
     Degraded,
 }
 
 impl Severity {
-    /// The name in metrics and in JSON.
+    /// Returns the name of the severity in metrics and JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Failing => "failing",
@@ -82,14 +82,15 @@ impl Severity {
 pub struct Problem {
     pub severity: Severity,
     pub check: Check,
-    /// What is wrong. It may name files and addresses, so it is not for the public.
+    /// A description of the problem. It may name files and addresses, so it must not be made
+    /// public.
     pub cause: String,
-    /// What to do about it.
+    /// What an operator should do to correct the problem.
     pub remedy: String,
 }
 
 impl Severity {
-    /// A problem of this severity.
+    /// Creates a problem of this severity.
     pub fn of(self, check: Check, cause: impl Into<String>, remedy: impl Into<String>) -> Problem {
         Problem { severity: self, check, cause: cause.into(), remedy: remedy.into() }
     }
@@ -98,33 +99,33 @@ impl Severity {
 /// The health of a host. Every page, probe and alert shows this one value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostHealth {
-    /// The worst first; none if the host is healthy.
+    /// The host's problems, worst first; empty if the host is healthy.
     pub problems: Vec<Problem>,
-    /// It has lately turned clients away, for lack of processor time or of sessions. Senders can
-    /// cause that, so it is no problem of its health.
+    /// Whether the host has recently turned clients away for lack of processor time or sessions.
+    /// Senders can cause that, so it does not count as a health problem.
     pub is_shedding_load: bool,
-    /// The domains whose unknown recipients it has lately deferred, because of a dictionary attack.
-    /// At most 50 are listed.
+    /// The domains whose unknown recipients the host has recently deferred because of a dictionary
+    /// attack. At most 50 are listed.
     pub attacked_domains: Vec<String>,
 }
 
 impl HostHealth {
-    /// The severity of the worst problem.
+    /// Returns the severity of the worst problem, or `None` if the host is healthy.
     pub fn severity(&self) -> Option<Severity> {
         self.problems.first().map(|problem| problem.severity)
     }
 
-    /// Whether the host does not accept mail.
+    /// Returns whether a problem keeps the host from accepting mail.
     pub fn is_failing(&self) -> bool {
         self.severity() == Some(Severity::Failing)
     }
 
-    /// Whether mail that is sent to the host reaches its recipients.
+    /// Returns whether the host both accepts and delivers mail.
     pub fn relays(&self) -> bool {
         self.severity().is_none_or(|severity| severity == Severity::Degraded)
     }
 
-    /// The value in one word.
+    /// Returns `healthy`, `degraded`, `paused` or `failing`.
     pub fn word(&self) -> &'static str {
         self.severity().map_or("healthy", Severity::as_str)
     }

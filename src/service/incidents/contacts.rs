@@ -1,16 +1,18 @@
-//! Which contacts a notification about a failing server can reach. Pure.
+//! Finds the contacts that a notification about a failing server can reach. This module does no
+//! I/O.
 
 use mxfleet_base::smtp::Address;
 use mxfleet_cluster::{Customer, Route, State};
 use mxfleet_inbound::policy::contacts::contacts;
 
-/// A customer's contacts whose mail does not go to the servers of these domains.
+/// Returns the contacts of `customer` whose mail does not go to the servers of `domains`.
 pub(super) fn contacts_outside<'a>(
     state: &State,
     customer: &Customer,
     domains: &(impl Iterator<Item = &'a str> + Clone),
 ) -> Vec<Address> {
-    // Another customer could add the domain of a contact, only to stop the notification.
+    // Only the customer's own domains count. Another customer could add the domain of a contact
+    // just to suppress the notification.
     let row = |domain: &str| state.target_of(domain).filter(|row| row.customer == customer.id);
     let is_behind = |contact: &Address, domain: &str| {
         let is_shared = row(contact.domain()).zip(row(domain)).is_some_and(|(here, there)| {
@@ -23,7 +25,8 @@ pub(super) fn contacts_outside<'a>(
     found
 }
 
-/// A warning for operators if no contact can be reached while the customer's servers fail.
+/// Returns a warning for operators if no contact of `customer` would be reachable while its mail
+/// servers fail.
 pub fn warning(state: &State, customer: &str) -> Option<String> {
     let row = state.customers().get(customer)?;
     let domains = state.domains().of_customer(customer).map(|domain| domain.name.as_str());

@@ -1,18 +1,22 @@
-//! Which notifications are due. Pure.
+//! Decides which incident notifications are due. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mxfleet_cluster::{AgreedTime, Cause, Incident, ProblemKind, State};
 
-/// A customer is notified after this multiple of `incident.after`: a restart takes less.
+/// A customer is notified when an incident has lasted this multiple of `incident.after`. A server
+/// restart takes less time.
 const NOTIFY_AFTER: u32 = 2;
-/// The same if other hosts reach the server, because most faults of the network are short.
+/// The multiple of `incident.after` before a customer is notified of a server that other hosts
+/// still reach. The delay is long because most network faults are short.
 const NOTIFY_AFTER_PATH: u32 = 15;
-/// When a domain works again, others of the customer are expected to follow within this multiple.
+/// When one domain recovers, the notification waits up to this multiple of `incident.after` for the
+/// customer's other domains to recover too.
 const OTHERS_FOLLOW: u32 = 15;
 
-/// The incidents by customer of which the customer should be notified now.
+/// Returns the new incidents whose notification is due, by customer ID. `after` is the setting
+/// `incident.after`.
 pub(super) fn started<'a>(
     state: &'a State,
     after: Duration,
@@ -22,7 +26,8 @@ pub(super) fn started<'a>(
     for incident in state.incidents().open(agreed) {
         let is_known =
             || state.incidents().notifications(incident.customer).domains.contains(incident.domain);
-        // The operators must repair their own hosts.
+        // Customers are not notified of problems that our hosts cause. The operators must repair
+        // those.
         if incident.cause != Cause::Host && !is_known() {
             new.entry(incident.customer).or_default().push(incident);
         }
@@ -32,7 +37,7 @@ pub(super) fn started<'a>(
             (Cause::Path, ProblemKind::Down | ProblemKind::Forbidden | ProblemKind::Slow) => {
                 NOTIFY_AFTER_PATH
             }
-            // Some of our addresses are not allowed.
+            // Any other path problem means that the server does not allow some of our addresses.
             (Cause::Path, _) | (Cause::Server | Cause::Host, _) => NOTIFY_AFTER,
         };
         incident.since + after.saturating_mul(times) <= agreed.time()
@@ -44,12 +49,12 @@ pub(super) fn started<'a>(
     new
 }
 
-/// When the incidents ended that customers were notified of.
+/// The time at which each notified incident was first seen to have ended, by domain.
 #[derive(Debug, Default)]
 pub(super) struct Ended(BTreeMap<String, Instant>);
 
 impl Ended {
-    /// The domains by customer of which the customer should be notified that they work again.
+    /// Returns the recovered domains whose notification is due, by customer ID.
     pub(super) fn due(
         &mut self,
         state: &State,
@@ -60,7 +65,8 @@ impl Ended {
         let incidents = state.incidents();
         let open = incidents.open(agreed);
         let is_open = |domain: &str| {
-            // During maintenance nothing is known.
+            // During maintenance the state of the server is unknown, so the incident counts as
+            // open.
             Incident::find(&open, domain).is_some()
                 || incidents.maintenance_until(domain, agreed).is_some()
         };

@@ -35,7 +35,7 @@ use self::report::IncidentReporter;
 use self::waited::WaitedCounter;
 use crate::customers::mail::Mailer;
 
-/// How often reports and notifications are checked, as a part of `incident.after`.
+/// How many times reports and notifications are checked within the duration `incident.after`.
 const CHECKS: u32 = 6;
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -48,21 +48,21 @@ pub struct Incidents {
     counter: WaitedCounter,
 }
 
-/// What incidents are detected with.
+/// The components of a node that are needed to detect and report incidents.
 pub struct Parts {
-    /// The replicated state.
+    /// The replicated state, which derives incidents from the hosts' reports.
     pub cluster: Cluster,
-    /// Queues notifications, and has the queue.
+    /// The mailer that notifies customers, and gives access to this host's queue.
     pub mailer: Mailer,
 
-    /// Finds the servers of a domain.
+    /// The router that finds the servers of a domain.
     pub router: Router,
-    /// Connects to servers that this host has no mail for.
+    /// The SMTP client that probes servers for which this host has no mail.
     pub client: Client,
 }
 
 impl Incidents {
-    /// Does nothing until [`Incidents::run`].
+    /// Creates the incident tasks, which do nothing until [`Incidents::run`].
     pub fn new(parts: Parts) -> Self {
         let Parts { cluster, mailer, router, client } = parts;
         let queue = mailer.deliveries.clone();
@@ -74,7 +74,8 @@ impl Incidents {
         }
     }
 
-    /// Run until `stop`.
+    /// Reports failing servers, notifies customers and counts waiting mail until `stop` is
+    /// canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let work = async {
@@ -85,7 +86,7 @@ impl Incidents {
     }
 }
 
-/// The setting `incident.after`, and the time between two checks.
+/// Returns the setting `incident.after`, and the interval between checks that is derived from it.
 fn timing(state: &State) -> (Duration, Duration) {
     let after = state.settings().get(settings::incident::AFTER);
     (after, (after / CHECKS).clamp(INTERVAL_MIN, INTERVAL_MAX))

@@ -18,46 +18,51 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::timing;
 
-/// Checks for which this host tries by itself first. The server may just have come back.
+/// The number of check intervals for which this host retries before it moves mail. The server may
+/// just have recovered.
 const GRACE_CHECKS: u32 = 3;
-/// Messages that try a host together: enough that not all of them are for unknown recipients.
+/// The most messages that move to an untried host at once. The batch is large enough that not all
+/// of it is for unknown recipients.
 const TRIAL_MAX: usize = 64;
-/// Messages of a domain that move before the reports are read again.
+/// The most messages of one domain that move before the incident reports are read again.
 const MOVE_MAX: usize = 5000;
-/// The pause after a few messages were busy. Behind a firewall that drops packets, the message that
-/// probes the server is in delivery most of the time.
+/// The pause before the next check if a few messages were in delivery and could not move. Behind a
+/// firewall that drops packets, the message that probes the server is in delivery most of the time.
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
-/// Messages whose move is remembered, some 3 MB.
+/// The most IDs of moved messages that are remembered. They take about 3 MB.
 const MOVED_MAX: usize = 100_000;
-/// They are forgotten this often within `queue.lifetime`, by default every hour. A takeover or a
-/// drain may bring a message back, and it must not expire here.
+/// How many times within `queue.lifetime` the IDs of moved messages are forgotten, which is hourly
+/// by default. A takeover or a drain may bring a message back, and it must not expire here.
 const PERIODS: u32 = 120;
 
-/// Decides which messages move.
+/// The task that picks the messages that this host cannot deliver, and requests their transfer to
+/// other hosts.
 pub struct Mover {
     cluster: Cluster,
     queue: QueueManager,
     receivers: Box<dyn Fn() -> Vec<String> + Send + Sync>,
     transfers: mpsc::Sender<Move>,
-    /// By domain.
+    /// The wait before the next move, by domain.
     waits: HashMap<String, Wait>,
-    /// A message leaves this host once in a period at most, so it cannot go back and forth.
+    /// The messages that have moved since `moved_since`. A message leaves this host at most once
+    /// per period, so it cannot go back and forth.
     moved: HashSet<EntryId>,
     moved_since: Instant,
 }
 
-/// The time before the next move to proven hosts, or to untried ones.
+/// The wait before a domain's mail next moves, either to hosts that have delivered to its server
+/// (`is_proven`) or to untried hosts.
 struct Wait {
     is_proven: bool,
     until: Instant,
 }
 
 impl Mover {
-    /// The capacity for the channel to the transfers.
+    /// The capacity of the channel that carries move requests to the transfer task.
     pub const REQUESTS_MAX: usize = 256;
 
-    /// `receivers` returns the names of the hosts that may get mail now. `transfers` carries out the
-    /// moves.
+    /// Creates the mover. `receivers` returns the names of the hosts that may get mail now, and
+    /// `transfers` leads to the task that carries out the moves.
     pub fn new(
         cluster: Cluster,
         queue: QueueManager,
@@ -68,7 +73,7 @@ impl Mover {
         Self { cluster, queue, receivers, transfers, waits, moved, moved_since: Instant::now() }
     }
 
-    /// Run until this future is dropped.
+    /// Moves undeliverable mail at each check interval, until this future is dropped.
     pub async fn run(mut self) {
         let mut has_busy = false;
         loop {
@@ -82,7 +87,8 @@ impl Mover {
         }
     }
 
-    /// Returns whether a few messages of a domain could not move yet.
+    /// Requests the moves that are due and waits for them. Returns whether a few messages of some
+    /// domain could not move yet.
     async fn check(&mut self, state: &State, grace: Duration) -> bool {
         let detours = self.detours(state);
         let mut waits = std::mem::take(&mut self.waits);
@@ -99,7 +105,7 @@ impl Mover {
                 && let Some((ids, hosts)) = choose(&detour, self.movable(&to, grace))
             {
                 let ((moved, result), count) = (oneshot::channel(), ids.len());
-                // After an error, the node is stopping.
+                // Sending fails only when the node is stopping.
                 if self.transfers.send(Move { ids, hosts, moved }).await.is_ok() {
                     results.push((detour.domain, count, result));
                 }
@@ -125,7 +131,8 @@ impl Mover {
         has_busy
     }
 
-    /// The detours that lead to a healthy host.
+    /// Returns the domains whose mail should leave this host, each with the healthy hosts that
+    /// could take it.
     fn detours<'a>(&self, state: &'a State) -> Vec<Detour<'a>> {
         let Some(own) = self.cluster.node_id() else { return Vec::new() };
         let has_hosts = |detour: &Detour<'_>| detour.proven.len() + detour.untried.len() > 0;
@@ -142,7 +149,8 @@ impl Mover {
         detours
     }
 
-    /// The oldest first. A new message gets its chance here.
+    /// Returns the messages for `to` that may move, oldest first. Messages younger than `age_min`
+    /// stay, so that this host tries them first.
     fn movable(&self, to: &Destination, age_min: Duration) -> Vec<EntryId> {
         let (mut ids, newest) = (self.queue.ids(Some(to)), self.queue.timeline().before(age_min));
         ids.retain(|id| {
@@ -152,7 +160,7 @@ impl Mover {
     }
 }
 
-/// Those of the messages that move now, and the hosts that may get them.
+/// Chooses which of the messages `ids` move now, and the hosts that may get them.
 fn choose(detour: &Detour<'_>, mut ids: Vec<EntryId>) -> Option<(Vec<EntryId>, Vec<HostId>)> {
     if !detour.proven.is_empty() {
         ids.truncate(MOVE_MAX);

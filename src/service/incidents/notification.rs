@@ -1,4 +1,5 @@
-//! What the notifications contain to a customer whose server fails, and works again. Pure.
+//! Builds the notifications that a customer gets when its server fails and when it recovers. This
+//! module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +9,10 @@ use mxfleet_cluster::{Cause, Customer, Incident, ProblemKind, State};
 use crate::customers::mail::variables::{self, HostAddress, Incidents, KindVariables, Time};
 use crate::customers::mail::{Draft, NotificationKind};
 
-/// Domains that are listed; a customer with more sees the pattern.
+/// The most domains that a notification lists. Further domains are only counted.
 const DOMAINS_MAX: usize = 20;
 
-/// The notification when incidents have started. They are not empty.
+/// Builds the notification that `incidents` have started. The slice must not be empty.
 pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> Draft {
     let kinds: BTreeSet<ProblemKind> = incidents.iter().map(|incident| incident.kind).collect();
     let since = incidents.iter().map(|incident| incident.since).min().unwrap_or_default();
@@ -38,7 +39,7 @@ pub fn start(state: &State, customer: &Customer, incidents: &[Incident<'_>]) -> 
     Draft::new(NotificationKind::Incident, id, state, customer, facts)
 }
 
-/// The notification when the incidents of these domains have ended.
+/// Builds the notification that the incidents of `domains` have ended.
 pub(super) fn end(state: &State, customer: &Customer, domains: &[String]) -> Draft {
     let facts = KindVariables::IncidentEnded {
         domains: domains.iter().take(DOMAINS_MAX).cloned().collect(),
@@ -50,7 +51,7 @@ pub(super) fn end(state: &State, customer: &Customer, domains: &[String]) -> Dra
     Draft::new(NotificationKind::IncidentEnded, id, state, customer, facts)
 }
 
-/// What is wrong, as customers read it on their page.
+/// Describes a kind of problem in the words that customers read on their page.
 pub fn words(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Down => "the server cannot be reached",

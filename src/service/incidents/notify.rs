@@ -16,10 +16,10 @@ use super::due::{Ended, started};
 use super::{notification, timing};
 use crate::customers::mail::{Draft, Mailer, are_notifications_on};
 
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "incidents";
 
-/// Notifies customers while this node leads.
+/// The task that notifies customers of incidents while this node is the leader.
 #[derive(Clone)]
 pub(super) struct IncidentNotifier {
     pub(super) cluster: Cluster,
@@ -34,7 +34,8 @@ impl IncidentNotifier {
             let (after, interval) = timing(&state);
             if self.cluster.acts_for_fleet() {
                 let agreed = self.cluster.clock(wall_time()).agreed();
-                // Nothing is recorded meanwhile, so incidents that outlast a pilot are due then.
+                // Nothing is recorded while notifications are off, as in a pilot. Incidents that
+                // are still open become due when notifications are turned on.
                 let new = match are_notifications_on(&state) {
                     true => started(&state, after, agreed),
                     false => BTreeMap::new(),
@@ -51,7 +52,8 @@ impl IncidentNotifier {
         }
     }
 
-    /// `unreachable`: customers without a suitable contact that were logged already.
+    /// Notifies `customer` that `incidents` have started. `unreachable` holds the customers whose
+    /// lack of a reachable contact has been logged already.
     async fn start(
         &self,
         state: &State,
@@ -87,8 +89,8 @@ impl IncidentNotifier {
     async fn end(&self, state: &State, customer: &str, domains: Vec<String>) {
         let Some(row) = state.customers().get(customer) else { return };
         let to = contacts_outside(state, row, &domains.iter().map(String::as_str));
-        // A removed domain needs no notification. One that waited for `service.notifications` would
-        // be stale.
+        // A removed domain needs no notification. While `service.notifications` is off, the
+        // notification is dropped, because it would be stale later.
         let is_served = domains.iter().any(|domain| state.domains().get(domain).is_some());
         let is_needed = is_served && !to.is_empty() && are_notifications_on(state);
         if !is_needed
@@ -99,7 +101,8 @@ impl IncidentNotifier {
         }
     }
 
-    /// Returns `false` if there is nobody to notify, or the notification cannot be queued yet.
+    /// Queues `notification` for the addresses `to`. Returns `false` if there is nobody to notify,
+    /// or the notification cannot be queued yet.
     async fn send(
         &self,
         state: &State,
@@ -117,7 +120,8 @@ impl IncidentNotifier {
         queued.is_ok()
     }
 
-    /// Repeats the command until it is decided: without a record the notification is due again.
+    /// Records a notification in the replicated state. Retries until the command is applied or
+    /// refused, because an unrecorded notification would be sent again.
     async fn record(&self, customer: &str, started: Vec<String>, ended: Vec<String>) {
         let customer = customer.to_owned();
         let command = IncidentCommand::Notified { customer, started, ended };

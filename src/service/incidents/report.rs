@@ -1,7 +1,7 @@
 //! Reports the customers' servers that this host has problems with.
 //!
-//! Only changes are reported. About a server that another host reports, this host reports what it
-//! knows from its own mail, or finds out by connecting to it.
+//! Only changes are reported. If another host reports a server, this host adds what its own
+//! deliveries show, or probes the server to find out.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -21,16 +21,16 @@ use super::timing;
 
 /// Reports are repeated after this time; the fleet forgets them after 30 minutes.
 const REPEAT_AFTER: Duration = Duration::from_mins(10);
-/// Reports in one command. The others follow at the next check.
+/// The most reports in one command. The rest follow at the next check.
 const REPORTS_MAX: usize = 200;
-/// Connections at the same time.
+/// The most probes of servers that run at the same time.
 const CHECKS_MAX: usize = 8;
-/// How long the result of a connection is used.
+/// How long the result of a probe is reused.
 const CHECK_LIFETIME: Duration = Duration::from_mins(2);
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "node";
 
-/// Reports problems to the fleet.
+/// The task that reports this host's findings about customers' servers to the fleet.
 #[derive(Clone)]
 pub(super) struct IncidentReporter {
     pub(super) cluster: Cluster,
@@ -39,7 +39,7 @@ pub(super) struct IncidentReporter {
     pub(super) check: ServerCheck,
 }
 
-/// The results of connections to servers, by domain.
+/// The running probes of customers' servers, and the recent results by destination.
 #[derive(Default)]
 struct Checks {
     results: HashMap<Destination, (Instant, Finding)>,
@@ -48,7 +48,8 @@ struct Checks {
     silence: Silence,
     /// The names of the hosts that have had the problem of an open incident, by domain.
     failed: HashMap<String, HashSet<String>>,
-    /// Domains whose problem this host has forgotten.
+    /// The domains whose problem this host has forgotten because another host can deliver again. A
+    /// probe decides whether the problem lasts.
     doubted: HashSet<String>,
 }
 
@@ -75,7 +76,8 @@ impl IncidentReporter {
         let servers = incidents.servers(findings.keys().map(String::as_str)) as u64;
         checks.collect();
         checks.doubted.retain(|domain| Incident::find(&open, domain).is_some());
-        // A connection shows nothing about later steps of the dialog.
+        // A probe only connects, so it shows nothing about problems at later steps of the SMTP
+        // dialog.
         let reported = incidents.reported(host);
         let is_checked = |one: &&Incident<'_>| {
             let own = reported.get(one.domain).and_then(|report| report.own);
@@ -89,12 +91,14 @@ impl IncidentReporter {
             Some(Finding::Fails(_)) => false,
         };
         let unknown: Vec<_> = open.iter().filter(is_checked).filter(is_unknown).collect();
-        // The server may be back. This host's old result must not prolong the incident.
+        // Another host can deliver, so the server may have recovered. This host's old probe result
+        // must not prolong the incident.
         for incident in unknown.iter().filter(|incident| !incident.working.is_empty()) {
             checks.forget_failure(&Destination::of(state, incident.domain), after);
         }
         let unknown = unknown.into_iter().map(|one| (one.domain.to_owned(), Duration::ZERO));
-        // Junk in a tarpit is silent, too. There, one failed connection shows nothing.
+        // A server that tarpits junk also seems silent, and one failed connection to it proves
+        // nothing. Silent servers therefore get more time.
         let silent = checks.silence.domains(&self.queue, after).into_iter().map(|it| (it, after));
         for (domain, patience) in unknown.chain(silent) {
             let destination = Destination::of(state, &domain);
@@ -114,11 +118,12 @@ impl IncidentReporter {
         }
     }
 
-    /// A server has been repaired for another host. Without mail, this one could never show that
-    /// its own problem is over, so a connection decides.
+    /// Forgets this host's problem with `domain`, which works again for another host, if no mail is
+    /// queued for it. Without mail, no delivery could show that the problem is over, so a probe
+    /// decides.
     fn forget_if_idle(&self, state: &State, domain: &str, checks: &mut Checks) {
         let is_idle = || self.queue.ids(Some(&Destination::of(state, domain))).is_empty();
-        // Only once: if the problem lasts, the next message shows that.
+        // The problem is forgotten only once. If it lasts, the next message reveals it again.
         if !checks.doubted.contains(domain) && is_idle() {
             self.queue.health().forget_problem(domain);
             checks.doubted.insert(domain.to_owned());
@@ -127,7 +132,7 @@ impl IncidentReporter {
 }
 
 impl Checks {
-    /// The incidents in which a host can deliver that has had the problem.
+    /// Returns the open incidents in which a host that had the problem can deliver again.
     fn repaired<'a>(&mut self, open: &'a [Incident<'a>]) -> Vec<&'a Incident<'a>> {
         let mut before = std::mem::take(&mut self.failed);
         let is_repaired = |incident: &&Incident<'_>| {
@@ -149,7 +154,8 @@ impl Checks {
         }
     }
 
-    /// Check a domain again if its failure is older than `age`.
+    /// Discards a failed probe of `domain` that is older than `age`, so that the domain is probed
+    /// again.
     fn forget_failure(&mut self, domain: &Destination, age: Duration) {
         if matches!(self.results.get(domain), Some((at, Finding::Fails(_))) if at.elapsed() >= age)
         {
@@ -157,7 +163,8 @@ impl Checks {
         }
     }
 
-    /// The result for a domain. If there is none, it is checked now.
+    /// Returns the recent probe result for `domain`. If there is none, starts a probe when a slot
+    /// is free, and returns `None`.
     fn result(
         &mut self,
         domain: &Destination,
@@ -180,7 +187,7 @@ impl Checks {
     }
 }
 
-/// What the fleet does not know yet, or will forget soon.
+/// Returns reports of the findings that the fleet does not know yet, or will soon forget.
 pub(super) fn changes(
     state: &State,
     host: HostId,
@@ -199,7 +206,8 @@ pub(super) fn changes(
     changed.map(|(domain, finding)| ServerReport { domain, finding }).collect()
 }
 
-/// Whether the fleet does not know this yet. `reported`: what it knows, if a host has a problem.
+/// Returns whether `finding` must be reported. `reported` is what the fleet knows about the server,
+/// or `None` if no host has a problem with it.
 fn is_new(finding: &Finding, reported: Option<&OwnReport<'_>>, now: UnixTime) -> bool {
     let Some(OwnReport { since, own }) = reported else {
         return matches!(finding, Finding::Fails(_));
@@ -207,7 +215,7 @@ fn is_new(finding: &Finding, reported: Option<&OwnReport<'_>>, now: UnixTime) ->
     let is_current = own.is_some_and(|(at, _)| now < at + REPEAT_AFTER);
     let known = own.map(|(_, known)| known).filter(|_| is_current);
     match (finding, known) {
-        // That it worked before shows nothing.
+        // A success from before the problem began proves nothing.
         (Finding::Works { at } | Finding::Greets { at }, _) if at <= since => false,
         (Finding::Works { .. } | Finding::Greets { .. }, Some(Finding::Works { at }))
         | (Finding::Greets { .. }, Some(Finding::Greets { at })) => at <= since,

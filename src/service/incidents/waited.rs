@@ -10,20 +10,22 @@ use mxfleet_delivery::worker::QueueManager;
 
 use super::timing;
 
-/// How often the queue is read. It is soon empty when the server is back, so this is more often
-/// than counts are reported.
+/// How often the queue is sampled. The queue empties quickly when a server recovers, so samples are
+/// more frequent than reports.
 const SAMPLE_PAUSE: Duration = Duration::from_secs(1);
-/// The outages for each further pause, so that reading takes a fixed part of a processor.
+/// The sampling interval grows by one `SAMPLE_PAUSE` for each this many outages, so that sampling
+/// uses a bounded share of a processor.
 const OUTAGES_PER_PAUSE: usize = 1000;
-/// Counts in one command. The others follow at the next check.
+/// The most message counts in one command. The rest follow at the next check.
 const COUNTS_MAX: usize = 500;
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "node";
 
-/// The largest counts that the fleet lacks, by domain, start of the outage and accepting host.
+/// The peak counts of queued messages that the fleet has not recorded yet, by domain, start of the
+/// outage and accepting host.
 type Peaks = BTreeMap<(String, UnixTime, HostId), WaitedMail>;
 
-/// Reports how much mail has waited.
+/// The task that reports to the fleet how much mail has waited on this host during outages.
 #[derive(Clone)]
 pub(super) struct WaitedCounter {
     pub(super) cluster: Cluster,
@@ -47,7 +49,8 @@ impl WaitedCounter {
         }
     }
 
-    /// Returns the number of domains with a problem.
+    /// Updates `peaks` from the mail that is queued now. Returns the number of domains with a
+    /// problem.
     fn sample(&self, state: &State, host: HostId, peaks: &mut Peaks) -> usize {
         let reported = state.incidents().reported(host);
         let domains = reported.len();
@@ -69,7 +72,8 @@ impl WaitedCounter {
         domains
     }
 
-    /// What is not recorded is reported again.
+    /// Submits `counts` to the fleet. A failure is only logged, because the next report repeats
+    /// unrecorded counts.
     async fn report(&self, counts: Vec<WaitedMail>) {
         if counts.is_empty() {
             return;

@@ -8,10 +8,11 @@ use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Certificate, Cluster, HostId, State, UnixTime, VaultError, tick};
 use mxfleet_inbound::connection::{CertificatePair, TlsError, TlsIdentity};
 
-/// How often this node checks whether it has the key to open them.
+/// How often the loader checks for expired certificates, and for the key that decrypts their
+/// private keys.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Presents the certificates of the replicated state to clients.
+/// The task that loads the certificates of the replicated state into this host's TLS configuration.
 #[derive(Clone)]
 pub(super) struct CertificateLoader {
     pub(super) cluster: Cluster,
@@ -22,16 +23,22 @@ pub(super) struct CertificateLoader {
 /// Why a certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// Its key cannot be sealed or opened.
+    /// The certificate's private key cannot be encrypted or decrypted.
     #[error(transparent)]
     Vault(#[from] VaultError),
-    /// It is invalid.
+    /// The certificate chain or its private key is invalid.
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
 
-/// Check a certificate and seal its key; both are PEM. It is listed by the name `primary`, or by
-/// its first name. Only the certificates of `chain_pem` are kept, because it may contain the key.
+/// Validates a PEM certificate chain and encrypts its PEM key, and returns the row for the
+/// replicated state. The row is listed under `primary`, or else under its first name. Only the
+/// certificates in `chain_pem` are kept, because the text may also contain the key.
+///
+/// # Errors
+///
+/// Returns `CertificateError::Tls` if the chain or the key is invalid, and
+/// `CertificateError::Vault` if this node cannot encrypt the key.
 pub fn seal(
     cluster: &Cluster,
     chain_pem: &str,
@@ -49,7 +56,7 @@ pub fn seal(
 }
 
 impl CertificateLoader {
-    /// Never ends.
+    /// Reloads the certificates whenever they change or expire, or MX names move. Never returns.
     pub(super) async fn run(self) {
         let (mut loaded, mut changed) = (None, self.cluster.watch());
         loop {
@@ -66,13 +73,15 @@ impl CertificateLoader {
         }
     }
 
-    /// Names that point to this host. Clients without SNI get a certificate of one of them.
+    /// Returns the MX names that point to this host. Clients without SNI get the certificate of one
+    /// of them.
     fn names_here(&self, state: &State) -> Vec<String> {
         let here = state.names().pointing_to(self.node);
         here.map(|row| row.name.clone()).collect()
     }
 
-    /// Load the certificates. False if the key to open them is missing.
+    /// Loads the certificates. Returns `false` if this node lacks the key that decrypts their
+    /// private keys.
     fn load(&self, state: &State, here: &[String], now: UnixTime) -> bool {
         let mut pairs = Vec::new();
         for (row, names) in select(state.certificates().iter(), here, now) {
@@ -99,9 +108,10 @@ impl CertificateLoader {
     }
 }
 
-/// The certificates to present, each with its names: first those of names that point to this host,
-/// and of these the one that expires last, with RSA last because it is slow. An expired certificate
-/// is used only for names that no other one covers, so that it does not hide a wildcard.
+/// Returns the certificates to present, each with its names. Certificates for names that point to
+/// this host come first, the latest expiry first among them, but RSA last because it is slow. An
+/// expired certificate is used only for names that no valid one covers, so that it does not hide a
+/// wildcard.
 fn select<'a>(
     rows: impl Iterator<Item = &'a Certificate>,
     here: &[String],

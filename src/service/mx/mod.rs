@@ -1,6 +1,7 @@
 //! Moves MX names and hosts without losing mail: DNS, certificates, drains, migrations.
 //!
-//! The replicated state has the desired names and hosts; the controllers here bring it about.
+//! The replicated state holds the desired MX names and hosts. The controllers in this module make
+//! DNS, certificates and hosts match it.
 
 mod acme;
 pub mod advice;
@@ -40,12 +41,18 @@ use mxfleet_reports::blacklist::EventRecorder;
 
 use crate::customers::mail::Mailer;
 
-/// Whether this file contains a usable key for DNS updates.
+/// Checks that `file` contains a usable TSIG key for DNS updates.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, or does not contain a valid TSIG key with a supported
+/// algorithm.
 pub fn check_tsig_key(file: &Path) -> Result<(), impl std::fmt::Display + use<>> {
     dns::check_key(file)
 }
 
-/// The controllers of this node.
+/// The background tasks of this node that manage MX names: DNS records, certificates, drains,
+/// migrations and MTA-STS policies.
 #[derive(Clone)]
 pub struct MxControllers {
     traffic: TrafficMeter,
@@ -58,44 +65,44 @@ pub struct MxControllers {
     mta_sts: Policies,
 }
 
-/// What the controllers work with.
+/// The components and configuration that the MX controllers need.
 pub struct Parts {
-    /// The replicated state.
+    /// The handle to the replicated state.
     pub cluster: Cluster,
-    /// Queues notifications to customers.
+    /// The mailer that queues notifications to customers.
     pub mailer: Mailer,
-    /// Has the rejections that the fleet has not counted yet.
+    /// The recorder that holds the recipient rejections that the fleet has not counted yet.
     pub blacklist: EventRecorder,
     /// Whether this host accepts mail.
     pub serving: Serving,
-    /// This node's id.
     pub node: HostId,
-    /// The key that signs DNS updates.
+    /// The file with the TSIG key that signs DNS updates.
     pub tsig_key_file: Option<PathBuf>,
-    /// The program that publishes records instead.
+    /// The external program that publishes records in place of signed DNS updates.
     pub dns_command: DnsCommand,
     /// How to get certificates from an ACME server.
     pub acme: Acme,
-    /// Looks up customers' MX records.
+    /// The resolver that looks up customers' MX records.
     pub dns: Dns,
-    /// Recognizes the fleet in them.
+    /// The router, which recognizes the fleet's own hosts in customers' MX records.
     pub router: Router,
-    /// For connections to customers' web servers.
+    /// The TLS configuration for fetching MTA-STS policies from customers' web servers.
     pub https: Arc<ClientConfig>,
-    /// Where the names of these servers may lead.
+    /// The IP addresses that the names of customers' web servers may resolve to.
     pub allowed: AllowedAddresses,
-    /// The certificates that clients are shown.
+    /// The TLS certificates that this host presents to clients.
     pub tls: Arc<TlsIdentity>,
-    /// Knows whether other hosts have copies of this one's messages.
+    /// The message replication, which knows whether other hosts have copies of this host's
+    /// messages.
     pub copies: Copies,
     /// The MTA-STS policies that the fleet hosts.
     pub mta_sts: Policies,
-    /// Knows whether other hosts have this one's trace.
+    /// The trace replication, which knows whether other hosts have this host's trace.
     pub trace_log: TraceReplicator,
 }
 
 impl MxControllers {
-    /// Controllers that do nothing until [`MxControllers::run`].
+    /// Creates the controllers. They do nothing until [`MxControllers::run`] is called.
     pub fn new(parts: Parts) -> Self {
         let Parts { cluster, mailer, blacklist, serving, node, dns, .. } = parts;
         let (spool, copies) = (mailer.spool.clone(), parts.copies);
@@ -127,17 +134,17 @@ impl MxControllers {
         }
     }
 
-    /// Counts accepted messages.
+    /// Returns the meter that counts the messages that this host accepts.
     pub fn traffic(&self) -> TrafficMeter {
         self.traffic.clone()
     }
 
-    /// Checks customers' MX records.
+    /// Returns the surveyor, which checks customers' MX records.
     pub fn surveyor(&self) -> Surveyor {
         self.surveyor.clone()
     }
 
-    /// Run until `stop`.
+    /// Runs all MX controllers until `stop` is canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let work = async {

@@ -1,4 +1,4 @@
-//! The desired DNS records of MX names. Pure.
+//! Computes the desired DNS records of MX names. This module does no I/O.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -8,20 +8,22 @@ use mxfleet_cluster::{State, UnixTime, settings};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordData {
-    /// An address of the host that the name points to.
+    /// An A or AAAA record holds an address of the host that the MX name points to.
     Address(IpAddr),
-    /// TLSA 3 1 1: SHA-256 of a public key of the name (RFC 7671 section 5.1).
+    /// A `TLSA 3 1 1` record holds the SHA-256 hash of a public key of the MX name (RFC 7671
+    /// section 5.1).
     Key([u8; 32]),
-    /// TXT with this one string, which has no quotes or backslashes.
+    /// A TXT record holds this single string, which has no quotes or backslashes.
     Text(String),
 }
 
-/// One record of an MX name.
+/// One DNS record that the fleet wants published.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Record {
-    /// The MX name, or the owner of its TLSA records.
+    /// The owner name of the record: an MX name, the name of its TLSA records, or the name of the
+    /// MTA-STS record.
     pub name: String,
-    /// Its time to live, in seconds.
+    /// The record's time to live, in seconds.
     pub ttl_s: u32,
     pub data: RecordData,
 }
@@ -31,22 +33,22 @@ const PREFERENCE_STEP: u16 = 10;
 
 const TLSA_PREFIX: &str = "_25._tcp.";
 
-/// The preferences of a customer's names in MX records, in order.
+/// Returns the MX preference numbers for a customer's names: 10, 20, 30 and so on.
 pub fn preferences() -> impl Iterator<Item = u16> {
     (1..=u16::MAX).map(|place| place.saturating_mul(PREFERENCE_STEP))
 }
 
-/// The owner of the TLSA records of an MX name (RFC 7672 section 2.2.3).
+/// Returns the DNS name that holds the TLSA records of an MX name (RFC 7672 section 2.2.3).
 pub(crate) fn tlsa_owner(name: &str) -> String {
     format!("{TLSA_PREFIX}{name}")
 }
 
-/// The MX name that records of this owner belong to.
+/// Returns the MX name that the records at the DNS name `owner` belong to.
 pub(crate) fn mx_name_of(owner: &str) -> &str {
     owner.strip_prefix(TLSA_PREFIX).unwrap_or(owner)
 }
 
-/// The desired records of all MX names at `now`, and that of MTA-STS policies, sorted.
+/// Returns the desired records of all MX names at `now` and the MTA-STS TXT record, sorted.
 pub fn records(state: &State, now: UnixTime) -> Vec<Record> {
     let ttl = state.names().ttl();
     let with_keys = state.settings().get(settings::mx::TLSA) == settings::Tlsa::Publish;
@@ -80,7 +82,7 @@ pub fn records(state: &State, now: UnixTime) -> Vec<Record> {
     records
 }
 
-/// Records as a zone file, to be included in the service's zone.
+/// Formats `records` as a zone file, to be included in the service's zone.
 pub fn zone_file(zone: &str, records: &[Record]) -> String {
     let mut text = format!("$ORIGIN {zone}.\n");
     let label = |name: &str| match name.strip_suffix(zone).and_then(|l| l.strip_suffix('.')) {

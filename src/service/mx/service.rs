@@ -1,5 +1,5 @@
-//! Takes a host out of service: it stops accepting mail, and reports how much is left. Meanwhile
-//! `copies` transfers its queue, and then `history` its trace.
+//! Takes a host out of service: the host stops accepting mail, and reports how much is left.
+//! Meanwhile `copies` transfers its queue, and then `trace_log` transfers its trace.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,29 +14,30 @@ use mxfleet_inbound::connection::{Serving, ServingState};
 use mxfleet_reports::blacklist::EventRecorder;
 use mxfleet_spool::Spool;
 
-/// How often this host checks its state.
+/// How often this host checks whether it should accept mail, and how far its drain has come.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The shortest pause between two reports about the queue, because each one causes another check.
 const REPORT_PAUSE: Duration = Duration::from_millis(500);
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "node";
 
-/// The service of this host. Clones share it.
+/// The task that opens or closes this host for mail, and reports the progress of its drain.
 #[derive(Clone)]
 pub(super) struct Service {
     pub(super) cluster: Cluster,
     pub(super) spool: Spool,
     pub(super) copies: Copies,
     pub(super) trace_log: TraceReplicator,
-    /// Has the rejections that the fleet has not counted yet.
+    /// The recorder that holds the recipient rejections that the fleet has not counted yet.
     pub(super) blacklist: EventRecorder,
     pub(super) serving: Serving,
-    /// This node's id.
+    /// The ID of this host.
     pub(super) node: HostId,
 }
 
 impl Service {
-    /// Accept mail or not, as the state requires, and report the size of the queue.
+    /// Starts or stops accepting mail as the replicated state requires, and reports the size of the
+    /// queue during a drain.
     pub(super) async fn run(&self) {
         let (mut check, mut changed) = (Ticks::new(CHECK_EVERY), self.cluster.watch());
         let (mut reported, mut empty_since) = (Instant::now(), None);
@@ -56,13 +57,14 @@ impl Service {
             let waits_for = empty_since.and_then(|since| self.trace_log.waits_for(since));
             let handover = state.trace_log().handover(id);
             let mut reports = Vec::new();
-            // It comes first: a host with an empty queue is retired unless it waits for something.
+            // The trace handover is reported first, because a host with an empty queue is retired
+            // unless it is known to wait for something.
             if handover != waits_for.as_deref() {
                 reports.push(Command::from(TraceLogCommand::Handover { id, waits_for }));
             }
             if is_closed && is_outdated(&host.state, messages) {
                 let applied = state.applied_index();
-                // The other way around if the queue has new mail.
+                // If the queue has mail again, its size is reported before the trace handover.
                 let at = if messages == 0 { reports.len() } else { 0 };
                 reports.insert(at, HostCommand::QueueRemaining { id, messages, applied }.into());
             }
@@ -73,7 +75,7 @@ impl Service {
         }
     }
 
-    /// Apply commands in this order, up to the first one that fails.
+    /// Proposes `commands` in order, and stops at the first failure.
     async fn report(&self, commands: Vec<Command>) {
         for command in commands {
             match self.cluster.change(ACTOR, wall_time(), command).await {
@@ -84,18 +86,21 @@ impl Service {
         }
     }
 
-    /// Accept mail or not, as this state requires.
+    /// Starts or stops accepting mail as the replicated state requires, and returns the state that
+    /// was used.
     pub(super) fn update_service(&self) -> Arc<State> {
         let (state, now) = (self.cluster.view(), wall_time());
         let before = self.serving.state();
         let now = match state.hosts().get(self.node).map(|host| &host.state) {
-            // If the state is outdated, the host may have been resumed, and a 521 is permanent.
+            // Only a current state closes the host with the permanent reply 521. With an outdated
+            // state, the host may have been resumed since.
             Some(HostState::Retired { .. }) if self.cluster.is_current() => ServingState::Retired,
             Some(HostState::Retired { .. }) => ServingState::Closed,
             Some(_) if !state.accepts_mail(self.node, now) => ServingState::Closed,
             Some(_) => ServingState::Serving,
             None => match state.hosts().presence(self.node) {
-                // The node stops soon, and an operator may delete its disk.
+                // A removed host accepts no mail, because its node stops soon and an operator may
+                // delete its disk.
                 Presence::RemovedEmpty | Presence::RemovedLost => ServingState::Closed,
                 Presence::Member | Presence::Unknown => ServingState::Serving,
             },
@@ -107,9 +112,9 @@ impl Service {
         state
     }
 
-    /// Messages in the queue, including those that are being received, and copies of other hosts'
-    /// messages. It is not empty before the fleet has counted all rejections and the holders of
-    /// copies know all results: an operator may delete the disk of an empty host.
+    /// Counts the queued messages, the messages being received, and the copies held for other
+    /// hosts. The result is at least 1 until the fleet has counted all rejections and the holders
+    /// of copies know all results, because an operator may delete the disk of an empty host.
     fn remaining(&self) -> u64 {
         let arriving = u64::try_from(self.spool.incoming()).unwrap_or(u64::MAX);
         let stats = self.spool.stats();
@@ -118,7 +123,8 @@ impl Service {
     }
 }
 
-/// Whether the state of a host that leaves service has another number of messages.
+/// Returns whether the queue size recorded for a draining or retired host disagrees with
+/// `messages`.
 fn is_outdated(state: &HostState, messages: u64) -> bool {
     match state {
         HostState::InService => false,

@@ -1,9 +1,9 @@
 //! Reports the traffic of this node: messages by customer and MX name.
 //!
-//! A report is one command of limited size, every few minutes. Half of it is for retiring names,
-//! whose customers are reported in rotation even if they receive little: traffic keeps a name from
-//! being removed. The rest is for the largest counts. Counts without room, and reports without a
-//! quorum, are added to the next report.
+//! A report is one command of limited size, sent every few minutes. Half of it is reserved for
+//! retiring MX names, whose customers are reported in rotation even if they receive little: traffic
+//! keeps a name from being removed. The rest holds the largest counts. Counts that do not fit, or
+//! that fail for lack of a quorum, carry over to the next report.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,31 +18,32 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Customers that are counted between two reports; others are ignored.
+/// The most customers that are counted between two reports. Further customers are ignored.
 const CUSTOMERS_MAX: usize = 20_000;
-/// Counts of retiring names in one report that precede larger ones.
+/// The number of entries in a report for which retiring MX names take priority over larger counts.
 const RETIRING_MAX: usize = TRAFFIC_COUNTS_MAX / 2;
-/// Names that are counted separately for one customer.
+/// The most MX names that are counted separately for one customer.
 const NAMES_MAX: usize = 32;
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "node";
 
-/// Counts accepted messages. Clones share the counts.
+/// A shared counter of the messages that this host accepts, by customer and MX name.
 #[derive(Clone)]
 pub struct TrafficMeter {
     cluster: Cluster,
     tally: Arc<Mutex<Tally>>,
 }
 
-/// Counts that are not reported yet.
+/// The message counts that have not been reported to the fleet yet.
 #[derive(Debug, Default)]
 struct Tally {
     customers: HashMap<Box<str>, Counts>,
-    /// The number of reports.
+    /// The number of reports so far, which serves to measure the age of a count.
     reports: u64,
 }
 
-/// Messages for one customer, without and with an MX name.
+/// The message counts of one customer: one for each MX name, and one for mail without a known MX
+/// name.
 #[derive(Debug, Default)]
 struct Counts {
     unnamed: u64,
@@ -53,7 +54,7 @@ struct Counts {
 struct Named {
     name: Box<str>,
     messages: u64,
-    /// The number of the report before which the first of them was counted.
+    /// How many reports had been made when the first of these messages was counted.
     since: u64,
 }
 
@@ -76,12 +77,12 @@ impl Counts {
 }
 
 impl TrafficMeter {
-    /// Reports go to `cluster`.
+    /// Creates a meter that reports its counts to `cluster`.
     pub fn new(cluster: Cluster) -> Self {
         Self { cluster, tally: Arc::default() }
     }
 
-    /// Count an accepted message, once for each customer among its recipients.
+    /// Counts an accepted message, once for each customer among its recipients.
     pub fn count(&self, envelope: &Envelope) {
         let view = self.cluster.view();
         let mut seen: Vec<&str> = Vec::with_capacity(1);
@@ -97,7 +98,7 @@ impl TrafficMeter {
         }
     }
 
-    /// Report until `stop`.
+    /// Reports the counts every `mx.traffic_interval`, until `stop` is canceled.
     pub async fn run(self, stop: CancellationToken) {
         loop {
             let every = self.cluster.view().settings().get(settings::mx::TRAFFIC_INTERVAL);
@@ -109,7 +110,7 @@ impl TrafficMeter {
         }
     }
 
-    /// Wait until the setting has changed.
+    /// Waits until the setting `mx.traffic_interval` differs from `every`.
     async fn changed_before(&self, every: Duration) {
         let mut changed = self.cluster.watch();
         let now = |state: &State| state.settings().get(settings::mx::TRAFFIC_INTERVAL);
@@ -139,7 +140,7 @@ impl TrafficMeter {
     }
 }
 
-/// Names that are being retired.
+/// Returns the MX names that are being retired.
 fn retiring(state: &State) -> BTreeSet<&str> {
     let is_retiring = |stage| matches!(stage, NameStage::Retiring { .. });
     state.names().iter().filter(|row| is_retiring(row.stage)).map(|row| row.name.as_str()).collect()
@@ -170,8 +171,8 @@ impl Tally {
     }
 }
 
-/// The counts of the next report, and the rest with its age. In the rest, only retiring names are
-/// counted separately.
+/// Splits the counts into the next report and a remainder, in which each count keeps its age. In
+/// the remainder, only retiring MX names are counted separately.
 fn select(
     customers: HashMap<Box<str>, Counts>,
     retiring: &BTreeSet<&str>,

@@ -1,10 +1,12 @@
-//! The automatic reply to the author of a message to a role address (RFC 3834). Pure.
+//! Builds the automatic reply to the author of a message to a role address (RFC 3834). This module
+//! does no I/O.
 
 use mxfleet_base::smtp::{Address, Role, field};
 
 use super::{Mail, subject};
 
-/// Local parts of automatic senders (RFC 3834 section 2 and common practice):
+/// The local parts of automated senders, which get no reply (RFC 3834 section 2 and common
+/// practice).
 const PROGRAMS: &[&str] = &[
     "mailer-daemon",
     "noreply",
@@ -16,26 +18,26 @@ const PROGRAMS: &[&str] = &[
     "nobody",
     "root",
 ];
-/// prefixes of them,
+/// The prefixes of local parts that mark an automated sender.
 const PROGRAMS_BEGIN: &[&str] = &["owner-", "bounce-", "bounces-", "bounce+", "bounces+"];
-/// and suffixes.
+/// The suffixes of local parts that mark an automated sender.
 const PROGRAMS_END: &[&str] =
     &["-request", "-owner", "-bounce", "-bounces", "-relay", "-noreply", "-no-reply"];
 
-/// The input of the decision whether the author receives a reply.
+/// The facts that decide whether a message gets an automatic reply.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AutoReplyInput<'a> {
-    /// MAIL FROM, which receives the reply (RFC 3834 section 4).
+    /// The MAIL FROM address, which would receive the reply (RFC 3834 section 4).
     pub sender: Option<&'a Address>,
-    /// The message.
+    /// The received message that the reply would answer.
     pub mail: &'a Mail,
-    /// SPF or DKIM confirms the sender.
+    /// Whether SPF or DKIM confirms the sender.
     pub is_authentic: bool,
-    /// The sender is an operator, or an address of the service.
+    /// Whether the sender is an operator, or an address of the service.
     pub is_ours: bool,
 }
 
-/// Why there is no reply; `None` if there is one.
+/// Returns why no automatic reply may be sent, or `None` if a reply is allowed.
 pub(crate) fn objection(input: AutoReplyInput<'_>) -> Option<&'static str> {
     let Some(sender) = input.sender else { return Some("null_sender") };
     if input.is_ours {
@@ -57,39 +59,39 @@ fn is_program(sender: &Address) -> bool {
         || PROGRAMS_END.iter().any(|end| local.ends_with(end))
 }
 
-/// A reply. The caller sets the empty return path.
+/// The content of an automatic reply. The caller must send it with an empty return path.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Acknowledgement<'a> {
-    /// The role address that the message was sent to.
+    /// The role address that the original message was sent to.
     pub from: (Role, &'a Address),
-    /// The author.
+    /// The envelope sender of the original message.
     pub to: &'a Address,
-    /// The message.
+    /// The original message, for its subject and Message-ID.
     pub mail: &'a Mail,
-    /// Its queue ID.
+    /// The queue ID of the original message, which the reply quotes as a reference.
     pub about: &'a str,
     /// The queue ID of the reply, used for its Message-ID.
     pub id: &'a str,
     pub host: &'a str,
-    /// Microseconds since 1970.
+    /// The time for the Date field, in microseconds since 1970.
     pub now_us: u64,
     /// The URL of the status page, or empty.
     pub site: &'a str,
 }
 
 impl Acknowledgement<'_> {
-    /// Whether it requires SMTPUTF8.
+    /// Returns whether the reply requires SMTPUTF8, because its recipient is not ASCII.
     pub(crate) fn needs_smtputf8(&self) -> bool {
         !self.to.is_ascii()
     }
 
-    /// The complete message.
+    /// Returns the complete reply, with header and body.
     pub(crate) fn text(&self) -> String {
         let utf8 = self.needs_smtputf8();
         let (role, from) = self.from;
         let mut out = String::with_capacity(1024);
         let from = &format!("<{from}>");
-        // RFC 3834 section 3.1.5.
+        // The subject prefix "Auto:" follows RFC 3834 section 3.1.5.
         let subject = &subject::quote("Auto: ", &self.mail.subject);
         let (to, id) = (&[self.to.as_str()], &format!("{}@{}", self.id, self.host));
         field::Header { from, to, subject, at_us: self.now_us, id, is_reply: true, utf8 }

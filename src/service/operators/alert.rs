@@ -1,19 +1,21 @@
-//! The alert about a message to `trouble`: a JSON object for the webhook. It is queued as the text
-//! of a generated message, in one line. Pure.
+//! Builds the alert about a message to `trouble@`: a JSON object for the webhook. The alert is
+//! queued as the one-line text of a generated message. This module does no I/O.
 
 use mxfleet_base::smtp::is_unprintable;
 use serde::{Deserialize, Serialize};
 
 use super::Mail;
 
-/// Maximum size of an alert; [`Alert::line`] is shorter.
+/// The most bytes that are read from a queued alert. The result of [`Alert::line`] is always
+/// shorter.
 pub(crate) const BYTES_MAX: usize = 512 * 1024;
-/// Maximum length of the subject.
+/// The maximum length of the subject in an alert. A longer subject is truncated.
 const SUBJECT_BYTES_MAX: usize = 500;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Alert {
-    /// Its queue ID. An alert that is repeated because the response was lost has the same one.
+    /// The queue ID of the alert. It stays the same if the alert is repeated because the response
+    /// was lost.
     pub id: String,
     /// The recipient of the message.
     pub to: String,
@@ -22,18 +24,18 @@ pub(crate) struct Alert {
     /// Whether SPF or DKIM confirms the author.
     pub authenticated: bool,
     pub subject: String,
-    /// The first KiB of its text.
+    /// The first KiB of the message's text.
     pub text: String,
     pub queue_id: String,
-    /// The host that received it.
+    /// The name of the host that received the message.
     pub node: String,
-    /// The time of arrival: RFC 3339, UTC.
+    /// When the message arrived, in RFC 3339 format and UTC.
     pub time: String,
     pub diagnostics: String,
 }
 
 impl Alert {
-    /// Add author, subject and text of the message.
+    /// Returns the alert with the author, subject and text of `mail` filled in.
     #[must_use]
     pub(crate) fn about(self, mail: &Mail) -> Self {
         let subject = &mail.subject[..mail.subject.floor_char_boundary(SUBJECT_BYTES_MAX)];
@@ -45,14 +47,14 @@ impl Alert {
         }
     }
 
-    /// The alert as it is queued.
+    /// Serializes the alert for the queue, as one line of JSON.
     pub(crate) fn line(&self) -> String {
         // Strings can always be serialized, and JSON escapes newlines.
         format!("{}\r\n", serde_json::to_string(self).unwrap_or_default())
     }
 }
 
-/// Removes control characters.
+/// Returns `text` without control characters other than newlines.
 fn clean(text: &str) -> String {
     text.chars().filter(|c| *c == '\n' || !is_unprintable(*c)).collect()
 }

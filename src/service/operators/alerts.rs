@@ -1,8 +1,8 @@
 //! Limits the alerts that are sent to the webhook.
 //!
-//! An alert may wake somebody up, so there are a few each hour, and then a summary with the number
-//! of further messages. Contacts of customers who are confirmed by SPF or DKIM have a quota of
-//! their own, which others cannot use up.
+//! An alert may wake somebody up, so only a few are sent each hour, followed by a summary with the
+//! number of further messages. Each customer contact whom SPF or DKIM confirms has a separate
+//! quota, which other senders cannot use up.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use super::alert::Alert;
 use super::lookup::customers_of;
 
 const HOUR: Duration = Duration::from_hours(1);
-/// Pause after the spool rejected a summary.
+/// The pause before another attempt when the spool cannot store a summary alert.
 const RETRY_PAUSE: Duration = Duration::from_mins(1);
 
-/// Limits alerts. One serves the whole node.
+/// The rate limiter for all webhook alerts of this node.
 pub(super) struct AlertLimiter {
     cluster: Cluster,
-    /// Alerts per hour, for each contact and for all others together.
+    /// The most alerts per hour, for each customer contact and for all other senders together.
     max: usize,
     alerts: Arc<Mutex<Alerts>>,
 }
@@ -37,12 +37,11 @@ pub(super) struct AlertLimiter {
 struct Alerts {
     others: Window,
     contacts: HashMap<String, Window>,
-    /// Messages without an alert since the last summary.
+    /// The number of messages that raised no alert since the last summary.
     omitted: usize,
 }
 
-/// The permission for one alert. If it is dropped without [`Slot::keep`], another message may use
-/// it.
+/// The permission to send one alert. Dropping it without [`Slot::keep`] returns it to the quota.
 pub(super) struct Slot {
     alerts: Arc<Mutex<Alerts>>,
     contact: Option<String>,
@@ -50,7 +49,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// The alert was written.
+    /// Uses up the permission, once the alert has been queued.
     pub(super) fn keep(mut self) {
         self.is_kept = true;
     }
@@ -78,8 +77,8 @@ impl AlertLimiter {
         Self { cluster, max, alerts: Arc::default() }
     }
 
-    /// The permission for an alert, if the limit allows one. `author`: the author of the message if
-    /// SPF or DKIM confirms it.
+    /// Reserves one alert if the hourly limit allows it. `author` is the author of the message if
+    /// SPF or DKIM confirms the address.
     pub(super) async fn slot(&self, author: Option<&Address>) -> Option<Slot> {
         let slot = |contact| Slot { alerts: Arc::clone(&self.alerts), contact, is_kept: false };
         {
@@ -99,7 +98,8 @@ impl AlertLimiter {
         window.take(self.max, HOUR, now).then(|| slot(Some(contact)))
     }
 
-    /// Count a message to `to` without an alert. A summary follows within the hour.
+    /// Counts a message to `to` whose alert was suppressed. A summary alert follows within the
+    /// hour.
     pub(super) fn summarize_later(
         &self,
         queue: &QueueManager,
@@ -122,18 +122,19 @@ impl AlertLimiter {
     }
 }
 
-/// The summary of messages without an alert.
+/// A scheduled alert that reports how many messages had their alerts suppressed.
 struct Summary {
     queue: QueueManager,
     alerts: Arc<Mutex<Alerts>>,
     hostname: String,
-    /// The first of the messages.
+    /// The queue ID of the first message whose alert was suppressed.
     id: EntryId,
     to: Address,
 }
 
 impl Summary {
-    /// Write the summary after `wait`, or when the node stops: the queue keeps it.
+    /// Queues the summary after `wait`, or as soon as the node stops, so that the summary survives
+    /// a restart.
     async fn write_after(self, wait: Duration, stopping: CancellationToken) {
         stopping.run_until_cancelled(tokio::time::sleep(wait)).await;
         let omitted = {

@@ -1,5 +1,5 @@
-//! The copy of a message for the operators: diagnostics about its author, and the original message
-//! as an attachment, byte for byte. Pure.
+//! Builds the operators' copy of a message: diagnostics about the author, with the original message
+//! attached byte for byte. This module does no I/O.
 
 use std::fmt::Write as _;
 
@@ -7,38 +7,40 @@ use mxfleet_base::smtp::{Address, Role, field};
 
 use super::subject;
 
-/// The contents of a copy without the original message, which is streamed.
+/// The content of the operators' copy, apart from the attached original message, which is streamed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Copy<'a> {
     /// The role addresses that the message was sent to. The first one is the sender of the copy.
     pub written_to: &'a [(Role, Address)],
     /// The recipients of the copy.
     pub operators: &'a [Address],
-    /// The author, if the address can receive a reply.
+    /// The author of the original message, for the Reply-To field, if the address can receive a
+    /// reply.
     pub author: Option<&'a Address>,
     pub subject: &'a str,
-    /// The diagnostics, in lines.
+    /// The plain text about the author and the author's customer that precedes the attachment.
     pub diagnostics: &'a str,
     /// The queue ID of the copy, used for its Message-ID.
     pub id: &'a str,
     pub host: &'a str,
-    /// Microseconds since 1970.
+    /// The time for the Date field, in microseconds since 1970.
     pub now_us: u64,
     /// The random MIME boundary.
     pub boundary: &'a str,
-    /// The message needs SMTPUTF8 (RFC 6531).
+    /// Whether the copy needs SMTPUTF8 (RFC 6531).
     pub smtputf8: bool,
 }
 
 impl Copy<'_> {
-    /// The part before the original message.
+    /// Returns the text that precedes the attached original: the header, the diagnostics and the
+    /// attachment's MIME header.
     pub(crate) fn head(&self) -> String {
         let utf8 = self.smtputf8;
         let roles: Vec<&str> = self.written_to.iter().map(|(role, _)| role.as_str()).collect();
         let mut out = String::with_capacity(2048);
         let mut add = |name: &str, value: &str| field::write(&mut out, name, value, utf8);
         for (_, address) in self.written_to {
-            // Identifies the copy if it comes back.
+            // The Delivered-To field reveals a mail loop if the copy comes back.
             add("Delivered-To", &address.to_string());
         }
         if let Some(author) = self.author.filter(|author| utf8 || author.is_ascii()) {
@@ -50,8 +52,8 @@ impl Copy<'_> {
         let id = &format!("{}@{}", self.id, self.host);
         field::Header { from, to, subject, at_us: self.now_us, id, is_reply: false, utf8 }
             .write(&mut out);
-        // RFC 2045 section 6.4: the encoding of a multipart covers all parts, and the original
-        // message has not been read yet.
+        // The encoding is declared as 8bit because it must cover all parts (RFC 2045 section 6.4),
+        // and the original message has not been read yet.
         out.push_str("Content-Transfer-Encoding: 8bit\r\n");
         let boundary = self.boundary;
         let kind = if utf8 { "message/global" } else { "message/rfc822" };
@@ -68,7 +70,7 @@ impl Copy<'_> {
         out
     }
 
-    /// The part after the original message.
+    /// Returns the closing MIME boundary, which follows the attached original.
     pub(crate) fn tail(&self) -> String {
         format!("\r\n--{}--\r\n", self.boundary)
     }

@@ -1,5 +1,5 @@
-//! The diagnostics that operators receive with a message: whether its author is authentic, and the
-//! state of the author's customer. Pure.
+//! Formats the diagnostics that operators receive with a message: whether its author is authentic,
+//! and the state of the author's customer. This module does no I/O.
 
 use std::fmt::Write as _;
 
@@ -10,70 +10,70 @@ use mxfleet_cluster::{
     Survey, UnixTime,
 };
 
-/// Maximum number of customers for an author who is a contact of several.
+/// The most customers that are shown for an author who is a contact of several.
 pub(crate) const CUSTOMERS_MAX: usize = 3;
 /// Maximum number of domains that are shown for a customer.
 pub(crate) const DOMAINS_MAX: usize = 50;
 /// Maximum number of failures that are shown for a customer.
 pub(crate) const FAILURES_MAX: usize = 20;
-/// Maximum size of the text.
+/// The maximum size of the diagnostics. Lines that do not fit are dropped.
 const TEXT_BYTES_MAX: usize = 48 * 1024;
 
-/// Where a message came from.
+/// The facts about how a message to a role address arrived, and from whom.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Arrival<'a> {
-    /// The host that received it.
+    /// The name of the host that received the message.
     pub host: &'a str,
-    /// Its queue ID.
+    /// The queue ID of the message.
     pub id: &'a str,
-    /// The time in RFC 5322 format.
+    /// When the message arrived, in RFC 5322 format.
     pub date: &'a str,
-    /// The client: name and address.
+    /// The HELO name and IP address of the sending client.
     pub client: &'a str,
-    /// MAIL FROM; empty is the null reverse-path.
+    /// The MAIL FROM address, which is empty for the null reverse-path.
     pub mail_from: &'a str,
-    /// The author according to its From field.
+    /// The address in the message's From field.
     pub author: Option<&'a Address>,
     /// The results of SPF and DKIM, if available.
     pub found: Option<&'a Authentication>,
-    /// Whether they confirm the author's domain.
+    /// Whether SPF or DKIM confirms the author's domain.
     pub is_authors: bool,
 }
 
-/// The state of a customer.
+/// What the diagnostics show about a customer that has the author as a contact.
 #[derive(Debug, Clone)]
 pub(crate) struct CustomerDiagnosis<'a> {
-    /// Its row.
     pub customer: &'a Customer,
-    /// Its MX names.
+    /// The MX names assigned to the customer.
     pub names: &'a [String],
     /// The number of the newest migration and the customer's part in it.
     pub migration: Option<(u64, &'a MigrationStep)>,
-    /// Its first domains.
+    /// The customer's domains, up to `DOMAINS_MAX`.
     pub domains: Vec<DomainDiagnosis<'a>>,
-    /// The number of all its domains.
+    /// The total number of the customer's domains, including unlisted ones.
     pub domains_in_all: usize,
-    /// Recent failures, one per line, the newest last.
+    /// One line for each recent delivery failure, the newest last.
     pub failures: Vec<String>,
-    /// Why queues and failures may be missing.
+    /// The reasons why the listed queues and failures may be incomplete, such as a host that did
+    /// not answer.
     pub problems: Vec<String>,
 }
 
-/// The state of a domain.
+/// What the diagnostics show about one domain of a customer.
 #[derive(Debug, Clone)]
 pub(crate) struct DomainDiagnosis<'a> {
     pub row: &'a Domain,
     /// The number of blacklisted recipients, if available.
     pub blacklisted: Option<u64>,
-    /// Since when it is frozen.
+    /// When blacklisting of the domain's recipients was frozen, if it is.
     pub frozen_since: Option<UnixTime>,
-    /// Its open incident, as text.
+    /// A description of the domain's open incident.
     pub incident: Option<String>,
-    /// A line for each host that has mail for it.
+    /// One line for each host that has queued mail for the domain.
     pub queues: Vec<String>,
 }
 
-/// The diagnostics as text.
+/// Formats the diagnostics as plain text.
 pub(crate) fn text(arrival: &Arrival<'_>, customers: &[CustomerDiagnosis<'_>]) -> String {
     let mut out = Lines::default();
     let Arrival { host, id, date, client, mail_from, .. } = arrival;
@@ -181,7 +181,7 @@ fn or_none(names: &[String]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-/// Lines up to a maximum size.
+/// A text buffer that drops the lines that would exceed `TEXT_BYTES_MAX`.
 #[derive(Default)]
 struct Lines {
     text: String,

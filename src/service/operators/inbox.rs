@@ -1,8 +1,9 @@
 //! Passes mail to role addresses on to the operators: a copy by mail, an alert to the webhook, and
 //! an acknowledgement to the author.
 //!
-//! Each is a generated message in the spool before the original recipient is done, and its envelope
-//! names the original, so that no crash writes it twice.
+//! The copy, the alert and the acknowledgement are spooled as generated messages before the
+//! original counts as delivered. Their envelopes name the original, so that none is written twice
+//! after a crash.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -36,10 +37,10 @@ use super::lookup::{Lookup, Subject};
 use super::mail::{Mail, READ_BYTES_MAX};
 use super::webhook::Webhook;
 
-/// Time between two acknowledgements to one author (RFC 3834 section 2).
+/// The minimum time between two automatic replies to one author (RFC 3834 section 2).
 const ACKNOWLEDGEMENT_PAUSE: Duration = Duration::from_hours(24);
 
-/// The mailboxes of the operators. One serves the whole node.
+/// The handler that forwards this node's mail for role addresses to the operators.
 pub struct Inbox {
     pub notifier: Arc<Notifier>,
     pub(super) webhook: Option<Webhook>,
@@ -49,11 +50,11 @@ pub struct Inbox {
     lookup: Lookup,
 }
 
-/// A message that is passed on.
+/// A message that is being forwarded to the operators, with the facts gathered about it.
 struct Forwarding<'a> {
     id: EntryId,
     message: &'a LoadedMessage,
-    /// Its recipients that are role addresses.
+    /// The indexes in the envelope of the recipients that are role addresses.
     recipients: &'a [u32],
     written_to: Vec<(Role, Address)>,
     operators: Vec<Address>,
@@ -65,7 +66,7 @@ struct Forwarding<'a> {
 /// A generated message that is not durable yet.
 type Part = (Draft, Envelope);
 
-/// Why a message cannot be passed on now.
+/// Why a message cannot be forwarded to the operators now.
 #[derive(Debug, thiserror::Error)]
 enum ForwardError {
     #[error("the spool is full")]
@@ -77,7 +78,7 @@ enum ForwardError {
 }
 
 impl Inbox {
-    /// An inbox that sends alerts to `webhook`.
+    /// Creates the inbox. Without a `webhook`, mail to `trouble@` raises no alerts.
     pub fn new(
         notifier: Arc<Notifier>,
         webhook: Option<Webhook>,
@@ -99,7 +100,7 @@ impl Inbox {
         Self { notifier, webhook, store, limits, alerts, lookup }
     }
 
-    /// Count a new message to role addresses.
+    /// Counts the role addresses among a new message's recipients in the metrics.
     pub fn count(&self, envelope: &Envelope) {
         if envelope.is_generated() {
             return;
@@ -113,7 +114,8 @@ impl Inbox {
         }
     }
 
-    /// Pass a message to these role addresses on. The messages to queue are added to `generated`.
+    /// Forwards a message for the role addresses `recipients` to the operators. Appends the
+    /// resulting messages to `generated`, for the caller to queue.
     pub async fn forward(
         &self,
         queue: &QueueManager,
@@ -200,7 +202,7 @@ impl Inbox {
         Verdict::Delivered { reply: Reply::new(250, Enhanced(2, 0, 0), text) }
     }
 
-    /// The operators' addresses that do not lead back to this host.
+    /// Returns the operators' addresses, except for any that would lead back to this host.
     fn operators(&self) -> Vec<Address> {
         let view = self.notifier.cluster.view();
         let parsed = view.settings().operators().filter_map(|text| Address::parse(text, true).ok());
@@ -212,8 +214,9 @@ impl Inbox {
         is_trouble && self.webhook.is_some()
     }
 
-    /// Write everything that is not written yet. All of it is drafted before the first part becomes
-    /// durable, so that a full disk leaves nothing that would be written again.
+    /// Spools the copy, the alert and the acknowledgement, unless they exist already. All are
+    /// drafted before the first is committed, so that a full disk leaves nothing that would be
+    /// written again.
     async fn write_parts(
         &self,
         forwarding: &Forwarding<'_>,
@@ -309,7 +312,7 @@ impl Inbox {
         Ok((draft, forwarding.generated(OperatorMail::Alert, envelope)))
     }
 
-    /// The answer to the author, if there should be one.
+    /// Drafts the automatic reply to the author, or returns `None` if no reply should be sent.
     async fn draft_acknowledgement(
         &self,
         forwarding: &Forwarding<'_>,
@@ -332,9 +335,10 @@ impl Inbox {
         // Authors who also wrote to `trouble` must see that an alert was raised.
         let from = forwarding.trouble().or(forwarding.written_to.first());
         let (Some(to), Some((role, from))) = (sender, from) else { return Ok(None) };
-        // Drafted first: without space there is no answer, and none must be recorded.
+        // The draft comes first, so that no reply is recorded as sent if the spool is full.
         let mut draft = self.begin(0)?;
-        // Recorded before it is sent, so that a crash causes a missing answer and not a second one.
+        // The reply is recorded before it is sent, so that a crash loses it instead of duplicating
+        // it.
         let author = to.as_str().to_lowercase();
         match self.store.add(Table::AutoReplies, &author, ACKNOWLEDGEMENT_PAUSE).await {
             Ok(Presence::Absent) => {}
@@ -362,7 +366,8 @@ impl Inbox {
         Ok(Some((draft, forwarding.generated(OperatorMail::Acknowledgement, envelope))))
     }
 
-    /// Whether an answer to this address would come back, or would go to an operator.
+    /// Returns whether a reply to `sender` would come back to the fleet, or would go to an
+    /// operator.
     fn is_ours(&self, sender: &Address, forwarding: &Forwarding<'_>) -> bool {
         let is_operator = forwarding.operators.iter().any(|operator| operator.is_same(sender));
         self.notifier.domains.contains(sender.domain()) || is_operator
@@ -396,12 +401,12 @@ impl Forwarding<'_> {
         Envelope { generated: Some(generated), ..envelope }
     }
 
-    /// The `trouble` address that the message was written to, if any.
+    /// Returns the `trouble@` address that the message was sent to, if any.
     fn trouble(&self) -> Option<&(Role, Address)> {
         self.written_to.iter().find(|(role, _)| *role == Role::Trouble)
     }
 
-    /// Whether SPF or DKIM confirms the author's domain.
+    /// Returns whether SPF or DKIM confirms the author's domain.
     fn is_authentic(&self) -> bool {
         let sender = self.message.envelope.mail_from.as_ref().map_or("", Address::domain);
         let found = self.authentication.as_ref();
@@ -412,8 +417,8 @@ impl Forwarding<'_> {
     }
 }
 
-/// The part of `piece` that may be copied. It ends with a complete line if possible, and never
-/// between CR and LF.
+/// Returns the prefix of `piece` that fits in `left` bytes, and reduces `left`. A truncated piece
+/// ends with a complete line if possible, and never between CR and LF.
 fn beginning<'a>(piece: &'a [u8], left: &mut usize) -> &'a [u8] {
     if piece.len() <= *left {
         *left -= piece.len();

@@ -15,11 +15,11 @@ use super::alert;
 use super::inbox::{Inbox, defer};
 use super::webhook::NotTaken;
 
-/// Implements [`LocalDelivery`].
+/// The [`LocalDelivery`] for role addresses, VERP return paths and webhook alerts.
 pub struct LocalMail {
-    /// Receives mail to role addresses.
+    /// The handler of mail to role addresses, such as `postmaster`.
     pub inbox: Arc<Inbox>,
-    /// Receives bounces to return paths.
+    /// The handler of bounces to VERP return paths.
     pub verp: Arc<VerpReceiver>,
 }
 
@@ -67,7 +67,8 @@ impl LocalMail {
                             let text = format!("accepted: {status}");
                             Verdict::Delivered { reply: Reply::new(250, Enhanced(2, 0, 0), text) }
                         }
-                        // The webhook works, and rejects this alert or all of them for now.
+                        // The webhook is reachable but has answered with an error status, so only
+                        // this alert is deferred.
                         Err(error @ NotTaken::Refused(_)) => defer(&error.to_string()),
                         Err(error) => {
                             return Err(Failure::local(Enhanced(4, 4, 1), error.to_string()));

@@ -22,17 +22,18 @@ use super::diagnostics::{
 };
 use crate::customers::portal::{FailureScope, MailSummary, SummaryHandler, SummaryQuery};
 
-/// Time limit for the lookup in queues, blacklist and trace.
+/// The time limit for searching the queues, the blacklist and the trace for one customer.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The part of it for the answer of a host.
+/// How long each host has to answer, within the overall `TIMEOUT`.
 const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Looks up diagnostics. One serves the whole node.
+/// The collector of the diagnostics that accompany mail to the operators. Each node has one.
 pub(super) struct Lookup {
     cluster: Cluster,
     trace: Trace,
     hostname: String,
-    /// Allows one lookup at a time: the blacklist and the trace may be long.
+    /// A semaphore that allows one lookup at a time, because the blacklist and the trace may be
+    /// large.
     turns: Arc<Semaphore>,
 }
 
@@ -42,7 +43,7 @@ pub(super) struct Subject<'a> {
     pub(super) envelope: &'a Envelope,
     pub(super) author: Option<&'a Address>,
     pub(super) authentication: Option<&'a Authentication>,
-    /// SPF or DKIM confirms the author.
+    /// Whether SPF or DKIM confirms the author.
     pub(super) is_authentic: bool,
 }
 
@@ -51,8 +52,8 @@ impl Lookup {
         Self { cluster, trace, hostname, turns: Arc::new(Semaphore::new(1)) }
     }
 
-    /// The diagnostics as text. The time is limited, so that messages in the name of a customer
-    /// with much data do not delay others.
+    /// Collects the diagnostics for a message and returns them as text. The lookup has a time
+    /// limit, so that mail in the name of a large customer does not delay other mail.
     pub(super) async fn diagnostics(&self, queue: &QueueManager, subject: Subject<'_>) -> String {
         let Subject { id, envelope, author, authentication, is_authentic } = subject;
         let origin = &envelope.origin;
@@ -110,7 +111,7 @@ impl Lookup {
         }
     }
 
-    /// What each host has of a customer's mail, in order of their names.
+    /// Asks every host for a summary of a customer's mail. The answers are in order of host name.
     async fn ask_hosts(
         &self,
         queue: &QueueManager,
@@ -131,7 +132,8 @@ impl Lookup {
     }
 }
 
-/// The number of blacklisted recipients in each of these domains that has any.
+/// Counts the blacklisted recipients in each of the domains `names`. Domains without any are left
+/// out.
 fn blacklisted(view: &State, names: &HashSet<String>) -> HashMap<String, u64> {
     let mut counts = HashMap::new();
     for (address, _) in view.blacklist().listed(wall_time()) {
@@ -142,10 +144,10 @@ fn blacklisted(view: &State, names: &HashSet<String>) -> HashMap<String, u64> {
     counts
 }
 
-/// What was found about one customer.
+/// The hosts' mail summaries and the blacklist counts for one customer.
 struct Found {
     hosts: Vec<NodeAnswer<MailSummary>>,
-    /// By domain; `None` if the lookup timed out.
+    /// The number of blacklisted recipients by domain, or `None` if the lookup timed out.
     blacklisted: Option<HashMap<String, u64>>,
     now: AgreedTime,
 }
@@ -155,7 +157,7 @@ impl Found {
         self.hosts.iter().filter_map(|one| Some((one.node.as_str(), one.answer.as_ref().ok()?)))
     }
 
-    /// `names`: all domains of the customer.
+    /// Assembles the diagnostics of `customer`. `names` lists all of the customer's domains.
     fn diagnosis<'a>(
         &self,
         view: &'a State,
@@ -194,7 +196,7 @@ impl Found {
         }
     }
 
-    /// A line for each host that has mail for a domain.
+    /// Returns one line for each host that has queued mail for `domain`.
     fn queues(&self, domain: &str) -> Vec<String> {
         let line = |(host, summary): (&str, &MailSummary)| {
             let row = summary.waiting.iter().find(|row| row.domain == domain)?;
@@ -212,7 +214,7 @@ fn incident(incident: &Incident<'_>) -> String {
     format!("{} since {} for {}: {reply}", kind.as_str(), moment(*since), failing.join(", "))
 }
 
-/// The customers that an address is a contact of, by ID, with the names of their domains.
+/// Returns the ID and the domain names of each customer that has `author` as a contact.
 pub(super) async fn customers_of(
     view: &Arc<State>,
     author: &Address,
@@ -223,7 +225,7 @@ pub(super) async fn customers_of(
         let names = |id: &str| view.domains().of_customer(id).map(|row| row.name.clone()).collect();
         found.map(|(customer, _)| (customer.id.clone(), names(&customer.id))).collect()
     };
-    // It checks every row.
+    // The search scans every customer, so it runs on a blocking thread.
     tokio::task::spawn_blocking(look).await.unwrap_or_else(|error| {
         tracing::error!(%error, "diagnostics lack the author's customers");
         Vec::new()

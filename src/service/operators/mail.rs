@@ -1,18 +1,19 @@
-//! Parses a message to a role address: its author and subject, and whether a person wrote it. Pure.
+//! Parses a message to a role address: its author and subject, and whether a person wrote it. This
+//! module does no I/O.
 
 use mxfleet_base::mime::Entity;
 use mxfleet_base::smtp::Address;
 
-/// Maximum number of bytes that are parsed.
+/// How many bytes at the start of a message are parsed.
 pub(crate) const READ_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of the text in an alert.
 const EXCERPT_BYTES_MAX: usize = 1024;
-/// Longer Message-IDs are ignored.
+/// The maximum length of a Message-ID. A longer ID is ignored.
 const ID_BYTES_MAX: usize = 250;
-/// Identifies copies that come back, as in Postfix.
+/// The header field that reveals a mail loop when a forwarded copy comes back, as in Postfix.
 const DELIVERED_TO: &str = "Delivered-To";
 
-/// The parsed part of a message.
+/// The header fields and the text excerpt that were parsed from a message to a role address.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Mail {
     /// The address in the From field; `None` unless there is exactly one.
@@ -20,16 +21,16 @@ pub struct Mail {
     pub subject: String,
     /// The Message-ID, without brackets.
     pub message_id: Option<String>,
-    /// The beginning of the text.
+    /// The first KiB of the message's plain text.
     pub excerpt: String,
-    /// Why it does not seem to be written by a person.
+    /// Why the message seems to be automated, or `None` if a person seems to have written it.
     pub automatic: Option<&'static str>,
-    /// The addresses in its Delivered-To fields.
+    /// The addresses in the message's Delivered-To fields, in lowercase.
     pub delivered_to: Vec<String>,
 }
 
 impl Mail {
-    /// Parse the beginning of a message.
+    /// Parses the beginning of a message.
     pub fn read(text: &[u8]) -> Self {
         let message = Entity::parse(text);
         let is_id = |id: &String| {
@@ -49,7 +50,8 @@ impl Mail {
         }
     }
 
-    /// Whether it was already delivered to one of these addresses.
+    /// Returns whether the message was already delivered to one of `addresses`, which indicates a
+    /// mail loop.
     pub(crate) fn loops_at<'a>(&self, mut addresses: impl Iterator<Item = &'a Address>) -> bool {
         let was_at = |address: &Address| {
             let address = address.as_str().to_ascii_lowercase();
@@ -59,7 +61,8 @@ impl Mail {
     }
 }
 
-/// With several authors, mail programs show different ones.
+/// Returns the From address if there is exactly one. With several authors, mail programs disagree
+/// on which to show.
 fn author(message: &Entity<'_>) -> Option<Address> {
     if message.values("From").count() != 1 {
         return None;
@@ -69,7 +72,8 @@ fn author(message: &Entity<'_>) -> Option<Address> {
     addresses.next().is_none().then_some(author)
 }
 
-/// Why a program must not reply (RFC 3834 section 2).
+/// Returns why the message counts as automated, and so must get no automatic reply (RFC 3834
+/// section 2).
 fn automatic(message: &Entity<'_>) -> Option<&'static str> {
     let word = |name: &str| message.values(name).next().as_deref().map(first_word);
     if word("Auto-Submitted").is_some_and(|word| word != "no") {

@@ -1,11 +1,11 @@
-//! Quotes the subject of a message in the header of a generated one. Pure.
+//! Quotes the subject of a received message in the header of a generated message.
 
 use mxfleet_base::smtp::field;
 
 /// Maximum length of a quoted subject.
 const SUBJECT_BYTES_MAX: usize = 200;
 
-/// A subject with a prefix, as an ASCII field value.
+/// Returns `subject` with the prefix `before`, truncated and encoded as an ASCII field value.
 pub(super) fn quote(before: &str, subject: &str) -> String {
     let text = field::clean(&format!("{before}{subject}"), true);
     let text = &text[..text.floor_char_boundary(SUBJECT_BYTES_MAX)];

@@ -15,12 +15,12 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Time limit from the connection to the status line.
+/// The time limit for a webhook request, from connecting until the response status arrives.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum length of the URL.
 const URL_BYTES_MAX: u64 = 4096;
 
-/// The webhook. Clones share it.
+/// An HTTP client that posts alerts to the operators' webhook.
 #[derive(Clone)]
 pub struct Webhook {
     url_file: Arc<Path>,
@@ -30,40 +30,40 @@ pub struct Webhook {
 /// Why a webhook cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum WebhookError {
-    /// The file with the URL.
+    /// The URL file cannot be read, or holds no usable URL.
     #[error("webhook URL in {}: {why}", path.display())]
     Address {
-        /// The file.
+        /// The file that should hold the webhook's URL.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file or the URL. The text never quotes the URL.
         why: String,
     },
-    /// The trusted certificates.
+    /// TLS cannot be set up with the trusted root certificates.
     #[error(transparent)]
     Tls(#[from] ClientError),
 }
 
-/// Why an alert was not accepted. The URL is never included.
+/// Why the webhook did not accept an alert. The messages never include the URL.
 #[derive(Debug, thiserror::Error)]
 pub enum NotTaken {
-    /// The URL cannot be read.
+    /// The webhook's URL cannot be read from its file.
     #[error(transparent)]
     Address(#[from] WebhookError),
-    /// No connection.
+    /// The connection or the TLS handshake failed.
     #[error("the webhook cannot be reached: {0}")]
     Unreached(std::io::ErrorKind),
     /// The response is not HTTP.
     #[error("the webhook does not speak HTTP")]
     Http,
-    /// No response within the time limit.
+    /// The webhook did not respond within the time limit.
     #[error("the webhook did not respond within {} s", TIMEOUT.as_secs())]
     Late,
-    /// The status is not 2xx.
+    /// The webhook responded with a status other than 2xx.
     #[error("the webhook responded with {0}")]
     Refused(StatusCode),
 }
 
-/// The parsed URL.
+/// The parts of the webhook's URL.
 struct Place {
     host: String,
     port: u16,
@@ -72,14 +72,25 @@ struct Place {
 }
 
 impl Webhook {
-    /// The webhook whose URL is the first line of `url_file`.
+    /// Creates a client for the webhook whose URL is the first line of `url_file`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if TLS cannot be set up with `roots`, the file cannot be read, or its first line is
+    /// not an HTTP or HTTPS URL without a user name.
     pub fn open(url_file: &Path, roots: &Roots) -> Result<Self, WebhookError> {
         let webhook = Self { url_file: url_file.into(), tls: client::verified(roots)? };
         webhook.place()?;
         Ok(webhook)
     }
 
-    /// Send a JSON text.
+    /// Posts `json` to the webhook, and returns the 2xx status of the response.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Refused` for any other status. The other variants mean that the URL file is
+    /// unusable or that no HTTP response arrived in time; the webhook may still have received the
+    /// request.
     pub async fn post(&self, json: Vec<u8>) -> Result<StatusCode, NotTaken> {
         let this = self.clone();
         let read = tokio::task::spawn_blocking(move || this.place());
@@ -123,13 +134,14 @@ impl Webhook {
     }
 }
 
-/// Error texts of the system and TLS may contain the host name.
+/// Converts a connection error, keeping only its kind, because the text of a system or TLS error
+/// may reveal the host name.
 #[expect(clippy::needless_pass_by_value, reason = "the shape `map_err` wants")]
 fn unreached(error: std::io::Error) -> NotTaken {
     NotTaken::Unreached(error.kind())
 }
 
-/// Errors do not repeat the URL.
+/// Parses a webhook URL. The error texts never quote the URL, which may be secret.
 fn place(url: &str) -> Result<Place, &'static str> {
     let uri: Uri = url.parse().map_err(|_| "the first line is not a URL")?;
     let is_https = match uri.scheme_str() {

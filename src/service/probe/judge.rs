@@ -1,4 +1,4 @@
-//! What a server's reply in a test means for mail. Pure.
+//! Decides what a server's reply in a test means for mail. This module does no I/O.
 
 use mxfleet_base::smtp::{Reply, Response, Stage};
 use mxfleet_delivery::client::Grade;
@@ -8,8 +8,8 @@ const NO_POSTMASTER: &str = "there is no postmaster mailbox, which RFC 5321 sect
                              requires; mail to other recipients is not affected";
 const UNCLEAR: &str = "this may concern only postmaster; test with a recipient that exists";
 
-/// Grade the response to a test. A server that rejects only `postmaster` accepts other mail, so
-/// `is_postmaster` makes that a warning.
+/// Grades a server's response to a test, with an optional remark. A rejected recipient is only a
+/// warning if `is_postmaster`, because the server may accept other mail.
 pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<&'static str>) {
     let failure = match response {
         Response::Accepted { .. } => return (Grade::Good, None),
@@ -22,7 +22,8 @@ pub(super) fn judge(response: &Response, is_postmaster: bool) -> (Grade, Option<
             (Grade::Fair, Some(remark))
         }
         _ if failure.reply.as_ref().is_some_and(Reply::is_transient) => (Grade::Fair, None),
-        // Also if mail stays queued: the server does not ask to try again.
+        // Any other failure is bad, even if mail would stay queued, because the server has not
+        // asked for a retry.
         _ => (Grade::Bad, None),
     }
 }

@@ -1,5 +1,5 @@
-//! Limits the use of the tools: some tests per minute for each client network, and one at a time
-//! for each domain.
+//! Limits visitors' use of the server tests: a few tests per minute for each client network, and
+//! one at a time for each domain.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use mxfleet_base::system::quota::Quota;
 use parking_lot::Mutex;
 
-/// Tests of one client within [`PERIOD`]. Larger networks may use a multiple.
+/// The most tests of one client within [`PERIOD`]. Larger networks may use a multiple of this
+/// number.
 const USES_MAX: usize = 6;
 const PERIOD: Duration = Duration::from_mins(1);
 /// Maximum number of remembered client networks. A botnet with more is still limited by
@@ -18,13 +19,13 @@ const NETWORKS_MAX: usize = 30_000;
 /// Maximum number of domains that are tested at the same time.
 const DOMAINS_MAX: usize = 20;
 
-/// Why a visitor has to wait.
+/// Why a visitor's test cannot start now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LimitExceeded {
     /// The visitor or its network has used up its quota.
     #[error("You have reached the limit of tests. Please try again in a minute.")]
     Visitor,
-    /// The domain is being tested.
+    /// Another test of the same domain is running.
     #[error("This domain is being tested already. Please wait until that test is complete.")]
     Domain,
     /// Too many domains are being tested.
@@ -32,7 +33,7 @@ pub enum LimitExceeded {
     Everybody,
 }
 
-/// Enforces the limits. Clones share their state.
+/// The rate and concurrency limiter for visitors' tests. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct TestLimiter {
     uses: Arc<Mutex<Quota>>,
@@ -46,7 +47,7 @@ impl Default for TestLimiter {
     }
 }
 
-/// Allows one test, until it is dropped.
+/// The exclusive right to test one domain, which is released on drop.
 #[derive(Debug)]
 pub struct TestPermit {
     limiter: TestLimiter,
@@ -54,13 +55,23 @@ pub struct TestPermit {
 }
 
 impl TestLimiter {
-    /// Count one use by `visitor`, such as a DNS lookup.
+    /// Counts one use, such as a DNS lookup, against the quota of `visitor`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LimitExceeded::Visitor`] if the visitor or its network has used up its quota for
+    /// the minute.
     pub fn use_once(&self, visitor: IpAddr, now: Instant) -> Result<(), LimitExceeded> {
         let mut uses = self.uses.lock();
         if uses.take(visitor, now) { Ok(()) } else { Err(LimitExceeded::Visitor) }
     }
 
-    /// Reserve `domain` for one test.
+    /// Reserves `domain` for one test.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LimitExceeded::Everybody`] if too many tests are running, and
+    /// [`LimitExceeded::Domain`] if `domain` is being tested already.
     pub fn take(&self, domain: &str) -> Result<TestPermit, LimitExceeded> {
         let mut domains = self.domains.lock();
         if domains.len() >= DOMAINS_MAX {

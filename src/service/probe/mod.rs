@@ -40,69 +40,73 @@ pub(crate) use reverse_dns::is_private;
 pub use side_by_side::SideBySide;
 pub use test_message::{NotTested, Obstacle, TestResult};
 
-/// Time limit for one address of a server. Other nodes wait longer than this for the result.
+/// The time limit for testing one address of a server. Other nodes wait longer than this for the
+/// result.
 const EXAMINATION: Duration = Duration::from_secs(10);
-/// Timeouts of the connection and of each reply.
+/// The time limit for connecting to a server in a test.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
-/// Maximum size of a reply.
+/// The maximum size of an SMTP reply in a test.
 const REPLY_BYTES_MAX: usize = 8 * 1024;
-/// Capacity for the findings of one address; there are never more.
+/// The capacity of the channel for the findings about one address. A test never produces more.
 const FINDINGS_MAX: usize = 32;
-/// Maximum number of addresses; deliveries use fewer.
+/// The most server addresses that one test covers. Deliveries use fewer.
 const ADDRESSES_MAX: usize = 16;
-/// Maximum number of domains that this node tests for visitors at a time, for itself and other
-/// nodes.
+/// The most tests that this node runs for visitors at a time, including tests that other nodes
+/// request.
 const LOOKS_MAX: usize = 60;
-/// The recipient of tests that name no other.
+/// The local part of the recipient in a test that does not specify one.
 const POSTMASTER: &str = "postmaster";
 
-/// Tests servers from every node.
+/// The query that runs a server test on every node.
 pub type Probes = QueryAll<Prober>;
 
-/// Tests servers from this node. Clones share their limits.
+/// The runner of server tests on this node. Clones share their limits.
 #[derive(Clone)]
 pub struct Prober {
     cluster: Cluster,
     router: Router,
     dns: Dns,
-    /// Has short timeouts.
+    /// The SMTP client for tests, which has short timeouts.
     client: Arc<Client>,
-    /// Has the timeouts of deliveries.
+    /// The SMTP client with the normal delivery timeouts.
     delivery_client: Arc<Client>,
     allow_loopback: bool,
     looks: Arc<Semaphore>,
-    /// The limits of visitors.
+    /// The rate limiter for tests that visitors of the site request.
     pub limiter: TestLimiter,
 }
 
-/// The test for each address.
+/// The parameters of a test, which are the same for each address of a domain's servers.
 struct Look {
     request: TestRequest,
     recipient: Address,
     tls: TlsPolicy,
 }
 
-/// The services that a prober uses.
+/// The components and configuration that a prober needs.
 pub struct Parts<'a> {
-    /// The replicated state.
+    /// The handle to the replicated state.
     pub cluster: Cluster,
-    /// Finds the servers of a domain.
+    /// The router, which finds the servers of a domain.
     pub router: Router,
-    /// The DNS resolver.
     pub dns: Dns,
     /// The name of this host.
     pub hostname: &'a str,
-    /// The configured limits. Those of a test are lower.
+    /// The host's configured limits. Tests lower some of them.
     pub limits: &'a Limits,
     /// The trusted root certificates.
     pub roots: &'a Roots,
-    /// Allow servers on loopback addresses.
+    /// Whether visitors may test servers on loopback addresses.
     pub allow_loopback: bool,
 }
 
 impl Prober {
-    /// Create a prober.
+    /// Creates a prober with its own SMTP clients.
+    ///
+    /// # Errors
+    ///
+    /// Fails if TLS cannot be set up with the root certificates in `parts`.
     pub fn new(parts: Parts<'_>) -> Result<Self, ClientError> {
         let delivery_limits = Arc::new(parts.limits.clone());
         let hostname = || parts.hostname.to_owned();
@@ -131,7 +135,8 @@ impl Prober {
         })
     }
 
-    /// Test all servers of a customer's domain at once, until the future is dropped.
+    /// Tests all servers of a customer's domain concurrently. Dropping the future cancels the
+    /// tests.
     fn look(&self, request: TestRequest) -> BoxFuture<'_, Result<Report, RouteFailure>> {
         Box::pin(async move {
             let domain = &request.domain;
@@ -203,7 +208,8 @@ impl Prober {
         ServerReport { server, address: Some(address), findings }
     }
 
-    /// Whether visitors may see the address: only if it is public.
+    /// Returns whether `requester` may see and test `ip`. Visitors are restricted to public
+    /// addresses.
     fn may_be_seen(&self, ip: IpAddr, requester: Requester) -> bool {
         let ip = ip.to_canonical();
         requester == Requester::Operator
@@ -222,13 +228,15 @@ impl Prober {
         findings
     }
 
-    /// Why a sender that requires a valid certificate cannot use an MX host; `None` if it can.
+    /// Returns why a sender that requires a valid certificate cannot use the MX host `host`, or
+    /// `None` if it can.
     pub(crate) async fn tls_problem(&self, host: &str) -> Option<String> {
         let addresses = match self.dns.addresses(host).await {
             Ok(addresses) => addresses,
             Err(error) => return Some(error.to_string()),
         };
-        // A customer chooses the name. Nearly all senders have IPv4, which sorts first.
+        // Only public addresses are tested, because a customer chooses the host name. IPv4 sorts
+        // first, and nearly all senders have it.
         let public = addresses.into_iter().filter(|ip| self.may_be_seen(*ip, Requester::Visitor));
         let Some(ip) = public.min() else { return Some("it has no public address".to_owned()) };
         let address = SocketAddr::new(ip, self.router.mx_port());
@@ -250,29 +258,35 @@ impl Prober {
         }
     }
 
-    /// Whether DNS has this code, which proves control of the domain.
+    /// Returns whether `domain` publishes `code` in a TXT record, which proves control of the
+    /// domain.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the DNS lookup of the TXT records fails.
     pub async fn is_proven(&self, domain: &str, code: &str) -> Result<bool, RouteFailure> {
         let texts = self.dns.texts(&Proof::name_for(domain)).await?;
         Ok(texts.iter().any(|text| text.trim() == proof(code)))
     }
 
-    /// Finds the servers of domains, and recognizes the fleet among them.
+    /// Returns the router, which finds the servers of domains and recognizes the fleet among them.
     pub fn router(&self) -> &Router {
         &self.router
     }
 
-    /// Its resolver and its router, which together find where MX records lead.
+    /// Returns the DNS resolver and the router, which together find where MX records lead.
     pub fn resolvers(&self) -> (&Dns, &Router) {
         (&self.dns, &self.router)
     }
 
-    /// Its resolver.
+    /// Returns the DNS resolver that tests use.
     pub fn dns(&self) -> &Dns {
         &self.dns
     }
 }
 
-/// A domain that the row of this name matches. It is only used in RCPT.
+/// Returns the domain for RCPT in a test of `name`: the name itself, or a made-up subdomain for a
+/// wildcard.
 pub fn tested_domain(name: &str) -> String {
     match mxfleet_cluster::wildcard_parent(name) {
         Some(parent) => format!("mxfleet-test.{parent}"),
@@ -295,7 +309,7 @@ impl QueryHandler for Prober {
                 }
             },
         };
-        // Nobody waits for the result any more.
+        // After `QUERY_TIMEOUT` nobody waits for the result, so the test is canceled.
         match timeout(QUERY_TIMEOUT, self.look(request)).await {
             Ok(looked) => looked.map_err(|error| error.to_string()),
             Err(_) => Err(format!("timed out after {} seconds", QUERY_TIMEOUT.as_secs())),
@@ -303,7 +317,7 @@ impl QueryHandler for Prober {
     }
 }
 
-/// The content of the record that proves control.
+/// Returns the text of the TXT record that proves control of a domain with `code`.
 pub fn proof(code: &str) -> String {
     format!("test={code}")
 }

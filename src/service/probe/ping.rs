@@ -1,7 +1,7 @@
 //! Measures ICMP echoes, and the time to connect to the SMTP port.
 //!
-//! It uses datagram sockets, which need no privileges if the system allows them for the group. The
-//! kernel sets the identifier and the checksum.
+//! The echoes use ICMP datagram sockets, which need no privileges if the system allows them for the
+//! process's group. The kernel sets the identifier and the checksum.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,28 +15,29 @@ use tokio::time::timeout_at;
 
 use super::report::{Details, Finding, milliseconds};
 
-/// Number of echo requests.
+/// The number of ICMP echo requests in one test.
 const ECHOES: u16 = 5;
-/// Interval between them.
+/// The interval between two echo requests.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Time to wait after the last one.
+/// How long to wait for replies after the last echo request.
 const LAST_WAIT: Duration = Duration::from_secs(1);
-/// Timeout of the connection.
+/// The time limit for connecting to the SMTP port.
 const CONNECT: Duration = Duration::from_secs(4);
-/// Type of an echo request (RFC 792, RFC 4443).
+/// The ICMP type of an echo request (RFC 792; RFC 4443 for IPv6).
 const REQUEST_V4: u8 = 8;
 const REQUEST_V6: u8 = 128;
-/// Type, code, checksum, identifier, sequence number.
+/// The size of an ICMP echo header: type, code, checksum, identifier and sequence number.
 const HEADER_BYTES: usize = 8;
 const PAYLOAD_BYTES: usize = 24;
 
-/// Run both measurements at the same time. `from`: the source address of deliveries.
+/// Measures ICMP echoes and the time to connect to `address`, concurrently. `from` is the source
+/// address that deliveries use.
 pub(super) async fn ping(from: Option<IpAddr>, address: SocketAddr) -> Vec<Finding> {
     let (echoes, port) = tokio::join!(echo(from, address.ip()), port(from, address));
     vec![echoes, port]
 }
 
-/// Measure the time to connect.
+/// Measures the time to open a TCP connection to `address`.
 pub(super) async fn port(from: Option<IpAddr>, address: SocketAddr) -> Finding {
     let begun = Instant::now();
     let connected = tokio::time::timeout(CONNECT, connect(from, address)).await;
@@ -100,7 +101,7 @@ fn open(from: Option<IpAddr>, ip: IpAddr) -> io::Result<UdpSocket> {
     if let Some(from) = from {
         socket.bind(&SocketAddr::new(from, 0).into())?;
     }
-    // Only replies from this address are received.
+    // Connecting the socket makes it receive replies only from `ip`.
     socket.connect(&SocketAddr::new(ip, 0).into())?;
     UdpSocket::from_std(socket.into())
 }
@@ -126,7 +127,8 @@ async fn exchange(socket: &UdpSocket, ip: IpAddr) -> Vec<Duration> {
                         time.get_or_insert_with(|| at.elapsed());
                     }
                 }
-                // A router may report an error for each request.
+                // A receive error does not end the wait early, because a router may report an error
+                // for each request.
                 Ok(Err(_)) if Instant::now() >= until => break,
                 Ok(Err(_)) => tokio::time::sleep(Duration::from_millis(1)).await,
                 Err(_) => break,

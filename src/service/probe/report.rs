@@ -1,4 +1,4 @@
-//! The questions of nodes about customers' servers, and the answers.
+//! The requests and results of server tests, as nodes exchange them.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use mxfleet_delivery::client::{self, DialogStep, Grade, Speaker, TranscriptLine}
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Maximum length of a finding, part of which may come from a foreign server.
+/// The most characters in the text of a finding, part of which may come from a foreign server.
 const TEXT_LENGTH_MAX: usize = 300;
 
 /// A test of servers.
@@ -32,49 +32,49 @@ pub enum Tool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Requester {
-    /// An operator, who can see all addresses.
+    /// An operator requests the test, and may see all addresses.
     Operator,
-    /// A visitor of the site.
+    /// A visitor of the site requests the test, and may see only public addresses.
     Visitor,
 }
 
 /// A request to test the servers of a customer's domain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestRequest {
-    /// The test.
+    /// The kind of test to run.
     pub tool: Tool,
     pub domain: String,
-    /// The recipient whose mail is tested; otherwise `postmaster`.
+    /// The local part of the recipient to test with. `None` means `postmaster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_part: Option<String>,
-    /// Who requests it.
+    /// Who requests the test, which decides whether private addresses are tested.
     pub requester: Requester,
 }
 
-/// The findings of one node.
+/// The results of a server test from one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Each address of each server, in order of preference.
+    /// The results for each address of each server, in order of preference.
     pub servers: Vec<ServerReport>,
 }
 
 /// The findings for one address of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerReport {
-    /// The server's name.
+    /// The host name of the tested server.
     pub server: String,
-    /// `None` if it has no address, or none that may be tested.
+    /// The tested address, or `None` if the server has no address that may be tested.
     pub address: Option<SocketAddr>,
-    /// The findings in order.
+    /// The results of the test's steps, in order.
     pub findings: Vec<Finding>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// Its grade; `None` if it is only information.
+    /// How good the result is; absent if the finding is only informational.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grade: Option<Grade>,
-    /// A description without control characters. It may come from a foreign server.
+    /// A description of the finding, without control characters. It may quote a foreign server.
     pub text: String,
     /// What was tested or measured.
     #[serde(flatten)]
@@ -85,18 +85,18 @@ pub struct Finding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum Details {
-    /// A step of a delivery.
+    /// The finding is about one step of a delivery.
     Step { step: DialogStep },
-    /// A line of a dialog.
+    /// The finding is one line of the SMTP dialog.
     Line {
-        /// Its author.
+        /// Who wrote the line.
         by: Speaker,
     },
-    /// ICMP echoes.
+    /// The finding summarizes ICMP echoes (ping).
     Echo {
-        /// Number of requests.
+        /// The number of echo requests sent.
         sent: u32,
-        /// Number of replies.
+        /// The number of echo replies received.
         received: u32,
         /// The shortest round-trip time.
         #[serde(rename = "min_seconds", with = "optional_seconds")]
@@ -111,33 +111,33 @@ pub enum Details {
         #[schemars(with = "Option<f64>")]
         max: Option<Duration>,
     },
-    /// A connection to the SMTP port.
+    /// The finding is about a connection to the SMTP port.
     Port {
         /// The time to connect.
         #[serde(rename = "time_seconds", with = "optional_seconds")]
         #[schemars(with = "Option<f64>")]
         time: Option<Duration>,
     },
-    /// A router on the path, or the server at its end.
+    /// The finding is one hop of a traceroute: a router on the path, or the server at its end.
     Hop {
-        /// Its distance in hops, from 1.
+        /// The distance from the testing host in hops, starting at 1.
         hop: u8,
-        /// Its address, if it answered and may be shown.
+        /// The address of the router, if it answered and may be shown.
         router: Option<IpAddr>,
         /// The round-trip time.
         #[serde(rename = "time_seconds", with = "optional_seconds")]
         #[schemars(with = "Option<f64>")]
         time: Option<Duration>,
     },
-    /// The MX records of the domain.
+    /// The finding is about the MX records of the domain.
     Records {
-        /// What they mean for mail, if the fleet can judge that.
+        /// What the MX records mean for mail, if the fleet can judge that.
         status: Option<MxStatus>,
     },
 }
 
 impl Finding {
-    /// A finding. Long text is cut.
+    /// Creates a finding. `text` is truncated, and its control characters are replaced.
     pub fn new(details: Details, grade: Option<Grade>, text: &str) -> Self {
         let plain =
             text.chars().take(TEXT_LENGTH_MAX).map(|c| if is_unprintable(c) { '?' } else { c });
@@ -146,22 +146,22 @@ impl Finding {
 }
 
 impl ServerReport {
-    /// A server that cannot be tested.
+    /// Creates the report for a server that has no address to test, for the reason `why`.
     pub(super) fn nowhere(server: String, why: &str) -> Self {
         let finding =
             Finding::new(Details::Step { step: DialogStep::Resolve }, Some(Grade::Bad), why);
         Self { server, address: None, findings: vec![finding] }
     }
 
-    /// The worst grade.
+    /// Returns the worst grade among the findings.
     pub fn grade(&self) -> Grade {
         let grades = self.findings.iter().filter_map(|finding| finding.grade);
         grades.max().unwrap_or(Grade::Good)
     }
 }
 
-/// Make it a warning if an address fails while another one of the same server works: deliveries use
-/// that one. A common case is a host without IPv6.
+/// Downgrades the failures of an address to warnings if another address of the same server works,
+/// because deliveries use the working address. A common case is a host without IPv6.
 pub(super) fn excuse_unneeded_addresses(servers: &mut [ServerReport]) {
     let works = |seen: &&ServerReport| seen.address.is_some() && seen.grade() != Grade::Bad;
     let working: Vec<String> =
@@ -186,7 +186,7 @@ impl From<TranscriptLine> for Finding {
     }
 }
 
-/// Format a time for people.
+/// Formats a duration in microseconds as milliseconds, such as `1.25 ms`.
 pub(super) fn milliseconds(duration: Duration) -> String {
     let us = duration.as_micros();
     format!("{}.{:02} ms", us / 1000, us % 1000 / 10)

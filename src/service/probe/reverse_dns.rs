@@ -1,12 +1,13 @@
-//! Checks that the names and addresses of our own hosts match in DNS. Many servers reject or delay
-//! mail from clients where they do not.
+//! Checks that forward and reverse DNS agree for our own hosts. Many servers reject or delay mail
+//! from clients whose records disagree.
 
 use std::net::IpAddr;
 
 use super::Prober;
 
 impl Prober {
-    /// What is wrong with the names of an address that the host `hostname` delivers from.
+    /// Describes what is wrong with the forward or reverse DNS of `ip`, an address that the host
+    /// `hostname` delivers from.
     pub async fn name_problem(&self, hostname: &str, ip: IpAddr) -> Option<String> {
         if is_private(ip) {
             return None;
@@ -39,7 +40,7 @@ impl Prober {
     }
 }
 
-/// Private addresses have no public names.
+/// Returns whether `ip` is a private or loopback address, which has no name in public DNS.
 pub(crate) fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(v4) => v4.is_private() || v4.is_loopback(),

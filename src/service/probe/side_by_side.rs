@@ -1,34 +1,34 @@
-//! Compares the findings of several nodes about the same servers. Pure.
+//! Compares the findings of several nodes about the same servers. This module does no I/O.
 
 use mxfleet_delivery::client::Grade;
 
-/// The grade of each address of each server, by node.
+/// A table of test grades, with a row for each server address and a column for each node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SideBySide {
-    /// The nodes, in order.
+    /// The names of the nodes, in column order.
     pub nodes: Vec<String>,
-    /// The servers, in the order of their first finding.
+    /// One row for each server address, in the order of their first findings.
     pub rows: Vec<Row>,
 }
 
-/// One address of a server.
+/// The grades that the nodes gave to one address of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// The server's name.
+    /// The host name of the tested server.
     pub server: String,
-    /// Its address, if it has one.
+    /// The tested address, or `None` if the server has none.
     pub address: Option<String>,
-    /// The worst grade of each node; `None` without a finding.
+    /// The worst grade from each node, in column order; `None` for a node without findings.
     pub grades: Vec<Option<Grade>>,
 }
 
 impl SideBySide {
-    /// An empty table for these nodes.
+    /// Creates an empty table with a column for each of `nodes`.
     pub fn of(nodes: Vec<String>) -> Self {
         Self { nodes, rows: Vec::new() }
     }
 
-    /// Add a finding of a node.
+    /// Adds a node's grade for a server address. Each cell keeps its worst grade.
     pub fn add(&mut self, node: &str, server: &str, address: Option<&str>, grade: Grade) {
         let Some(column) = self.nodes.iter().position(|name| name == node) else { return };
         let is_it = |row: &Row| row.server == server && row.address.as_deref() == address;
@@ -42,12 +42,12 @@ impl SideBySide {
         }
     }
 
-    /// The worst grade of all; `None` without servers.
+    /// Returns the worst grade in the table, or `None` if the table is empty.
     pub fn worst(&self) -> Option<Grade> {
         self.rows.iter().flat_map(|row| row.grades.iter().flatten()).copied().max()
     }
 
-    /// A sentence about each server that works for some nodes and not for others.
+    /// Returns a sentence about each server that works for some nodes but not for others.
     pub fn differences(&self) -> Vec<String> {
         self.rows.iter().filter_map(|row| self.difference(row)).collect()
     }
@@ -68,7 +68,7 @@ impl SideBySide {
     }
 }
 
-/// `mx1, mx2 and mx3`
+/// Joins `names` as in English prose: `mx1, mx2 and mx3`.
 fn list(names: &[&str]) -> String {
     match names {
         [] => String::new(),

@@ -22,49 +22,57 @@ use tokio::time::timeout;
 
 use super::{Prober, Requester};
 
-/// Time limit for the whole test. Servers may examine a message for long before they reply.
+/// The time limit for sending the test message to one server. Servers may scan a message for a long
+/// time before they reply.
 const TEST: Duration = Duration::from_secs(90);
-/// The SPF record that the sender's domain needs.
+/// The SPF record that the domain of the test's sender must have.
 const SPF: &str = "v=spf1 -all";
 
-/// Why a server does not accept a message.
+/// Why a server did not accept the test message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
     /// SPF or DMARC fails, because we are not a server of the sender's domain.
     Authentication,
-    /// It rejects our address, for example because of a blocklist.
+    /// The server rejects our IP address, for example because of a blocklist.
     Address,
-    /// It asks us to try again later: greylisting, or a limit.
+    /// The server asks us to try again later, because of greylisting or a limit.
     Later,
     /// The recipient does not exist.
     Recipient,
-    /// It rejects this message for another reason.
+    /// The server rejects this message for another reason.
     Message,
-    /// It cannot be reached, or the connection broke.
+    /// The server cannot be reached, or the connection broke.
     Connection,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TestResult {
-    /// The envelope sender.
+    /// The envelope sender of the test message.
     pub sender: String,
     pub recipient: String,
-    /// The server, as `name[address]:port`, unless none has an address.
+    /// The last server that was tried, as `name[address]:port`; absent if no server has a usable
+    /// address.
     pub server: Option<String>,
-    /// Its reply, or why there is none. It is not trusted.
+    /// The server's reply, or why there is none. Treat it as untrusted text.
     pub reply: String,
-    /// Why it did not accept the message; `None` if it did.
+    /// Why the server did not accept the message; absent if it did.
     pub obstacle: Option<Obstacle>,
 }
 
-/// Why no message was sent. The text is for people.
+/// The reason why no test message was sent, as text for display.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct NotTested(pub String);
 
 impl Prober {
-    /// Send a test message to a recipient of a customer's domain. The customer must have agreed.
+    /// Sends a test message to a recipient in a customer's domain. The customer must have agreed.
+    ///
+    /// # Errors
+    ///
+    /// Fails before sending if `service.test_domain` is unset or its SPF and MX records cannot be
+    /// confirmed, or if the recipient's servers cannot be found. A rejection by the server is
+    /// reported in the result.
     pub async fn send_test_message(
         &self,
         recipient: &Address,
@@ -112,7 +120,8 @@ impl Prober {
         Ok(result)
     }
 
-    /// The sender, if its domain has the records that the test needs.
+    /// Returns the sender address for test messages, after checking the SPF and MX records of its
+    /// domain.
     async fn test_sender(&self, state: &State) -> Result<Address, NotTested> {
         let Some(domain) = state.settings().get(settings::service::TEST_DOMAIN) else {
             return Err(NotTested(
@@ -139,7 +148,8 @@ impl Prober {
             .map_err(|_| NotTested(format!("{domain} cannot send mail")))
     }
 
-    /// Offer the message to one server.
+    /// Sends the test message to one server. Returns the reply, and the cause if the message was
+    /// not accepted.
     async fn offer(
         &self,
         hop: &Hop,
@@ -175,7 +185,7 @@ impl Prober {
     }
 }
 
-/// What the response means; `None` if the message was accepted.
+/// Returns why the server did not accept the message, or `None` if it did.
 fn obstacle(response: &Response) -> Option<Obstacle> {
     let failure = match response {
         Response::Accepted { .. } => return None,
@@ -192,7 +202,8 @@ fn obstacle(response: &Response) -> Option<Obstacle> {
     })
 }
 
-/// Why a server defers the message. Some defer what others reject, with the same words.
+/// Returns why a server deferred the message. Some servers defer with the same wording that others
+/// use to reject.
 fn temporary(reply: &Reply) -> Obstacle {
     if !reply.is_transient() {
         return Obstacle::Address; // a permanent rejection before MAIL
@@ -206,7 +217,7 @@ fn temporary(reply: &Reply) -> Obstacle {
     }
 }
 
-/// The message, with CRLF.
+/// Builds the envelope and the text of the test message, with CRLF line endings.
 fn message(service: &str, sender: &Address, recipient: &Address) -> (Envelope, String) {
     let envelope = Envelope { mail_from: Some(sender.clone()), ..Envelope::question(recipient) };
     let (from, to) = (&format!("<{sender}>"), &[recipient.as_str()]);

@@ -1,4 +1,4 @@
-//! Made-up variables: templates are tried with them, and previews use them if there are no others.
+//! Example variables, for testing templates and for previews that have no real data.
 
 use mxfleet_cluster::duration::DAY;
 use mxfleet_cluster::{ProblemKind, UnixTime};
@@ -10,7 +10,7 @@ use super::variables::{
 };
 
 const WHEN: Time = Time(UnixTime::from_ms(1_906_416_000_000));
-/// No customer page opens with it.
+/// An example login link, which opens no customer page.
 const LINK: &str = "https://status.relay.example/customer/EXAMPLE";
 const PROBLEMS: [ProblemKind; 7] = [
     ProblemKind::Down,
@@ -22,22 +22,22 @@ const PROBLEMS: [ProblemKind; 7] = [
     ProblemKind::Forbidden,
 ];
 
-/// How much an example has, so that together they reach the branches of a template.
+/// How much optional data an example has. Together, the levels exercise the branches of a template.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Extent {
-    /// Whatever can be empty is.
+    /// Every variable that can be empty is empty.
     Least,
     Usual,
-    /// Nothing is empty.
+    /// Every optional variable has a value.
     Most,
 }
 
-/// The facts of a usual notification about this domain.
+/// Returns typical example variables for a notification of `kind` about `domain`.
 pub fn example(kind: NotificationKind, domain: &str) -> KindVariables {
     facts(kind, domain, Extent::Usual)
 }
 
-/// Variables for all cases that a template must handle.
+/// Returns the typical, maximal and minimal variables that a template of `kind` must handle.
 pub(super) fn cases(kind: NotificationKind) -> [Variables; 3] {
     [Extent::Usual, Extent::Most, Extent::Least].map(|extent| Variables {
         customer: "Example Inc.".to_owned(),
@@ -73,7 +73,7 @@ fn facts(kind: NotificationKind, domain: &str, extent: Extent) -> KindVariables 
     }
 }
 
-/// The items if the example has at least the extent `from`.
+/// Returns `items` if `extent` is at least `from`, and otherwise an empty list.
 fn from<T>(from: Extent, extent: Extent, items: impl IntoIterator<Item = T>) -> Vec<T> {
     items.into_iter().filter(|_| extent >= from).collect()
 }

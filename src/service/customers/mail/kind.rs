@@ -18,7 +18,7 @@ pub enum NotificationKind {
     MigrationReminder,
 }
 
-/// A template that consists of these files and the closing.
+/// Concatenates the given template files and `closing.txt` into a built-in template.
 macro_rules! template {
     ($($file:literal),+) => {
         concat!(
@@ -29,12 +29,12 @@ macro_rules! template {
 }
 
 impl NotificationKind {
-    /// All of them, in order of name.
+    /// Returns all kinds of notifications, sorted by name.
     pub fn all() -> impl Iterator<Item = Self> {
         Self::value_variants().iter().copied()
     }
 
-    /// Its name in commands and files.
+    /// Returns the name of this kind in commands and file names.
     pub fn name(self) -> &'static str {
         match self {
             Self::Addresses => "addresses",
@@ -48,7 +48,7 @@ impl NotificationKind {
         }
     }
 
-    /// When it is sent.
+    /// Returns a phrase that describes when this kind of notification is sent.
     pub fn about(self) -> &'static str {
         match self {
             Self::Addresses => "we will deliver mail from a new address",
@@ -62,7 +62,7 @@ impl NotificationKind {
         }
     }
 
-    /// The template that is used unless an operator has set another.
+    /// Returns the template that is used unless an operator has set another.
     pub fn built_in(self) -> &'static str {
         match self {
             Self::Addresses => template!("addresses"),

@@ -1,4 +1,4 @@
-//! Mail to customers: from a template and its variables to the queue.
+//! Renders notifications to customers from templates, and queues them.
 
 mod examples;
 mod kind;
@@ -23,14 +23,14 @@ use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_spool::{Spool, SpoolError};
 
-/// Puts notifications into this host's queue. Clones share it.
+/// Signs notifications and puts them into this host's queue. Clones use the same queue.
 #[derive(Clone)]
 pub struct Mailer {
-    /// Has the DKIM key.
+    /// The replicated state, which has the DKIM key for signing notifications.
     pub cluster: Cluster,
-    /// The queue on disk.
+    /// The spool that stores notifications durably.
     pub spool: Spool,
-    /// The queue in memory.
+    /// The queue manager that delivers the stored notifications.
     pub deliveries: QueueManager,
     /// This host's name in SMTP.
     pub hostname: String,
@@ -39,30 +39,31 @@ pub struct Mailer {
 /// Why a notification was not queued.
 #[derive(Debug, thiserror::Error)]
 pub enum MailError {
-    /// There is no room.
+    /// The spool has no room for the notification.
     #[error("the spool is full")]
     Full(#[from] mxfleet_spool::Full),
-    /// The disk failed.
+    /// The spool could not write the notification to disk.
     #[error(transparent)]
     Spool(#[from] SpoolError),
-    /// Neither the setting nor the hostname makes an address.
+    /// Neither the settings nor `postmaster@` this host give a valid sender address.
     #[error("mail to customers has no sender; set service.address")]
     NoSender,
-    /// An operator has switched notifications off.
+    /// An operator has switched notifications off, or the fleet is on standby.
     #[error("the setting service.notifications is off, or the fleet is on standby")]
     Off,
-    /// Not even the built-in template works.
+    /// The built-in template, which is the last fallback, could not be rendered.
     #[error("the built-in template of the notification {} fails", .0.name())]
     Template(NotificationKind),
 }
 
-/// Whether the fleet writes to customers at all. During a pilot and on standby, it does not.
+/// Returns whether the fleet sends notifications to customers. It does not if
+/// `service.notifications` is off, as in a pilot, or on standby.
 pub fn are_notifications_on(state: &State) -> bool {
     state.settings().get(settings::service::NOTIFICATIONS) == "on" && !state.hosts().is_standby()
 }
 
-/// Whether people read the replies to notifications: their sender is an address outside the fleet,
-/// or operators get the mail to it.
+/// Returns whether replies to notifications reach a person: the sender's address is outside the
+/// fleet, or operators receive its mail.
 pub fn are_replies_read(state: &State) -> bool {
     let address = state.settings().get(settings::service::ADDRESS).unwrap_or_default();
     let domain = domain_of(address).to_ascii_lowercase();
@@ -76,15 +77,16 @@ pub fn are_replies_read(state: &State) -> bool {
 #[derive(Debug, Clone)]
 pub struct Draft {
     pub kind: NotificationKind,
-    /// See [`Notification::id`].
+    /// The left part of the Message-ID; see [`Notification::id`].
     pub id: String,
     pub variables: Variables,
-    /// Set if it is about a migration.
+    /// The migration that the notification is about, if any, for recording its delivery result.
     pub migration: Option<MigrationMail>,
 }
 
 impl Draft {
-    /// A notification to this customer.
+    /// Creates a draft for the customer `to`, from `facts` and the variables that all templates
+    /// have.
     pub fn new(
         kind: NotificationKind,
         id: String,
@@ -103,7 +105,12 @@ impl Draft {
         Self { kind, id, variables, migration: None }
     }
 
-    /// The notification that a template makes of it.
+    /// Renders the notification with `template`. An operator's template runs in a child process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the template is invalid, cannot be rendered with these variables, or exceeds a
+    /// limit, or if the child process cannot run.
     pub fn fill(&self, template: &str) -> Result<Notification, TemplateError> {
         let (subject, body) = if template == self.kind.built_in() {
             template::fill(template, &self.variables)?
@@ -113,12 +120,16 @@ impl Draft {
         Ok(Notification { subject, id: self.id.clone(), body })
     }
 
-    /// The notification that is sent. If the operator's template fails, the built-in one is used: a
-    /// notification in English is better than none.
+    /// Renders the notification with the operator's template, or with the built-in template if that
+    /// is missing or fails. A notification in English is better than none.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MailError::Template`] if the built-in template is needed and fails.
     pub fn notification(&self, state: &State) -> Result<Notification, MailError> {
         match state.notifications().get(self.kind.name()).map(|template| self.fill(template)) {
             Some(Ok(notification)) => return Ok(notification),
-            // The reason may quote a login link.
+            // The error's text is not logged, because it may quote a login link.
             Some(Err(TemplateError { line, .. })) => tracing::warn!(
                 notification = self.kind.name(),
                 customer = self.variables.customer_id,
@@ -133,7 +144,12 @@ impl Draft {
 }
 
 impl Mailer {
-    /// Queue a notification to a customer. When this returns `Ok`, it is on stable storage.
+    /// Renders and queues a notification to a customer. On success, it is on stable storage.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MailError::Off`] if notifications are off, [`MailError::Template`] if no template
+    /// works, and otherwise the errors of `queue_as_is`.
     pub async fn queue(
         &self,
         state: &State,
@@ -146,7 +162,13 @@ impl Mailer {
         self.queue_as_is(state, to, Some(draft), draft.notification(state)?).await
     }
 
-    /// The same for any text, and even during a pilot. `draft` is what it was made of.
+    /// Signs and queues a rendered notification, even if notifications are off. `draft` is its
+    /// source, if it has one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MailError::NoSender`] without a valid sender address, and [`MailError::Full`] or
+    /// [`MailError::Spool`] if the spool cannot store the message.
     pub async fn queue_as_is(
         &self,
         state: &State,
@@ -155,7 +177,8 @@ impl Mailer {
         mut notification: Notification,
     ) -> Result<(), MailError> {
         let from = self.sender(state)?;
-        // The zone is the same on all hosts, so a notification that is sent twice has the same ID.
+        // `mx.zone` is the same on all hosts, so a notification that is sent twice has the same
+        // Message-ID.
         let domain = state.settings().get(settings::mx::ZONE).unwrap_or(from.domain());
         notification.id = format!("{}@{domain}", notification.id);
         let service = state.settings().get(settings::site::TITLE);
@@ -179,8 +202,12 @@ impl Mailer {
         Ok(())
     }
 
-    /// Fails if a notification could not be queued now. Notifications that are limited in number
-    /// are recorded first, and a record without a notification would use one up.
+    /// Checks that a notification could be queued now. Call this before recording a rate-limited
+    /// notification, so that a failure does not use up the allowance.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spool is full, notifications are off, or there is no valid sender address.
     pub fn check(&self, state: &State) -> Result<(), MailError> {
         self.spool.begin(0)?;
         if !are_notifications_on(state) {
@@ -189,7 +216,11 @@ impl Mailer {
         self.sender(state).map(drop)
     }
 
-    /// The sender of notifications.
+    /// Returns the sender of notifications: the service's address, or else `postmaster@` this host.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MailError::NoSender`] if neither address is valid.
     pub fn sender(&self, state: &State) -> Result<Address, MailError> {
         let address = state.settings().service_address().unwrap_or_default();
         let fallback = format!("postmaster@{}", self.hostname);

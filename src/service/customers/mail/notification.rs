@@ -1,4 +1,4 @@
-//! A notification as a message (RFC 5322). Pure.
+//! Formats a notification as an email message (RFC 5322), without I/O.
 
 use data_encoding::BASE64_MIME;
 use mxfleet_base::smtp::{Address, field, is_unprintable};
@@ -7,21 +7,21 @@ use mxfleet_cluster::UnixTime;
 /// Paragraphs are wrapped at this many characters.
 const COLUMNS: usize = 72;
 
-/// A notification in plain text.
+/// A plain-text email to a customer, after its template has been rendered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notification {
-    /// One line.
+    /// The subject, as a single line.
     pub subject: String,
-    /// Its Message-ID, to which [`Mailer::queue`](super::Mailer::queue) adds the domain:
-    /// notifications, digits, dots and hyphens.
+    /// The left part of the Message-ID, of letters, digits, dots and hyphens.
+    /// [`Mailer::queue`](super::Mailer::queue) adds the domain.
     pub id: String,
-    /// Lines of any length.
+    /// The text of the notification, whose lines may have any length.
     pub body: String,
 }
 
 impl Notification {
-    /// The whole message with CRLF and stuffed dots, as the spool stores it. A body that is not
-    /// ASCII is encoded in base64, so that any server accepts it.
+    /// Returns the whole message, with CRLF and dot-stuffing as the spool stores it. A body that is
+    /// not ASCII is encoded in base64, so that any server accepts it.
     pub fn render(&self, service: &str, from: &Address, to: &[Address], now: UnixTime) -> Vec<u8> {
         let mut text = self.header(service, from, to, now);
         if self.body.is_ascii() {
@@ -47,12 +47,12 @@ impl Notification {
         let (id, at_us) = (&self.id, now.us());
         let mut out = String::new();
         field::Header { from, to: &to, subject, at_us, id, is_reply: false, utf8 }.write(&mut out);
-        // For autoresponders that do not know `Auto-Submitted`.
+        // `Precedence: bulk` stops autoresponders that do not know `Auto-Submitted`.
         out + "Precedence: bulk\r\nContent-Type: text/plain; charset=utf-8\r\n"
     }
 }
 
-/// A name in an address field (RFC 5322 section 3.4).
+/// Quotes or encodes `name` as the display name of an address (RFC 5322 section 3.4).
 fn display_name(name: &str) -> String {
     let name = field::clean(name, true);
     if !name.is_ascii() {
@@ -61,13 +61,13 @@ fn display_name(name: &str) -> String {
     format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Whether a notification needs SMTPUTF8 (RFC 6531). If only some of the recipients do, they are
-/// left out of the header, so that the others get the notification.
+/// Returns whether a notification needs SMTPUTF8 (RFC 6531). If only some recipients are not ASCII,
+/// they are left out of the header instead, so that the others get the notification.
 pub(super) fn needs_smtputf8(from: &Address, to: &[Address]) -> bool {
     !from.is_ascii() || to.iter().all(|address| !address.is_ascii())
 }
 
-/// The lines without characters that control a terminal.
+/// Returns `body` with CRLF line endings and with control characters replaced.
 fn plain(body: &str) -> String {
     let mut text = String::with_capacity(body.len());
     for line in body.lines() {
@@ -81,7 +81,7 @@ fn plain(body: &str) -> String {
     text
 }
 
-/// Words as a paragraph of short lines.
+/// Wraps `text` at word boundaries into lines of up to 72 characters.
 pub fn paragraph(text: &str) -> String {
     let (mut paragraph, mut column) = (String::with_capacity(text.len()), 0);
     for word in text.split_whitespace() {

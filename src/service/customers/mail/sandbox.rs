@@ -1,8 +1,8 @@
 //! Runs operators' templates in a child process.
 //!
-//! The engine's fuel does not count what happens within one instruction, such as the comparison of
-//! values that contain themselves. Every leader would meet the same template, so it must not be
-//! able to end a node.
+//! The template engine's instruction limit (its fuel) does not bound the work within one
+//! instruction, such as comparing values that contain themselves. Every leader would run the same
+//! template, so a template must not be able to crash a node.
 
 use std::io::{self, Write as _};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -18,10 +18,12 @@ use super::NotificationKind;
 use super::template::{self, TemplateError};
 use super::variables::Variables;
 
-/// The longest notification takes less than a tenth of these.
+/// The CPU limit of the child process. The longest notification needs less than a tenth of this
+/// limit and of the memory limit.
 const CPU_SECONDS_MAX: u64 = 3;
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
-/// Ends a child that hangs without using the processor, since all other templates wait for it.
+/// The time after which a child process is killed even if it uses no CPU, since all other templates
+/// wait for it.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Serialize, Deserialize)]
@@ -30,10 +32,15 @@ enum Job<V> {
     Fill { variables: V, template: String },
 }
 
-/// The subject and the body; both are empty after a check.
+/// The rendered subject and body, or the template's error. Both texts are empty after a mere check.
 type Filled = Result<(String, String), TemplateError>;
 
-/// Whether a template works for a kind of notification, as far as examples can show it.
+/// Tests in a child process whether `template` renders with the example variables for `kind`.
+///
+/// # Errors
+///
+/// Fails if `template::check` rejects the template, or if the child process cannot run or exceeds
+/// its time or memory limit.
 pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError> {
     run(&Job::Check { kind, template: template.to_owned() }).map(drop)
 }
@@ -45,7 +52,7 @@ pub(super) fn fill(template: &str, variables: &Variables) -> Filled {
 fn run(job: &Job<&Variables>) -> Filled {
     let answer = || {
         let job = serde_json::to_vec(job)?;
-        // The program of the unit tests has no subcommands.
+        // Unit tests run the job in this process, because their executable has no subcommands.
         if cfg!(test) { execute(job.as_slice()) } else { block_in_place(|| ask_child(&job)) }
     };
     answer()
@@ -74,7 +81,13 @@ fn ask_child(job: &[u8]) -> io::Result<Filled> {
     }
 }
 
-/// The child process: reads a job from standard input, and writes its result to standard output.
+/// Runs the child process: reads a job from standard input, and writes the result to standard
+/// output.
+///
+/// # Errors
+///
+/// Fails if the resource limits cannot be set, the job cannot be read, or the result cannot be
+/// written. A template's error is part of the result instead.
 pub fn serve() -> io::Result<()> {
     subprocess::confine(&[(Resource::Cpu, CPU_SECONDS_MAX), (Resource::Data, MEMORY_BYTES_MAX)])?;
     let filled = execute(io::stdin().lock())?;

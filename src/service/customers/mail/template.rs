@@ -1,4 +1,4 @@
-//! Checks and fills templates of notifications, which are written in Jinja. Pure.
+//! Validates and renders the Jinja templates of notifications, without I/O.
 //!
 //! The result is a line `Subject: ...`, an empty line, and the body. A template writes no other
 //! field, and can read nothing but its variables.
@@ -14,23 +14,25 @@ use serde::{Deserialize, Serialize};
 
 use super::{NotificationKind, examples, paragraph};
 
-/// Ends most runaway templates with a line number: an instruction or 64 bytes cost one. The longest
-/// built-in notification needs less than a tenth. `sandbox.rs` bounds the others.
+/// The engine's budget for one rendering, in which an instruction or 64 bytes cost one unit. The
+/// longest built-in notification needs less than a tenth. This stops most runaway templates with a
+/// line number, and `sandbox.rs` stops the rest.
 const FUEL: u64 = 500_000;
-/// The length of a notification. The most records with the longest names have half of it.
+/// The maximum size of a rendered notification. One with the most MX records and the longest names
+/// needs half of it.
 const TEXT_BYTES_MAX: usize = 1 << 20;
-/// A longer subject is a mistake, such as a paragraph in its place.
+/// The maximum length of a subject. A longer one is a mistake, such as a paragraph in its place.
 const SUBJECT_BYTES_MAX: usize = 500;
-/// The part of a line that an error quotes, in characters.
+/// The number of characters of a template's line that an error message quotes.
 const QUOTED_MAX: usize = 100;
 
 /// Why a template cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{}{reason}", line.map(|line| format!("line {line}: ")).unwrap_or_default())]
 pub struct TemplateError {
-    /// The line in the template, from 1.
+    /// The line of the template at which the error occurred, counted from 1, if known.
     pub line: Option<usize>,
-    /// It may quote the value of a variable, such as a login link.
+    /// The error message, which may quote a secret variable such as a login link.
     pub reason: String,
 }
 
@@ -53,8 +55,13 @@ impl TemplateError {
     }
 }
 
-/// Whether a template works for a kind of notification, as far as examples can show it. This may
-/// crash or hang, so the node calls it only in the sandbox.
+/// Tests whether `template` renders with the example variables for `kind`. This may crash or hang,
+/// so the node calls it only in the sandbox.
+///
+/// # Errors
+///
+/// Fails if the template exceeds 32 KiB, has a syntax error, uses an unknown variable, or does not
+/// render a valid subject and body for every example.
 pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError> {
     if template.len() > TEMPLATE_BYTES_MAX {
         return Err(TemplateError::new(None, "a template has at most 32 KiB"));
@@ -66,7 +73,7 @@ pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError
     let mut known: Vec<String> = known.map(|name| name.to_string()).collect();
     known.sort();
     let is_known = |name: &String| known.contains(name) || engine.globals().any(|(f, _)| f == name);
-    // This also finds those in branches that no example reaches.
+    // Static analysis also finds unknown variables in branches that no example reaches.
     let unknown = used.iter().filter(|name| !is_known(name));
     if let Some((line, name)) = unknown.map(|name| (line_of(name, template), name)).min() {
         let (kind, known) = (kind.name(), known.join(", "));
@@ -76,7 +83,7 @@ pub fn check(kind: NotificationKind, template: &str) -> Result<(), TemplateError
     cases.iter().try_for_each(|variables| fill(template, variables).map(drop))
 }
 
-/// The first line that has this word in a tag.
+/// Returns the number of the first line on which `word` appears inside a Jinja tag.
 fn line_of(word: &str, template: &str) -> Option<usize> {
     let mut starts = template.match_indices(word).map(|(at, _)| template.split_at(at));
     let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '"' | '\'');
@@ -89,7 +96,7 @@ fn line_of(word: &str, template: &str) -> Option<usize> {
     Some(1 + before.matches('\n').count())
 }
 
-/// The subject and the body.
+/// Renders `template` with `values`, and returns the subject and the body.
 pub(super) fn fill(
     template: &str,
     values: &impl Serialize,
@@ -135,12 +142,12 @@ fn engine<'a>() -> Result<Environment<'a>, Error> {
     Ok(engine)
 }
 
-/// The filter that makes a paragraph of short lines.
+/// Implements the template filter `wrap`, which wraps a text into short lines.
 fn wrap(text: &str) -> String {
     paragraph(text) + if text.ends_with('\n') { "\n" } else { "" }
 }
 
-/// The filter that formats a time in UTC, as `strftime` does.
+/// Implements the template filter `date`, which formats a time in UTC as `strftime` does.
 fn date(time: &str, format: Option<&str>) -> Result<String, Error> {
     let text = time.parse().and_then(|at: Timestamp| strtime::format(format.unwrap_or(MOMENT), at));
     text.map_err(|error| Error::new(ErrorKind::InvalidOperation, error.to_string()))

@@ -4,7 +4,7 @@ use mxfleet_base::system::clock::timestamp;
 use mxfleet_cluster::{State, UnixTime};
 use serde::{Serialize, Serializer};
 
-/// A template sees `2010-05-31T00:00:00Z`, and formats it with `date`.
+/// A time that a template sees as `2010-05-31T00:00:00Z`, and can format with the filter `date`.
 #[derive(Debug, Clone, Copy)]
 pub struct Time(pub UnixTime);
 
@@ -14,15 +14,15 @@ impl Serialize for Time {
     }
 }
 
-/// All variables of a notification.
+/// All variables that the template of a notification can use.
 #[derive(Debug, Clone, Serialize)]
 pub struct Variables {
     /// The customer's name.
     pub customer: String,
     pub customer_id: String,
-    /// The setting `site.title`.
+    /// The name of the relay service, from the setting `site.title`.
     pub service: String,
-    /// The setting `site.url`, or empty.
+    /// The URL of the public site, from the setting `site.url`; empty if that is not set.
     pub site_url: String,
     /// Whether people read replies to the notification.
     pub replies_are_read: bool,
@@ -35,10 +35,10 @@ pub struct Variables {
 #[serde(untagged)]
 pub enum KindVariables {
     Addresses {
-        /// From when on mail may come from the new addresses.
+        /// The time from which mail may come from the new addresses.
         starts: Time,
         new_addresses: Vec<String>,
-        /// All addresses that we deliver from, with the new ones.
+        /// All IP addresses that the fleet delivers from, including the new ones.
         addresses: Vec<HostAddress>,
     },
     Migration(Migration),
@@ -46,45 +46,45 @@ pub enum KindVariables {
     IncidentEnded {
         /// Domains whose server works again.
         domains: Vec<String>,
-        /// The number of those that are not listed.
+        /// The number of recovered domains that `domains` omits.
         more_domains: usize,
     },
     LoginLink {
-        /// The URL, which is a secret.
+        /// The URL of the login link, which is a secret.
         link: String,
-        /// When it expires.
+        /// When the login link expires.
         ends: Time,
     },
 }
 
-/// What a migration means for a customer.
+/// The template variables that describe a migration of MX names to one customer.
 #[derive(Debug, Clone, Serialize)]
 pub struct Migration {
-    /// When the old names are removed.
+    /// When the old MX names are removed.
     pub ends: Time,
-    /// The operator's text, or empty.
+    /// The operator's explanation of the migration; may be empty.
     pub reason: String,
-    /// The names that the migration removes.
+    /// The MX names that the migration removes.
     pub old_names: Vec<String>,
-    /// The names that it adds.
+    /// The MX names that the migration adds.
     pub new_names: Vec<String>,
-    /// The customer's names from now on.
+    /// The MX names that the customer should use from now on.
     pub names: Vec<String>,
-    /// Domains that must change, with all records that they should have.
+    /// The domains whose MX records must change, with all records that they should have.
     pub domains: Vec<DomainRecords>,
-    /// Domains that may have to change, with our records only.
+    /// The domains whose MX records may have to change, with only the records for the fleet.
     pub unchecked_domains: Vec<DomainRecords>,
-    /// The number of domains that are in neither list because these are full.
+    /// The number of domains omitted from `domains` and `unchecked_domains` to limit their length.
     pub more_domains: usize,
     /// Domains whose MTA-STS policy does not allow the new names.
     pub mta_sts_domains: Vec<String>,
 }
 
-/// MX records of a domain.
+/// The MX records that a customer should publish for one domain.
 #[derive(Debug, Clone, Serialize)]
 pub struct DomainRecords {
     pub name: String,
-    /// Whether the fleet is its backup MX.
+    /// Whether the fleet is the domain's backup MX.
     pub is_backup: bool,
     pub records: Vec<Record>,
 }
@@ -93,25 +93,25 @@ pub struct DomainRecords {
 #[derive(Debug, Clone, Serialize)]
 pub struct Record {
     pub preference: u16,
-    /// Without the final dot.
+    /// The hostname of the mail exchanger, without the final dot.
     pub name: String,
 }
 
-/// The incidents of a customer's servers.
+/// The template variables that describe the incidents of a customer's servers.
 #[derive(Debug, Clone, Serialize)]
 pub struct Incidents {
     pub incidents: Vec<Incident>,
-    /// The number of those that are not listed.
+    /// The number of affected domains that `incidents` omits.
     pub more_domains: usize,
-    /// Each kind of problem once, such as `down`.
+    /// The distinct kinds of problems among the incidents, such as `down`.
     pub problems: Vec<&'static str>,
-    /// Whether some of our hosts can deliver.
+    /// Whether some of the fleet's hosts can still deliver.
     pub is_partial: bool,
-    /// The addresses that we deliver from.
+    /// The IP addresses that the fleet delivers from.
     pub addresses: Vec<HostAddress>,
-    /// How long mail waits, in English.
+    /// How long mail stays queued before it expires, in English, such as "5 days".
     pub lifetime: String,
-    /// The same in whole hours.
+    /// How long mail stays queued before it expires, in whole hours.
     pub lifetime_hours: u64,
     /// When the first messages expire.
     pub expires: Time,
@@ -121,7 +121,7 @@ pub struct Incidents {
 #[derive(Debug, Clone, Serialize)]
 pub struct Incident {
     pub domain: String,
-    /// Its kind, such as `down`.
+    /// The kind of problem, such as `down`.
     pub problem: &'static str,
     pub since: Time,
     /// The server's reply, or why it cannot be reached.
@@ -136,7 +136,7 @@ pub struct HostAddress {
 }
 
 impl HostAddress {
-    /// All addresses that the fleet delivers from.
+    /// Returns all IP addresses that the fleet delivers from, each with its host.
     pub fn all(state: &State) -> Vec<Self> {
         let all = state.hosts().delivering().flat_map(|(host, addresses)| {
             let addresses = addresses.into_iter().map(|address| address.to_string());

@@ -1,9 +1,9 @@
-//! Steps for spam filters, and for mailcow, which contains one.
+//! Setup guides for spam filters, and for mailcow, which contains a spam filter.
 
 use super::guide::{Guide, Instruction, Values};
 use crate::probe::Obstacle::{Address, Authentication, Connection, Later};
 
-/// See the documentation of Rspamd's module `external_relay`.
+/// Returns the setup guide for Rspamd, based on the documentation of its module `external_relay`.
 pub(super) fn rspamd(values: Values<'_>) -> Guide {
     let quoted = values.each(|address| format!("\"{address}\"")).join(", ");
     let mut steps = vec![
@@ -53,7 +53,7 @@ pub(super) fn rspamd(values: Values<'_>) -> Guide {
     Guide::new("rspamd", "Rspamd", steps)
 }
 
-/// See `trusted_networks` in the manual page `Mail::SpamAssassin::Conf`.
+/// Returns the setup guide for SpamAssassin; see `trusted_networks` in `Mail::SpamAssassin::Conf`.
 pub(super) fn spamassassin(values: Values<'_>) -> Guide {
     let all = values.joined(" ");
     let steps = vec![
@@ -70,7 +70,7 @@ pub(super) fn spamassassin(values: Values<'_>) -> Guide {
     Guide::new("spamassassin", "SpamAssassin", steps)
 }
 
-/// See "Forwarding Hosts" in mailcow's administration.
+/// Returns the setup guide for mailcow; see "Forwarding Hosts" in its administration.
 pub(super) fn mailcow(values: Values<'_>) -> Guide {
     let steps = vec![
         Instruction::new(

@@ -1,4 +1,4 @@
-//! The steps for one mail server or filter.
+//! The data types of a setup guide for a mail server or spam filter.
 
 use std::net::IpAddr;
 
@@ -7,47 +7,48 @@ use serde::{Deserialize, Serialize};
 
 use crate::probe::Obstacle;
 
-/// The steps for one product.
+/// The steps that configure one mail product to accept mail from the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Guide {
-    /// Its ID on pages and in commands.
+    /// The guide's ID on pages and in commands, such as `postfix`.
     pub id: String,
-    /// The name of the product.
+    /// The name of the mail server or filter, such as "Microsoft 365".
     pub server: String,
-    /// The steps, in order.
+    /// The steps that the customer should follow, in order.
     pub steps: Vec<Instruction>,
 }
 
+/// One step of a setup guide.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Instruction {
-    /// What it achieves.
+    /// The heading, which states what the step achieves.
     pub title: String,
-    /// What to do.
+    /// The explanation of what the customer should do.
     pub text: String,
-    /// Lines to copy, with our addresses.
+    /// The commands or configuration lines to copy, with the fleet's addresses filled in.
     pub lines: Vec<String>,
-    /// The rejections that it prevents.
+    /// The kinds of rejections that this step prevents.
     pub solves: Vec<Obstacle>,
 }
 
-/// What the steps contain.
+/// The values that are filled into a setup guide.
 #[derive(Clone, Copy)]
 pub(super) struct Values<'a> {
-    /// Our addresses.
+    /// The IP addresses that the fleet delivers from.
     pub(super) addresses: &'a [IpAddr],
     /// A domain of the customer.
     pub(super) domain: &'a str,
-    /// The fleet is its backup MX, so most mail reaches the server directly.
+    /// Whether the fleet is the domain's backup MX, so that most mail reaches the server directly.
     pub(super) is_backup: bool,
 }
 
 impl Values<'_> {
-    /// All addresses with `between` them.
+    /// Returns the fleet's addresses, separated by `between`.
     pub(super) fn joined(self, between: &str) -> String {
         self.each(ToString::to_string).join(between)
     }
 
-    /// One line for each address.
+    /// Formats each of the fleet's addresses with `line`.
     pub(super) fn each(self, line: impl Fn(&IpAddr) -> String) -> Vec<String> {
         self.addresses.iter().map(line).collect()
     }

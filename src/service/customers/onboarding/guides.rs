@@ -1,4 +1,4 @@
-//! All guides, and the choice among them.
+//! Lists all setup guides, and selects those that fit a customer's server or problem.
 
 use std::net::IpAddr;
 
@@ -6,8 +6,8 @@ use super::guide::{Guide, Values};
 use super::{filters, hosted, panels, servers};
 use crate::probe::Obstacle;
 
-/// The guides for all products, with our addresses and a domain of the customer. If the fleet is
-/// its backup MX, the steps are left out that assume that all mail comes from us.
+/// Returns the guides for all products, filled in with `addresses` and `domain`. With `is_backup`,
+/// steps that assume that all mail comes from the fleet are left out.
 pub fn guides(addresses: &[IpAddr], domain: &str, is_backup: bool) -> Vec<Guide> {
     let values = Values { addresses, domain, is_backup };
     vec![
@@ -24,15 +24,15 @@ pub fn guides(addresses: &[IpAddr], domain: &str, is_backup: bool) -> Vec<Guide>
     ]
 }
 
-/// Put the guide for a server of one of these names first, if a name reveals the product. Returns
-/// whether one does.
+/// Moves a guide to the front if one of the server `names` reveals its product, and returns whether
+/// one does.
 pub fn likely_first<'a>(guides: &mut [Guide], names: impl IntoIterator<Item = &'a str>) -> bool {
     let likely = names.into_iter().find_map(likely_server);
     guides.sort_by_key(|guide| likely != Some(guide.id.as_str()));
     likely.is_some()
 }
 
-/// Only the steps that solve an obstacle.
+/// Reduces `guides` to the steps that solve `obstacle`, and drops guides without any.
 pub fn solving(mut guides: Vec<Guide>, obstacle: Obstacle) -> Vec<Guide> {
     for guide in &mut guides {
         guide.steps.retain(|step| step.solves.contains(&obstacle));
@@ -41,7 +41,7 @@ pub fn solving(mut guides: Vec<Guide>, obstacle: Obstacle) -> Vec<Guide> {
     guides
 }
 
-/// The ID of the guide for a server of this name, if the name reveals the product.
+/// Returns the ID of the guide for the server `name`, if the hostname reveals the product.
 fn likely_server(name: &str) -> Option<&'static str> {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let is_below = |domain: &str| name.strip_suffix(domain).is_some_and(|host| host.ends_with('.'));

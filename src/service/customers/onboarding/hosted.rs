@@ -1,4 +1,4 @@
-//! Steps for hosted mail services.
+//! Setup guides for hosted mail services.
 
 use std::net::IpAddr;
 
@@ -8,8 +8,8 @@ use crate::probe::Obstacle::{Address, Authentication, Later};
 pub(super) const MICROSOFT_365: &str = "microsoft-365";
 pub(super) const GOOGLE_WORKSPACE: &str = "google-workspace";
 
-/// See Microsoft's "Manage mail flow using a third-party cloud service with Exchange Online" and
-/// "Enhanced Filtering for Connectors".
+/// Returns the setup guide for Microsoft 365. See Microsoft's "Manage mail flow using a third-party
+/// cloud service with Exchange Online" and "Enhanced Filtering for Connectors".
 pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
     let v4: Vec<IpAddr> = values.addresses.iter().copied().filter(IpAddr::is_ipv4).collect();
     let v4 = Values { addresses: &v4, ..values }.joined(",");
@@ -59,7 +59,8 @@ pub(super) fn microsoft_365(values: Values<'_>) -> Guide {
     Guide::new(MICROSOFT_365, "Microsoft 365", steps)
 }
 
-/// See "Set up an inbound mail gateway" in Google's help for administrators.
+/// Returns the setup guide for Google Workspace. See "Set up an inbound mail gateway" in Google's
+/// help for administrators.
 pub(super) fn google_workspace(values: Values<'_>) -> Guide {
     let condition = match values.is_backup {
         true => "because we are only your backup MX",

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub struct DeliveryHosts {
     /// When the addresses last changed, in ISO 8601.
     pub changed: String,
-    /// All addresses to allow, sorted.
+    /// All IP addresses that customers' servers should allow, sorted.
     pub addresses: Vec<IpAddr>,
     /// The hosts, in order of joining the fleet.
     pub hosts: Vec<DeliveryHost>,
@@ -22,16 +22,16 @@ pub struct DeliveryHosts {
 /// A host that delivers mail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeliveryHost {
-    /// The name that it sends in EHLO.
+    /// The name that the host sends in EHLO.
     pub name: String,
-    /// The addresses that it delivers from.
+    /// The IP addresses that the host delivers from.
     pub addresses: Vec<IpAddr>,
     /// For a new host: the earliest time at which customers' mail is directed to it, in ISO 8601.
     pub planned_for: Option<String>,
 }
 
 impl DeliveryHosts {
-    /// The hosts at `now`.
+    /// Lists the hosts that deliver mail. Hosts that start after `now` are marked as planned.
     pub fn of(state: &State, now: UnixTime) -> Self {
         let row = |(host, addresses): (&mxfleet_cluster::Host, Vec<IpAddr>)| {
             let name = match host.outbound.hostname.as_str() {
@@ -52,7 +52,7 @@ impl DeliveryHosts {
     }
 }
 
-/// A time in whole seconds.
+/// Formats a time in ISO 8601, truncated to whole seconds.
 fn iso(at: UnixTime) -> String {
     timestamp(at.truncate(SECOND)).to_string()
 }

@@ -1,9 +1,9 @@
-//! What customers set on their mail servers, so that these accept our mail.
+//! Setup guides with which customers make their mail servers accept the fleet's mail.
 //!
-//! A customer's server sees our addresses instead of the sender's. Until it knows them, it applies
-//! SPF, DMARC, blocklists and rate limits to us, and rejects legitimate mail. This module lists the
-//! addresses (`hosts`) and has steps for common servers (`guides`), with the addresses in them.
-//! Pure.
+//! A customer's server sees the fleet's IP addresses instead of the sender's. Until it is
+//! configured for them, it applies SPF, DMARC, blocklists and rate limits to the fleet, and rejects
+//! legitimate mail. This module lists the addresses (`hosts`), and fills them into guides for
+//! common servers (`guides`). It does no I/O.
 
 mod filters;
 mod guide;

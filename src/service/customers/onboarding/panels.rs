@@ -1,11 +1,12 @@
-//! Steps for hosting control panels. They come from the documentation, and no test runs them.
+//! Setup guides for hosting control panels, which follow their documentation and are untested.
 
 use std::net::IpAddr;
 
 use super::guide::{Guide, Instruction, Values};
 use crate::probe::Obstacle::{Address, Authentication, Connection, Later};
 
-/// See "Email Routing", "Exim Configuration Manager" and "Greylisting" in cPanel's documentation.
+/// Returns the setup guide for cPanel. See "Email Routing", "Exim Configuration Manager" and
+/// "Greylisting" in its documentation.
 pub(super) fn cpanel(values: Values<'_>) -> Guide {
     let all = values.joined(" ");
     let steps = vec![
@@ -55,8 +56,8 @@ pub(super) fn cpanel(values: Values<'_>) -> Guide {
     Guide::new("cpanel", "cPanel", steps)
 }
 
-/// See "Antispam Tools" in Plesk's guide for administrators, and its utilities `ip_ban` and
-/// `grey_listing`.
+/// Returns the setup guide for Plesk. See "Antispam Tools" in its guide for administrators, and its
+/// utilities `ip_ban` and `grey_listing`.
 pub(super) fn plesk(values: Values<'_>) -> Guide {
     let rule = |address: &IpAddr| format!("ip{}:{address}", if address.is_ipv4() { 4 } else { 6 });
     let steps = vec![
@@ -92,7 +93,8 @@ pub(super) fn plesk(values: Values<'_>) -> Guide {
     Guide::new("plesk", "Plesk", steps)
 }
 
-/// It has all obstacles of the other steps, so that it is shown with each of them.
+/// Returns the step that warns that a guide is untested. The step lists the obstacles of all other
+/// steps, so that it is shown with each of them.
 fn untested(product: &str) -> Instruction {
     let text = format!(
         "These steps follow the documentation of {product}. We have not run them, and names may \

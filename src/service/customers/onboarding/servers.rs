@@ -1,11 +1,12 @@
-//! Steps for mail servers that customers run themselves.
+//! Setup guides for mail servers that customers run themselves.
 
 use std::net::IpAddr;
 
 use super::guide::{Guide, Instruction, Values};
 use crate::probe::Obstacle::{Address, Authentication, Connection, Later};
 
-/// See Microsoft's documentation of `Set-TransportConfig` and `New-ReceiveConnector`.
+/// Returns the setup guide for Exchange Server. See Microsoft's documentation of
+/// `Set-TransportConfig` and `New-ReceiveConnector`.
 pub(super) fn exchange(values: Values<'_>) -> Guide {
     let quoted = values.each(|address| format!("\"{address}\"")).join(",");
     let steps = vec![
@@ -33,7 +34,8 @@ pub(super) fn exchange(values: Values<'_>) -> Guide {
     Guide::new("exchange", "Exchange Server", steps)
 }
 
-/// One table serves SMTP access restrictions, postscreen and the limits of anvil.
+/// Returns the setup guide for Postfix. One CIDR table exempts the fleet from SMTP access
+/// restrictions, postscreen and the limits of anvil.
 pub(super) fn postfix(values: Values<'_>) -> Guide {
     let steps = vec![
         Instruction::new(
@@ -99,7 +101,8 @@ pub(super) fn postfix(values: Values<'_>) -> Guide {
     Guide::new("postfix", "Postfix", steps)
 }
 
-/// A condition exempts us from one ACL statement, wherever that stands among the others.
+/// Returns the setup guide for Exim. The fleet is exempted by a condition in each affected ACL
+/// statement, so the order of the statements does not matter.
 pub(super) fn exim(values: Values<'_>) -> Guide {
     let steps = vec![
         Instruction::new(
@@ -130,8 +133,9 @@ pub(super) fn exim(values: Values<'_>) -> Guide {
     Guide::new("exim", "Exim", steps)
 }
 
-/// Only the mail server's jail ignores us, and the file is read last. `%(known/ignoreip)s` would
-/// keep the present addresses, but fail2ban does not start with it if there are none.
+/// Returns the step that exempts the fleet from only the fail2ban jail `jail`, in a file that is
+/// read last. `%(known/ignoreip)s` would keep the existing addresses, but prevents fail2ban from
+/// starting if there are none.
 fn fail2ban(values: Values<'_>, jail: &str, remark: &str) -> Instruction {
     let text = format!(
         "fail2ban counts junk mail to unknown recipients against us, and a ban stops your mail. \
@@ -144,7 +148,7 @@ fn fail2ban(values: Values<'_>, jail: &str, remark: &str) -> Instruction {
         .solves(&[Connection])
 }
 
-/// An address as a network in CIDR notation.
+/// Formats `address` as a single-host network in CIDR notation.
 fn network(address: &IpAddr) -> String {
     format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 })
 }

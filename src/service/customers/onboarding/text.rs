@@ -1,4 +1,4 @@
-//! The list of hosts and the guides as plain text.
+//! Renders the list of delivering hosts and the setup guides as plain text.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use super::{DeliveryHosts, Guide, Instruction};
 use crate::customers::mail::paragraph;
 use crate::probe::Obstacle;
 
-/// The text for the customer of a domain. Writing to a string cannot fail.
+/// Renders the fleet's addresses and the setup guides as plain text for the customer of `domain`.
 pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
     let mut text = paragraph(&format!(
         "Mail for {domain} is delivered to its mail servers from these addresses:"
@@ -40,7 +40,7 @@ pub fn render(domain: &str, hosts: &DeliveryHosts, guides: &[Guide]) -> String {
     text
 }
 
-/// The guides alone.
+/// Renders `guides` as plain text, without the list of addresses.
 pub fn render_guides(guides: &[Guide]) -> String {
     let mut text = String::new();
     for guide in guides {
@@ -52,7 +52,7 @@ pub fn render_guides(guides: &[Guide]) -> String {
     text
 }
 
-/// What a customer's server did with a test message, as a sentence.
+/// Returns a sentence that explains what a customer's server did with a test message.
 pub fn conclusion(obstacle: Option<Obstacle>) -> &'static str {
     match obstacle {
         None => {
@@ -76,7 +76,7 @@ pub fn conclusion(obstacle: Option<Obstacle>) -> &'static str {
     }
 }
 
-/// A step with its number. Lines to copy are never wrapped.
+/// Renders one numbered step. The lines to copy are never wrapped.
 fn numbered(number: usize, step: &Instruction) -> String {
     let mut text = format!("\n{number}. {}\n", step.title);
     for line in paragraph(&step.text).lines() {

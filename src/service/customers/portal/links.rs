@@ -16,22 +16,23 @@ use super::PortalError;
 use crate::customers::mail::variables::{KindVariables, Time};
 use crate::customers::mail::{Draft, Mailer, NotificationKind};
 
-/// Customers of one contact that get a link at once.
+/// The maximum number of customers for which one request mails links to the same contact.
 const CUSTOMERS_MAX: usize = 5;
-/// Attempts to record a link that was requested, and the pause between them.
+/// How often a requested link is proposed to the fleet before the request is abandoned.
 const ATTEMPTS_MAX: usize = 12;
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Who gets a link.
+/// The contacts to whom a login link is mailed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Recipient {
-    /// All contacts of the customer that has this domain, a lowercase A-label.
+    /// The link goes to all contacts of the customer that owns this domain, given in lowercase
+    /// A-labels.
     Domain(String),
-    /// One contact of a customer.
+    /// The link goes to the contact with this address.
     Contact(Address),
 }
 
-/// Creates and mails links. Clones share it.
+/// Creates, mails and revokes login links, and proposes the changes made with them.
 #[derive(Clone)]
 pub struct Links {
     cluster: Cluster,
@@ -39,13 +40,19 @@ pub struct Links {
 }
 
 impl Links {
-    /// Notifications go into this host's queue.
+    /// Creates the service for login links, which mails them through `mailer`.
     pub fn new(cluster: Cluster, mailer: Mailer) -> Self {
         Self { cluster, mailer }
     }
 
-    /// Create a link that is not mailed. With `operator`, it has the rights of that operator of the
-    /// console or the HTTP API, once all hosts can enforce them.
+    /// Creates a login link without mailing it. With `operator`, the link has the rights of that
+    /// operator of the console or the HTTP API.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PortalError::Refused`] if the fleet rejects the link, as for an unknown customer,
+    /// [`PortalError::Propose`] if the proposal fails, and [`PortalError::NoRandomness`] if no
+    /// secret can be generated.
     pub async fn issue(
         &self,
         customer: &str,
@@ -59,8 +66,8 @@ impl Links {
         Ok(secret)
     }
 
-    /// Mail links to the recipients that exist and have not got too many. Visitors must not learn
-    /// from the time that this takes whether there are any.
+    /// Mails login links to the matching contacts, unless they already have too many. Do not let a
+    /// visitor wait for this call: its duration reveals whether any contact matches.
     pub async fn mail(&self, recipient: &Recipient) {
         let requested = match recipient {
             Recipient::Domain(_) => LinkRequest::Domain,
@@ -108,7 +115,8 @@ impl Links {
         Ok(self.mailer.queue(&state, to, &notification).await?)
     }
 
-    /// The visitor expects the link, so this repeats the change if there is no quorum.
+    /// Proposes a new link, and retries while there is no quorum, because the visitor expects the
+    /// link.
     async fn record(&self, request: Request) -> Result<(), PortalError> {
         let mut attempts = 1;
         loop {
@@ -127,7 +135,13 @@ impl Links {
         }
     }
 
-    /// Unblock a recipient with this link. Whether it was blocked.
+    /// Removes `address` from the blacklist on behalf of the link `secret`, and returns whether it
+    /// was listed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PortalError::Refused`] if the link is invalid or may not unblock this address, and
+    /// [`PortalError::Propose`] if the proposal fails, as without a quorum.
     pub async fn unblock(
         &self,
         secret: &Secret,
@@ -138,7 +152,12 @@ impl Links {
         Ok(self.change(secret, customer, command).await? > 0)
     }
 
-    /// Announce or end maintenance for domains of the customer.
+    /// Announces a maintenance `window` for domains of the customer, or ends it with `None`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PortalError::Refused`] if the link or the window is invalid, or the link may not
+    /// change these domains, and [`PortalError::Propose`] if the proposal fails.
     pub async fn set_maintenance(
         &self,
         secret: &Secret,
@@ -150,7 +169,12 @@ impl Links {
         self.change(secret, customer, command).await.map(drop)
     }
 
-    /// Change domains of the customer.
+    /// Applies `change` to domains of the customer, on behalf of the link `secret`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PortalError::Refused`] if the link is invalid or may not make this change, and
+    /// [`PortalError::Propose`] if the proposal fails, as without a quorum.
     pub async fn set_domains(
         &self,
         secret: &Secret,
@@ -162,7 +186,12 @@ impl Links {
         self.change(secret, customer, command).await.map(drop)
     }
 
-    /// Revoke a link.
+    /// Revokes the login link `secret` in the whole fleet.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PortalError::Refused`] if the link is already invalid. After
+    /// [`PortalError::Propose`], as without a quorum, the link may still be valid.
     pub async fn revoke(&self, secret: &Secret, customer: &Customer) -> Result<(), PortalError> {
         self.change(secret, customer, LinkCommand::End { hash: secret.hash() }).await?;
         Ok(())
@@ -179,7 +208,8 @@ impl Links {
     }
 }
 
-/// Who acts with a link, for the audit log: its customer, or the operator who made it.
+/// Returns the audit log's name for the user of a link: its customer, or the operator who created
+/// it.
 pub fn holder(state: &State, secret: &Secret, customer: &Customer) -> String {
     match state.links().operator(&secret.hash()) {
         Some(operator) => format!("{} (page of {})", operator.name, actor(customer)),
@@ -187,18 +217,18 @@ pub fn holder(state: &State, secret: &Secret, customer: &Customer) -> String {
     }
 }
 
-/// The URL of a link. `None` if the address of the site is not configured.
+/// Returns the URL of a login link, or `None` if `site.url` is not set.
 pub fn url(state: &State, secret: &Secret) -> Option<String> {
     let site = state.settings().get(settings::site::URL)?;
     Some(format!("{site}{}", path(secret)))
 }
 
-/// The path of the page that a link opens.
+/// Returns the URL path of the page that a login link opens.
 pub fn path(secret: &Secret) -> String {
     format!("/customer/{}", secret.reveal())
 }
 
-/// For the audit log.
+/// Returns the name of `customer` as an actor in the audit log.
 fn actor(customer: &Customer) -> String {
     format!("customer {}", customer.id)
 }
@@ -214,7 +244,8 @@ fn request(
     Ok((secret, Request::new(random_id(), actor, wall_time(), command)))
 }
 
-/// The customers that get a link, with the addresses it is mailed to.
+/// Returns the customers that match `recipient`, each with the addresses that its link is mailed
+/// to.
 fn addresses(state: &State, recipient: &Recipient) -> Vec<(Customer, Vec<Address>)> {
     let found: Vec<_> = match recipient {
         Recipient::Domain(domain) => {

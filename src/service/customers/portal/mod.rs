@@ -1,4 +1,4 @@
-//! The customer page: login links, and what each node has of a customer's mail.
+//! The back end of customer pages: login links, and summaries of a customer's mail on each node.
 //!
 //! **Invariant:** the secret of a link is in the notification and in the URL of the page only. The
 //! replicated state has its hash; logs and metrics contain neither.
@@ -22,45 +22,45 @@ use crate::customers::mail::{MailError, Mailer};
 /// How long nodes have to start the delivery of a customer's mail.
 const DELIVER_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What customer pages are made of. Clones share it.
+/// The services behind the customer pages. Clones share their state.
 #[derive(Clone)]
 pub struct Portal {
-    /// Login links.
+    /// The service that issues login links and makes changes with them.
     pub links: Links,
-    /// What all nodes have of a customer's mail.
+    /// The query that collects a summary of a customer's mail from every node.
     pub summaries: QueryAll<SummaryHandler>,
 }
 
-/// Why a customer was not notified, or a link not created or used.
+/// Why a login link could not be created, mailed or used.
 #[derive(Debug, thiserror::Error)]
 pub enum PortalError {
-    /// The change of the replicated state was not decided.
+    /// Proposing the change to the fleet failed, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The change was rejected.
+    /// The replicated state rejected the change.
     #[error(transparent)]
     Refused(#[from] CommandError),
     /// The notification was not queued.
     #[error(transparent)]
     Mail(#[from] MailError),
-    /// Links need the address of the site.
+    /// The link's URL cannot be built, because `site.url` is not set.
     #[error("the address of the site is not configured; set site.url")]
     NoSiteUrl,
-    /// No secret can be generated.
+    /// The operating system provides no random bytes for the link's secret.
     #[error("the system provides no random bytes")]
     NoRandomness,
 }
 
 impl Portal {
-    /// The pages of the node `name`.
+    /// Creates the services for the customer pages on the node `name`.
     pub fn new(cluster: Cluster, name: &str, mailer: Mailer, trace: Trace) -> Self {
         let summaries = SummaryHandler::new(cluster.clone(), mailer.deliveries.clone(), trace);
         let summaries = QueryAll::new(cluster.clone(), name, summaries);
         Self { links: Links::new(cluster, mailer), summaries }
     }
 
-    /// Attempt the delivery of a customer's mail on every node. One that does not answer in time
-    /// delivers at its next attempt.
+    /// Asks every node to attempt the delivery of a customer's mail now. A node that does not
+    /// answer in time delivers at its next regular attempt.
     pub async fn deliver_now(&self, customer: &str) {
         let owner = self.summaries.local().cluster.view().customers().owner(customer);
         let query =

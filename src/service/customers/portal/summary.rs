@@ -1,4 +1,4 @@
-//! What one node has of a customer's mail: waiting messages, and failures without a bounce.
+//! Summarizes a customer's mail on one node: waiting messages, and failures without a bounce.
 
 use std::time::Duration;
 
@@ -10,56 +10,59 @@ use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::trace::{Failure, FailureQuery, Failures, Trace};
 use serde::{Deserialize, Serialize};
 
-/// Domains with waiting mail in one answer, those with the most messages.
+/// The maximum number of domains with waiting mail in a summary. Those with the most messages are
+/// kept.
 const WAITING_MAX: usize = 4000;
-/// Those of them that have their last error, so that the answer stays below 2 MiB.
+/// The maximum number of domains whose last error is included, so that a summary stays below 2 MiB.
 const ERRORS_MAX: usize = 200;
-/// Domains with suppressed bounces in one answer, those with the most.
+/// The maximum number of domains with suppressed bounces in a summary. Those with the most are
+/// kept.
 const COUNTS_MAX: usize = 200;
-/// The newest suppressed bounces in one answer.
+/// The number of newest failures that a summary lists.
 const NEWEST_MAX: usize = 10;
-/// Longer replies are cut.
+/// The length at which servers' replies are truncated in a summary.
 const REPLY_CHARACTERS_MAX: usize = 300;
 /// How long reading the trace may take.
 const TRACE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks for the summary of a customer, and may start the delivery of its mail.
+/// A request for the summary of a customer's mail, which may also trigger delivery of that mail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SummaryQuery {
-    /// The customer's id.
+    /// The ID of the customer whose mail is summarized.
     pub customer: String,
-    /// Distinguishes it from others with that ID.
+    /// The owner ID, which distinguishes the customer from earlier or later customers with the same
+    /// ID.
     pub owner: OwnerId,
-    /// Attempt the delivery of all its mail now.
+    /// Whether to attempt the delivery of all of the customer's mail now.
     pub deliver: bool,
-    /// The failures that are wanted. The trace must be read for them.
+    /// Which failures to include. With `None`, the trace is not read.
     pub failures: Option<FailureScope>,
 }
 
-/// The failures in a summary.
+/// Which delivery failures a summary includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureScope {
-    /// Those without a bounce, in the whole trace.
+    /// The summary includes the failures without a bounce from the whole trace.
     Suppressed,
-    /// All of today and yesterday.
+    /// The summary includes all failures of today and yesterday.
     Recent,
 }
 
-/// One node's part of a customer's mail.
+/// The summary of a customer's waiting and failed mail on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MailSummary {
-    /// Messages waiting for any of the customer's domains.
+    /// The number of messages waiting for any of the customer's domains.
     pub messages: usize,
-    /// Age of the oldest one.
+    /// The age of the oldest waiting message.
     pub oldest_seconds: Option<u64>,
-    /// By domain.
+    /// The waiting mail of each domain, largest queue first.
     pub waiting: Vec<Waiting>,
-    /// Failures without a bounce.
+    /// The customer's mail that failed without a bounce.
     pub suppressed: Suppressed,
 }
 
 impl MailSummary {
-    /// The start of the count of failures, if it does not cover the whole trace.
+    /// Returns the first day whose failures were counted, or `None` if the whole trace was read.
     pub fn counted_since(&self) -> Option<&str> {
         self.suppressed.since.as_deref()
     }
@@ -70,26 +73,26 @@ impl MailSummary {
 pub struct Waiting {
     pub domain: String,
     pub messages: usize,
-    /// Age of the oldest one that is neither held nor being delivered.
+    /// The age of the oldest message that is neither held nor being delivered.
     pub oldest_seconds: Option<u64>,
-    /// The last error.
+    /// The last delivery error for the domain, if the summary has room for it.
     pub error: Option<String>,
-    /// Whether this host gets no mail through. One full mailbox does not count.
+    /// Whether this host can deliver no mail to the domain. One full mailbox does not count.
     pub is_deferred: bool,
 }
 
-/// Failures without a bounce.
+/// The counts and newest examples of mail that failed without a bounce.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Suppressed {
-    /// The number in each domain.
+    /// The number of failures in each domain, highest first.
     pub counts: Vec<(String, u64)>,
-    /// The newest ones, sorted by time.
+    /// The newest failures, in chronological order.
     pub newest: Vec<Failure>,
-    /// The start of the count, if it does not cover the whole trace.
+    /// The first day whose failures were counted, or `None` if the whole trace was read.
     pub since: Option<String>,
 }
 
-/// Summarizes the mail on this node. Clones share it.
+/// Answers a `SummaryQuery` from this node's queue and trace.
 #[derive(Clone)]
 pub struct SummaryHandler {
     pub(super) cluster: Cluster,
@@ -98,12 +101,12 @@ pub struct SummaryHandler {
 }
 
 impl SummaryHandler {
-    /// Reads this queue and this trace.
+    /// Creates a handler that summarizes the queue `deliveries` and the trace `trace`.
     pub fn new(cluster: Cluster, deliveries: QueueManager, trace: Trace) -> Self {
         Self { cluster, deliveries, trace }
     }
 
-    /// This reads files, so it must not run on an async thread.
+    /// Builds the summary for `query`. This reads files, so it must not run on an async thread.
     fn summarize(&self, query: &SummaryQuery) -> Result<MailSummary, String> {
         let customer = query.customer.as_str();
         let state = self.cluster.view();
@@ -125,7 +128,8 @@ impl SummaryHandler {
             Some(FailureScope::Suppressed) => (false, usize::MAX),
             Some(FailureScope::Recent) => (true, 2),
         };
-        // Hosts that have left are not asked, so one of their replicas counts for them.
+        // A host that has left cannot be asked, so the first replica of its trace log counts its
+        // failures.
         let inherited = state.trace_log().tenures().filter(|host| {
             host.left_at.is_some()
                 && state.losses().successor(host.id) == host.id
@@ -160,7 +164,8 @@ impl QueryHandler for SummaryHandler {
     }
 }
 
-/// `destinations` are sorted by messages, those with the most first.
+/// Summarizes the waiting mail of `destinations`, which must be sorted with the largest queue
+/// first.
 fn waiting(destinations: Vec<DestinationView>) -> MailSummary {
     let mut summary = MailSummary::default();
     for view in destinations {

@@ -11,25 +11,26 @@ use serde::{Deserialize, Serialize};
 
 use super::{Acme, IssueError};
 
-/// An account and the directory of its server.
+/// The content of the account file: an ACME account and the directory URL of its server.
 #[derive(Serialize, Deserialize)]
 struct StoredAccount {
     directory: String,
     credentials: AccountCredentials,
 }
 
-/// Errors of a server that no longer accepts an account: it has forgotten or deactivated it, or has
-/// new terms of service. A new account agrees to them.
+/// The error types of an ACME server that has forgotten or deactivated an account, or has new terms
+/// of service. A new account agrees to the new terms.
 pub(super) const REJECTED: &[&str] = &["accountDoesNotExist", "unauthorized", "userActionRequired"];
 
-/// Forget the account, so that the next use creates another one.
+/// Deletes the account file, so that the next order creates a new ACME account.
 pub(super) fn forget(acme: &Acme) -> Result<(), IssueError> {
     let path = &acme.account_file;
     let failed = |source| IssueError::Account { path: path.clone(), source };
     block_in_place(|| std::fs::remove_file(path)).map_err(failed)
 }
 
-/// This host's account at the server. It is created if there is none.
+/// Loads this host's account for the ACME server at `directory`, or creates an account if there is
+/// none.
 pub(super) async fn open(
     acme: &Acme,
     state: &State,

@@ -6,26 +6,26 @@ use tokio::time::{Instant, sleep};
 
 use crate::mx::dns::{DnsAccess, Publisher, RETRY_EVERY, SyncError};
 
-/// How long all servers have to publish the record, or to delete it.
+/// The time limit for all name servers to publish or delete a challenge record.
 const TIMEOUT: Duration = Duration::from_mins(5);
-/// How long a change may take to reach all servers before that is reported as a problem.
+/// How long a change may take to reach all name servers before the delay is reported as a problem.
 const PROPAGATION: Duration = Duration::from_secs(10);
 
-/// A record that is being published, and deleted afterwards.
+/// The TXT record of a DNS-01 challenge, which is published for validation and then deleted.
 pub(super) struct Challenge {
     owner: String,
     text: String,
     publisher: Publisher,
     since: Instant,
-    /// How long resolvers may cache it, as observed.
+    /// How long resolvers may cache the record, as observed at the name servers.
     pub(super) ttl: Duration,
 }
 
-/// How far a change of the record has come.
+/// The result of one attempt to publish or delete a challenge record.
 pub(super) enum Progress {
-    /// All servers have it.
+    /// All name servers have the change.
     Done,
-    /// It is worth another attempt. The operator should see the error, if there is one.
+    /// The attempt should be repeated. If there is an error, the operator should see it.
     Waiting(Option<SyncError>),
 }
 
@@ -35,12 +35,14 @@ impl Challenge {
         Self { owner, text, publisher, since: Instant::now(), ttl: Duration::ZERO }
     }
 
-    /// Try to publish it. If that has to be repeated, this includes the pause.
+    /// Tries to publish the challenge record. If another attempt is needed, pauses before
+    /// returning.
     pub(super) async fn publish(&mut self) -> Result<Progress, SyncError> {
         self.sync(true).await
     }
 
-    /// Delete it. A record that stays does no harm, so that is only logged.
+    /// Deletes the challenge record from DNS. A failure is only logged, because a leftover record
+    /// does no harm.
     pub(super) async fn delete(mut self) {
         self.since = Instant::now();
         loop {

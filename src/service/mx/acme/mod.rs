@@ -29,27 +29,29 @@ use super::certificates::{CertificateError, seal};
 use super::dns::{DnsAccess, SyncError};
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// The pause after a failure: servers allow few failures an hour.
+/// The pause after a failed order. ACME servers allow only a few failures per hour.
 const PAUSE: Duration = Duration::from_mins(15);
-/// The pause after the server's rate limit is exceeded.
+/// The pause after the ACME server's rate limit is exceeded.
 const LONG_PAUSE: Duration = Duration::from_hours(1);
-/// The longest pause for a wrong challenge that resolvers may have cached. Few cache for longer.
+/// The longest wait for a rejected challenge record to expire from DNS caches. Few resolvers cache
+/// for longer.
 const CACHED_MAX: Duration = Duration::from_hours(24);
-/// How long the server may take to validate a challenge, and to sign.
+/// How long the ACME server may take to validate a challenge, or to sign a certificate.
 const TIMEOUT: RetryPolicy = RetryPolicy::new().timeout(Duration::from_mins(5));
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "acme";
 
-/// How to use an ACME server.
+/// This host's configuration for requesting certificates from an ACME server.
 #[derive(Debug, Clone)]
 pub struct Acme {
-    /// Trusted roots for its own certificate; `None` means those of the system.
+    /// The file with the trusted roots for the ACME server's TLS certificate. `None` means the
+    /// system's roots.
     pub ca_file: Option<PathBuf>,
-    /// The file with this host's account.
+    /// The file that stores this host's ACME account.
     pub account_file: PathBuf,
 }
 
-/// Gets and renews certificates while this node leads.
+/// The task that obtains and renews certificates while this node is the leader.
 #[derive(Clone)]
 pub(super) struct CertificateIssuer {
     cluster: Cluster,
@@ -64,7 +66,7 @@ enum IssueError {
     Acme(#[from] instant_acme::Error),
     #[error("the ACME server does not offer DNS-01 for the name")]
     NoChallenge,
-    /// With the TTL of the challenge.
+    /// The ACME server rejected the challenge. The duration is the TTL of the challenge record.
     #[error("the ACME server rejected the challenge: the order is {0:?}")]
     Denied(OrderStatus, Duration),
     #[error("cannot publish the challenge in DNS: {0}")]
@@ -87,17 +89,19 @@ enum IssueError {
 }
 
 impl IssueError {
-    /// The time until the next order for the same names.
+    /// Returns how long to wait after this error before ordering the same names again.
     fn pause(&self) -> Duration {
         match self {
-            // Until then, the server's resolver may answer with this challenge.
+            // Until the TTL expires, the ACME server's resolver may still answer with the rejected
+            // challenge.
             Self::Denied(_, ttl) => (*ttl).clamp(PAUSE, CACHED_MAX),
             _ if self.is_any_of(&["rateLimited"]) => LONG_PAUSE,
             _ => PAUSE,
         }
     }
 
-    /// Whether it is one of these errors of RFC 8555 section 6.7.
+    /// Returns whether the ACME server reported one of the error types `kinds` (RFC 8555 section
+    /// 6.7).
     fn is_any_of(&self, kinds: &[&str]) -> bool {
         let Self::Acme(instant_acme::Error::Api(problem)) = self else { return false };
         let kind = problem.r#type.as_deref().and_then(|kind| kind.rsplit(':').next());
@@ -110,7 +114,7 @@ impl CertificateIssuer {
         Self { cluster, dns, acme }
     }
 
-    /// Never ends.
+    /// Orders certificates as they become due. Never returns.
     pub(super) async fn run(self) {
         let mut paused: HashMap<String, Instant> = HashMap::new();
         let mut used = None;
@@ -141,7 +145,7 @@ impl CertificateIssuer {
         }
     }
 
-    /// Whether this node should still get this certificate from this server.
+    /// Returns whether this node should still order `new` from the ACME server at `directory`.
     fn is_wanted(&self, directory: &str, new: &NewCertificate) -> bool {
         let state = self.cluster.view();
         self.cluster.acts_for_fleet()
@@ -149,7 +153,8 @@ impl CertificateIssuer {
             && due(&state, wall_time()).any(|name| new.names.iter().any(|own| own == name))
     }
 
-    /// Log an error, and record it for all names, unless the certificate is no longer wanted.
+    /// Logs `error`, and records it for all names of `new` unless the certificate is no longer
+    /// wanted.
     async fn report(&self, directory: &str, new: &NewCertificate, error: &IssueError) {
         tracing::warn!(name = new.names.first(), "cannot issue a certificate: {error}");
         if self.is_wanted(directory, new) {
@@ -159,7 +164,7 @@ impl CertificateIssuer {
         }
     }
 
-    /// Record an error in the replicated state, so that an operator sees it on any node.
+    /// Records an error in the replicated state, so that an operator sees it on any node.
     async fn record_error(&self, name: &str, error: &IssueError) {
         let (name, text) = (name.to_owned(), Some(error.to_string()));
         let command = Command::Certificate(CertificateCommand::Fault { name, text });
@@ -226,7 +231,8 @@ impl CertificateIssuer {
         Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
     }
 
-    /// Complete the challenges. `challenges` gets the records that were published for that.
+    /// Completes the DNS-01 challenges of `order`. Appends the published records to `challenges`,
+    /// for the caller to delete.
     async fn prove(
         &self,
         directory: &str,
@@ -259,7 +265,8 @@ impl CertificateIssuer {
         }
     }
 
-    /// Wait until all servers have a challenge, and report meanwhile why they do not.
+    /// Publishes a challenge record and waits until all name servers have it, reporting errors in
+    /// the meantime.
     async fn publish(
         &self,
         directory: &str,
@@ -280,7 +287,8 @@ impl CertificateIssuer {
         Ok(())
     }
 
-    /// The current key of the names, or a new one.
+    /// Returns the private key of the certificate that `new` renews, or generates a key if there is
+    /// none.
     fn key(&self, state: &State, new: &NewCertificate) -> Result<KeyPair, IssueError> {
         let is_current = |row: &&Certificate| Some(row.id()) == new.key_of;
         let Some(row) = state.certificates().iter().find(is_current) else {
@@ -291,7 +299,7 @@ impl CertificateIssuer {
     }
 }
 
-/// Request the certificate for this key.
+/// Finalizes the ACME order with a certificate signing request for `key`.
 async fn finalize(
     order: &mut Order,
     new: &NewCertificate,

@@ -1,4 +1,4 @@
-//! Which certificate to order next. Pure.
+//! Decides which certificate to order next. This module does no I/O.
 
 use mxfleet_cluster::{Certificate, MxName, NameStage, State, UnixTime};
 use rustls::pki_types::CertificateDer;
@@ -7,15 +7,16 @@ use rustls::pki_types::pem::PemObject as _;
 /// The next certificate to order.
 #[derive(Debug, PartialEq)]
 pub(super) struct NewCertificate {
-    /// Its names; it is listed by the first.
+    /// The DNS names that the certificate covers. The first is the primary name, under which it is
+    /// listed.
     pub(super) names: Vec<String>,
     /// The primary name of the certificate whose key is reused.
     pub(super) key_of: Option<String>,
-    /// A name of the certificate that it would replace, and that it would not cover.
+    /// A name that the replaced certificate covers, but the new certificate would not.
     pub(super) would_lose: Option<String>,
 }
 
-/// Names without a certificate, or with one that must be renewed.
+/// Returns the MX names whose certificate is missing or due for renewal.
 pub(super) fn due(state: &State, now: UnixTime) -> impl Iterator<Item = &str> {
     let names = state.names().iter().filter(|row| !matches!(row.stage, NameStage::Removed { .. }));
     names.map(|row| row.name.as_str()).filter(move |name| {
@@ -26,9 +27,9 @@ pub(super) fn due(state: &State, now: UnixTime) -> impl Iterator<Item = &str> {
 }
 
 impl NewCertificate {
-    /// The order when `name` is due: all names of its current certificate, which may have been
-    /// added by an operator. If some of them are not MX names of the fleet, the order is for `name`
-    /// alone.
+    /// Plans the order for `name`. The order covers all names of the current certificate, which an
+    /// operator may have added. If some of those are not MX names of the fleet, it covers only
+    /// `name`.
     pub(super) fn of(state: &State, name: &str) -> Self {
         let has = |row: &&Certificate| row.names.iter().any(|known| known == name);
         let is_primary = |row: &Certificate| row.names.first().is_some_and(|first| first == name);
@@ -54,7 +55,7 @@ impl NewCertificate {
     }
 }
 
-/// When to renew a certificate: after two thirds of its lifetime.
+/// Returns when a certificate should be renewed: after two thirds of its lifetime.
 fn renew_at(row: &Certificate) -> UnixTime {
     let leaf = CertificateDer::from_pem_slice(row.chain_pem.as_bytes()).ok();
     let begins = leaf.and_then(|leaf| {

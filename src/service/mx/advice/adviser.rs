@@ -1,4 +1,4 @@
-//! Judges the MX records that were found for a domain. Pure.
+//! Evaluates the MX records that were found for a domain. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,31 +11,33 @@ use mxfleet_cluster::{
 use super::{Advice, Exchanger, Lookup, MxRecord, NoOwnServer, Obstacle, Owner, wanted};
 use crate::mx::mta_sts::ask_to_wait;
 
-/// Knows which names lead to the fleet, and for how long.
+/// An evaluator of MX records, which knows the names that lead to the fleet and the names that are
+/// being retired.
 #[derive(Debug)]
 pub struct Adviser<'a> {
     state: &'a State,
     migration: Option<&'a Migration>,
     /// The names that the migration retires.
     retire: Vec<&'a String>,
-    /// Addresses of hosts that have only such names.
+    /// The addresses of the hosts whose MX names are all retired by the migration.
     retired_at: BTreeSet<IpAddr>,
 }
 
 impl<'a> Adviser<'a> {
-    /// For customers, who know nothing of a plan before its names serve mail.
+    /// Creates the adviser for what customers see. It ignores a migration that is only planned,
+    /// because the new names do not serve mail yet.
     pub fn public(state: &'a State) -> Self {
         let newest = state.migrations().newest();
         Self::new(state, newest.filter(|newest| newest.stage != MigrationStage::Planned))
     }
 
-    /// For the newest migration, even if it is only planned.
+    /// Creates an adviser that takes the newest migration into account, even if it is only planned.
     pub(crate) fn planning(state: &'a State) -> Self {
         Self::new(state, state.migrations().newest())
     }
 
     fn new(state: &'a State, migration: Option<&'a Migration>) -> Self {
-        // A name may have been added again after the end.
+        // A retired name may have been added again after the migration ended.
         let is_restored = |name: &str| {
             !migration.is_some_and(Migration::is_open)
                 && state.names().get(name).and_then(MxName::desired_host).is_some()
@@ -56,7 +58,7 @@ impl<'a> Adviser<'a> {
         adviser
     }
 
-    /// The host of a name that is in DNS, or will be when the migration is announced.
+    /// Returns the host of an MX name that is in DNS, or will be when the migration is announced.
     fn host_of(&self, name: &str) -> Option<HostId> {
         let row = self.state.names().get(name)?;
         let is_new = self.is_planning() && self.is_new(name);
@@ -78,8 +80,9 @@ impl<'a> Adviser<'a> {
             && !self.retire.iter().any(|retired| *retired == name)
     }
 
-    /// The names for a customer's new records, in order of preference. All are in DNS. There are none
-    /// unless one of them serves mail: a host that is down for a while changes no advice.
+    /// Returns the MX names for a customer's new records, in order of preference. All are in DNS.
+    /// The list is empty unless at least one name serves mail; a single host that is down for a
+    /// while does not change it.
     pub fn names_of(&self, customer: &str) -> Vec<String> {
         let planned = self.state.migrations().step(customer).filter(|_| self.is_planning());
         let names = planned.map_or(self.state.names().of_customer(customer), |step| &step.after);
@@ -92,25 +95,27 @@ impl<'a> Adviser<'a> {
         if is_served { names } else { Vec::new() }
     }
 
-    /// The MX name that a record leads to, also through aliases.
+    /// Returns the fleet's MX name that a record leads to, directly or through CNAME records.
     pub(crate) fn name_in<'e>(&self, exchanger: &'e Exchanger) -> Option<&'e String> {
         let mut names = [&exchanger.record.1].into_iter().chain(&exchanger.aliases);
-        // A canceled migration deletes its names.
+        // A canceled migration deletes its new names from the table, so its own list is checked
+        // too.
         names.find(|name| self.state.names().get(name).is_some() || self.is_new(name))
     }
 
-    /// Whether a record leads to the fleet.
+    /// Returns whether an MX record leads to the fleet.
     pub fn is_ours(&self, exchanger: &Exchanger) -> bool {
         exchanger.is_at_fleet || self.name_in(exchanger).is_some() || self.is_retired(exchanger)
     }
 
-    /// Whether mail that follows a record arrives at the fleet. It does not by a removed name.
+    /// Returns whether mail that follows an MX record arrives at the fleet. A record with a removed
+    /// MX name does not work.
     fn is_working(&self, exchanger: &Exchanger) -> bool {
         self.name_in(exchanger).is_some_and(|name| self.state.names().resolves(name))
             || (exchanger.is_at_fleet && !exchanger.has_failed && !self.is_dead(exchanger))
     }
 
-    /// Whether a record is known to lead to no server.
+    /// Returns whether an MX record is known to lead to no server.
     fn is_dead(&self, exchanger: &Exchanger) -> bool {
         let is_closed = |host: &Host| !self.state.accepts_mail(host.id, self.state.changed_at());
         let has_no_address = exchanger.addresses.is_empty() && !exchanger.has_failed;
@@ -120,10 +125,12 @@ impl<'a> Adviser<'a> {
         }
     }
 
-    /// Where mail goes by these records. It is never [`MxStatus::Wrong`], which needs advice.
+    /// Returns where the MX records in `lookup` send mail. Never returns [`MxStatus::Wrong`], which
+    /// takes a comparison with the advice.
     pub fn reach(&self, lookup: &Lookup) -> MxStatus {
         let found = lookup.as_deref().unwrap_or_default();
-        // A wildcard without records has subdomains with their own.
+        // Only a wildcard domain can have no records here. Its subdomains may have their own, so
+        // the status is unknown.
         if found.is_empty() || found.iter().any(|found| self.is_unknown(found)) {
             MxStatus::Unknown
         } else if found.iter().any(|found| self.is_working(found)) {
@@ -137,8 +144,8 @@ impl<'a> Adviser<'a> {
         }
     }
 
-    /// The host that a record leads to without an MX name, so that it cannot move. If a new host
-    /// has the address of a former one, it is the new one.
+    /// Returns the host that a record points to directly, without an MX name that could move. If a
+    /// new host has the address of a former host, returns the new host.
     pub fn tied_to(&self, exchanger: &Exchanger) -> Option<&'a Host> {
         let is_reached = |host: &&Host| {
             let is_named = !exchanger.record.1.is_empty()
@@ -149,17 +156,17 @@ impl<'a> Adviser<'a> {
         hosts.max_by_key(|host| host.is_in_service()).filter(|_| self.name_in(exchanger).is_none())
     }
 
-    /// Whether a record is tied to a host that is drained or retired.
+    /// Returns whether an MX record points directly to a host that is drained or retired.
     fn is_left_behind(&self, exchanger: &Exchanger) -> bool {
         self.tied_to(exchanger).is_some_and(|host| !host.is_in_service())
     }
 
-    /// Whether it is not known where a record leads.
+    /// Returns whether the target of an MX record is unknown because its address lookup failed.
     pub fn is_unknown(&self, exchanger: &Exchanger) -> bool {
         exchanger.has_failed && !self.is_ours(exchanger)
     }
 
-    /// Whether a record leads to a name or a host that the migration retires.
+    /// Returns whether an MX record leads to a name or a host that the migration retires.
     pub fn is_retired(&self, exchanger: &Exchanger) -> bool {
         match self.name_in(exchanger) {
             Some(name) => self.retire.contains(&name),
@@ -187,13 +194,14 @@ impl<'a> Adviser<'a> {
         }
     }
 
-    /// The advice for a domain with these records.
+    /// Returns the advice for `domain`, whose current MX records are in `lookup`.
     pub(crate) fn advise(&self, domain: &Domain, lookup: &Lookup) -> Advice {
         let found = lookup.as_deref().unwrap_or_default();
         let owned: Vec<(&Exchanger, Owner)> =
             found.iter().map(|found| (found, self.owner(found, &domain.customer))).collect();
         let has_leaving = owned.iter().any(|(_, owner)| *owner == Owner::Leaving);
-        // An address in place of MX records counts only as long as it works.
+        // An implicit MX record (the domain's own address) counts only as long as it leads to the
+        // fleet.
         let owned = owned.iter().filter(|(at, owner)| !at.is_implicit || *owner == Owner::Fleet);
         let now: Vec<(MxRecord, Owner)> =
             owned.map(|(found, owner)| (found.record.clone(), *owner)).collect();
@@ -230,8 +238,8 @@ impl<'a> Adviser<'a> {
         Advice { now, others, dead, has_leaving, wanted, status }
     }
 
-    /// The advice that a customer may follow at `now`: none while cached MTA-STS policies lack its
-    /// names.
+    /// Returns the advice that a customer may follow at `now`. No change is advised while cached
+    /// MTA-STS policies may lack the new MX names.
     pub fn advise_at(&self, domain: &Domain, lookup: &Lookup, now: UnixTime) -> Advice {
         let advice = self.advise(domain, lookup);
         match self.state.mta_sts().wait_of_domain(domain, now) {
@@ -244,8 +252,9 @@ impl<'a> Adviser<'a> {
         }
     }
 
-    /// The customer's names, those first that are best in place of leaving ones: serving mail, on
-    /// another host than the records that stay, and new to the customer.
+    /// Returns the customer's MX names, with the best replacements for leaving records first: names
+    /// that serve mail, are on another host than the records that stay, and are new to the
+    /// customer.
     fn names_for(&self, customer: &str, found: &[Exchanger]) -> Vec<String> {
         let mut names = self.names_of(customer);
         if found.iter().any(|found| self.is_ours(found)) {

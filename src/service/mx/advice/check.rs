@@ -1,4 +1,4 @@
-//! Checks the MX records of one domain while somebody waits.
+//! Checks the MX records of one domain on demand, within a time limit.
 
 use std::time::Duration;
 
@@ -9,30 +9,32 @@ use mxfleet_delivery::route::Router;
 
 use super::{Advice, Adviser, MxRecord, from_scratch, look_up};
 
-/// The MX records of a domain at one time. All pages and the MX test show this.
+/// The result of checking a domain's MX records, as all pages and the MX test show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MxCheck {
     /// The name that was looked up.
     pub domain: String,
-    /// Whether the fleet is its backup MX.
+    /// Whether the fleet is the backup MX of the domain.
     pub is_backup: bool,
-    /// When it was looked up.
+    /// When the MX records were looked up.
     pub at: UnixTime,
     pub advice: Advice,
-    /// Our records for the case that its own are not known.
+    /// The MX records to advise if the domain's current records are unknown.
     pub fallback: Vec<MxRecord>,
-    /// `None` if a fleet without MX names does not find itself: mail may reach it through a gateway
-    /// or a load balancer.
+    /// What the MX records mean for mail. `None` if a fleet without MX names does not find itself
+    /// in them: mail may reach it through a gateway or a load balancer.
     pub status: Option<MxStatus>,
 }
 
 impl MxCheck {
-    /// How long name servers have to answer if a page is about more than these records.
+    /// The DNS timeout for a page that shows the MX records among other things.
     pub const BRIEF: Duration = Duration::from_secs(2);
-    /// The same if somebody has asked for them. It allows for a second name server.
+    /// The DNS timeout when a user has explicitly asked for the MX check. It leaves time to try a
+    /// second name server.
     pub const THOROUGH: Duration = Duration::from_secs(10);
 
-    /// Look up `name`, which is the domain of `row` or a subdomain of that wildcard.
+    /// Checks the MX records of `name`, which is the domain of `row` or, for a wildcard, one of its
+    /// subdomains.
     pub async fn look_up(
         (dns, router): (&Dns, &Router),
         state: &State,
@@ -58,7 +60,7 @@ impl MxCheck {
         Self { domain: name.to_owned(), is_backup, at, advice, fallback, status }
     }
 
-    /// What the records mean for mail, in one sentence.
+    /// Returns one sentence on what the MX records mean for the domain's mail.
     pub fn verdict(&self) -> &'static str {
         match self.status {
             Some(MxStatus::Dead) => "No MX record leads to a server, so senders return all mail.",

@@ -10,33 +10,36 @@ use tokio::time::{Instant, timeout_at};
 
 use super::MxRecord;
 
-/// Records of a domain that are considered. Real ones have fewer than ten.
+/// The most MX records of a domain that are considered. Real domains have fewer than ten.
 const RECORDS_MAX: usize = 64;
-/// Other names than ours whose addresses are looked up. Where the rest leads is unknown.
+/// The most MX targets, apart from our own names, whose addresses are looked up. The rest count as
+/// unknown.
 const HOSTS_MAX: usize = 16;
-/// The time for the addresses of all of them, so that one domain does not delay a survey.
+/// The time limit for all address lookups of one domain, so that the domain does not delay a
+/// survey.
 const HOSTS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The MX records of a domain, in order.
+/// The MX records of a domain in order of preference, or the error of the lookup.
 pub type Lookup = Result<Vec<Exchanger>, LookupError>;
 
 /// An MX record, and where it leads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Exchanger {
     pub record: MxRecord,
-    /// The domain has no MX record, so its own address is used (RFC 5321 section 5.1).
+    /// Whether the domain has no MX record, so that its own address is used (RFC 5321 section 5.1).
     pub is_implicit: bool,
-    /// The targets of CNAME records.
+    /// The names that the record's target leads to through CNAME records.
     pub aliases: Vec<String>,
-    /// Its addresses; they are not looked up for an MX name that the fleet has published.
+    /// The addresses of the record's target. They are not looked up for an MX name that the fleet
+    /// has published.
     pub addresses: Vec<IpAddr>,
-    /// Whether it has the hostname or an address of one of our hosts.
+    /// Whether the record's target has the hostname or an address of one of our hosts.
     pub is_at_fleet: bool,
-    /// Whether the lookup of its addresses failed.
+    /// Whether the address lookup for the record's target failed.
     pub has_failed: bool,
 }
 
-/// Look up the records of a domain. For a wildcard these are the records of the name `*`, which
+/// Looks up the MX records of a domain. For a wildcard these are the records of the name `*`, which
 /// every subdomain without records of its own gets (RFC 4592).
 pub async fn look_up(dns: &Dns, router: &Router, state: &State, domain: &str) -> Lookup {
     // The fleet knows where its names lead, once it has published them.

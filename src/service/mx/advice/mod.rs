@@ -21,44 +21,45 @@ use super::records::preferences;
 /// An MX record: preference and name.
 pub type MxRecord = (u16, String);
 
-/// The records of a backup MX follow this preference if the customer's own are unknown. Common ones
-/// are between 0 and 50.
+/// The highest preference that a customer's own MX records are assumed to have if they are unknown.
+/// Backup MX records get higher numbers. Common preferences are between 0 and 50.
 const USUAL_PREFERENCE_MAX: u16 = 100;
 
-/// What the MX records of a domain are, and should be.
+/// The current MX records of a domain, and the records that it should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advice {
-    /// The records that the domain has.
+    /// The MX records that the domain has now.
     pub now: Vec<MxRecord>,
-    /// The names in them that lead to other servers.
+    /// The names in the current MX records that lead to servers outside the fleet.
     pub others: Vec<String>,
-    /// The names in them that lead to no server.
+    /// The names in the current MX records that lead to no server.
     pub dead: Vec<String>,
-    /// Whether one of them stops working, or is given up to balance the load.
+    /// Whether one of the current MX records will stop working, or is given up to balance the load.
     pub has_leaving: bool,
-    /// What they mean for mail.
+    /// What the current MX records mean for the domain's mail.
     pub status: MxStatus,
-    /// The records that the domain should have.
+    /// The MX records that the domain should have, or the reason why there is no advice.
     pub wanted: Result<Vec<MxRecord>, Obstacle>,
 }
 
-/// Why there is no advice. The texts are for customers.
+/// The reason why no MX records can be advised for a domain. The messages are written for
+/// customers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     #[error(transparent)]
     NoOwnServer(#[from] NoOwnServer),
-    /// The lookup of this name failed.
+    /// The DNS lookup of the given name failed.
     #[error("The name servers of {0} do not answer, or report an error.")]
     Failed(String),
-    /// Subdomains cannot be listed.
+    /// A wildcard domain has no wildcard MX record, and its subdomains cannot be listed.
     #[error("There is no wildcard MX record, so each subdomain needs records of its own.")]
     NoWildcard,
-    /// The customer has no name that serves mail.
+    /// The customer has no MX name that serves mail.
     #[error(
         "No MX name is ready for this domain yet. Leave its records as they are, and contact support."
     )]
     NoNames,
-    /// Why the records must not be changed yet.
+    /// The MX records must not be changed yet, for the given reason.
     #[error("{0}")]
     Wait(String),
 }
@@ -66,15 +67,16 @@ pub enum Obstacle {
 /// Where an MX record leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Owner {
-    /// To the fleet, by an MX name or by another name.
+    /// The record leads to the fleet, by an MX name or by another name.
     Fleet,
-    /// To the fleet, but not for long, or no longer.
+    /// The record has led to the fleet, but has stopped working or should be replaced soon.
     Leaving,
-    /// To another server.
+    /// The record leads to a server outside the fleet.
     Customer,
 }
 
-/// A backup MX has nowhere to deliver to, wherever its names are put.
+/// The error that the fleet, as a backup MX, has no better MX record to deliver to, whatever
+/// preferences its own names get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "We are the backup MX of this domain, but it has no MX record that we can deliver to. Add one \
@@ -83,12 +85,13 @@ enum Owner {
 )]
 pub struct NoOwnServer;
 
-/// Our records of a domain of which no records are known.
+/// Returns the MX records for our `names` to advise when the domain's current records are unknown.
 pub fn from_scratch(names: &[String], is_backup: bool) -> Vec<MxRecord> {
     behind(if is_backup { USUAL_PREFERENCE_MAX } else { 0 }, names).unwrap_or_default()
 }
 
-/// All records that a domain should have, in order. `names` take the places of leaving ones.
+/// Returns all MX records that a domain should have, in order of preference. `names` replace the
+/// records that are `Owner::Leaving`.
 fn wanted(
     now: &[(MxRecord, Owner)],
     names: &[String],
@@ -122,7 +125,8 @@ fn wanted(
     Ok(records)
 }
 
-/// Records with higher preference numbers than `last`; `None` if there are not enough of those.
+/// Returns records for `names` with preference numbers above `last`, or `None` if the numbers would
+/// overflow.
 fn behind(last: u16, names: &[String]) -> Option<Vec<MxRecord>> {
     let record = |(step, name): MxRecord| Some((last.checked_add(step)?, name));
     preferences().zip(names.iter().cloned()).map(record).collect()

@@ -19,11 +19,13 @@ use tokio::time::timeout;
 
 use super::sets::{Set, SetName, Sets};
 
-/// The end of the output that is kept: a traceback ends with its reason.
+/// How many bytes are kept from the end of the program's output. A traceback ends with the cause.
 const KEPT_BYTES_MAX: usize = 600;
-/// Bytes on one stream before the program is killed: more is a loop, which takes CPU from mail.
+/// The most bytes that the program may write to one stream before it is killed. More indicates a
+/// loop, which takes CPU time from mail.
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
-/// Variables that systemd has set for the node only.
+/// The environment variables that systemd sets for the node alone, and that the program must not
+/// inherit.
 const NOT_INHERITED: [&str; 6] = [
     "NOTIFY_SOCKET",
     "WATCHDOG_PID",
@@ -33,32 +35,35 @@ const NOT_INHERITED: [&str; 6] = [
     "LISTEN_FDNAMES",
 ];
 
-/// The DNS command of this host, which a reload can change. Clones share it.
+/// A shared handle to this host's `dns.command`, which a reload of the configuration can change.
 #[derive(Debug, Clone, Default)]
 pub struct DnsCommand {
     program: Arc<Mutex<Option<Program>>>,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// A configured command.
+/// The executable, arguments and timeout that `dns.command` is configured with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::mx) struct Program {
     path: String,
     arguments: Vec<String>,
     timeout: Duration,
-    /// Counts reloads: the operator may have repaired something else than the configuration.
+    /// The number of configuration reloads. Every reload counts as a change, because the operator
+    /// may have repaired something outside the configuration.
     reloads: u64,
 }
 
-/// The result of a run.
+/// The result of one run of the DNS command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) failure: Option<Failure>,
-    /// The end of its standard error, or else of its standard output, on one line.
+    /// The end of the program's standard error, or of its standard output if that is empty, on one
+    /// line.
     pub(super) output: String,
 }
 
-/// Why a run failed. The text follows the name of the command.
+/// Why a run of the DNS command failed. Each message continues a sentence that begins with the
+/// command's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(in crate::mx) enum Failure {
     #[error("cannot start {path} or its interpreter ({why})")]
@@ -80,14 +85,14 @@ impl From<io::Error> for Failure {
 }
 
 impl DnsCommand {
-    /// The command of this configuration, if it has one.
+    /// Creates the handle with the `dns.command` of `config`, which may be unset.
     pub fn new(config: &Config) -> Self {
         let command = Self::default();
         command.configure(config);
         command
     }
 
-    /// Use this configuration from the next run on. Changes that have failed are retried at once.
+    /// Applies `config` from the next run on. DNS changes that have failed are retried at once.
     pub fn configure(&self, config: &Config) {
         if let Some(problem) = Self::problem(config) {
             tracing::error!("{problem}; no MX name can move while this node is the leader");
@@ -102,7 +107,8 @@ impl DnsCommand {
         });
     }
 
-    /// Why the program of this configuration cannot be run, or should not be.
+    /// Returns why the `dns.command` of `config` cannot be run or is unsafe to run, if there is a
+    /// reason.
     pub fn problem(config: &Config) -> Option<String> {
         let name = config.dns_command.first()?;
         let folders = std::env::var_os("PATH").unwrap_or_default();
@@ -130,14 +136,16 @@ impl DnsCommand {
         self.program.lock().clone()
     }
 
-    /// Wait until no other run is under way, so that programs need no locks.
+    /// Waits until no other run is in progress, so that operators' programs need no locks of their
+    /// own.
     pub(super) async fn turn(&self) -> MutexGuard<'_, ()> {
         self.turn.lock().await
     }
 }
 
 impl Program {
-    /// Give it these sets. If the future is dropped, all its processes are killed.
+    /// Runs the program with `sets` as its input. Dropping the future kills all of the program's
+    /// processes.
     pub(super) async fn run(&self, zone: &str, sets: &Sets) -> Run {
         let (mut out, mut errors) = (Vec::new(), Vec::new());
         let failure = self.supervise(&input(zone, sets), &mut out, &mut errors).await.err();
@@ -158,14 +166,16 @@ impl Program {
         let write = async {
             let Some(mut stdin) = stdin else { return Ok(()) };
             match stdin.write_all(input.as_bytes()).await {
-                // If it reads no input, its exit status has the reason.
+                // A broken pipe is ignored: if the program reads no input, its exit status gives
+                // the reason.
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
                 Ok(()) | Err(_) => Ok(()),
             }
         };
         let work = async {
             tokio::try_join!(write, keep_end(stdout, out), keep_end(stderr, errors))?;
-            // Only now: until it is reaped, no other process can get the ID of its group.
+            // The child is reaped last, because until then no other process can reuse the ID of its
+            // process group.
             let status = child.wait().await?;
             if status.success() { Ok(()) } else { Err(Failure::Status(status)) }
         };
@@ -199,7 +209,7 @@ impl Drop for Group {
     }
 }
 
-/// Read a stream to its end, and keep the last bytes.
+/// Reads a stream to its end, and keeps the last bytes in `kept`.
 async fn keep_end(
     stream: Option<impl AsyncRead + Unpin>,
     kept: &mut Vec<u8>,
@@ -218,14 +228,16 @@ async fn keep_end(
     Err(Failure::TooMuchOutput)
 }
 
-/// Output without control characters, so that it can forge neither log lines nor a terminal.
+/// Returns `output` as one line without control characters, so that it cannot forge log lines or
+/// control a terminal.
 fn one_line(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     let words = text.split(|c: char| c.is_whitespace() || c.is_control());
     words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// The standard input of the program: one line of JSON. Operators' programs depend on this format.
+/// Builds the standard input of the program: one line of JSON. Operators' programs depend on this
+/// format.
 fn input(zone: &str, sets: &Sets) -> String {
     let change = |(name, set): (&SetName, &Set)| {
         let values: Vec<String> = set.data.iter().map(ToString::to_string).collect();

@@ -1,4 +1,4 @@
-//! Why DNS is out of sync.
+//! The errors that keep DNS out of sync with the desired records.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ pub(in crate::mx) enum SyncError {
     NoEffect { host: String, difference: Difference, output: String },
 }
 
-/// A set that a server does not have as desired.
+/// A record set that differs from the desired set at one name server.
 #[derive(Debug, thiserror::Error)]
 #[error("{server} is out of sync: {words}")]
 pub(in crate::mx) struct Difference {
@@ -50,7 +50,7 @@ fn after(separator: &str, text: &str) -> String {
 }
 
 impl SyncError {
-    /// Whether it may end without an operator.
+    /// Returns whether the error may go away without action by an operator.
     pub(in crate::mx) fn is_temporary(&self) -> bool {
         match self {
             Self::OutOfSync(_) | Self::Command { .. } | Self::NoEffect { .. } => true,
@@ -61,18 +61,18 @@ impl SyncError {
         }
     }
 
-    /// Whether the change was accepted, and may only need time to reach all servers.
+    /// Returns whether the change was accepted, and may only need time to reach all name servers.
     pub(in crate::mx) fn is_propagation(&self) -> bool {
         matches!(self, Self::OutOfSync(_) | Self::NoEffect { .. })
     }
 }
 
-/// The errors of a reconciliation.
+/// The errors of one attempt to bring DNS in sync.
 #[derive(Debug, Default)]
 pub(super) struct SyncErrors {
-    /// An error that affects all names. Later errors of single names are left out then.
+    /// An error that affects all names. Once it is set, further errors of single names are dropped.
     pub(super) all: Option<SyncError>,
-    /// The first error of each name.
+    /// The first error of each MX name.
     pub(super) names: BTreeMap<String, SyncError>,
 }
 
@@ -96,7 +96,8 @@ impl SyncErrors {
         later.all.into_iter().for_each(|error| self.add_for_all(error));
     }
 
-    /// The error that explains most.
+    /// Returns the most specific error: the error of the first name, or else the error that affects
+    /// all names.
     pub(super) fn into_first(self) -> Option<SyncError> {
         self.names.into_values().next().or(self.all)
     }

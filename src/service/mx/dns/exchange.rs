@@ -1,4 +1,5 @@
-//! Queries and updates to one name server, over TCP, so that answers are neither cut nor forged.
+//! Sends queries and updates to one name server. They use TCP, so that answers are neither
+//! truncated nor forged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,12 +17,12 @@ use tokio::time::timeout;
 use super::sets::{Data, Set, SetName, Sets};
 
 const CONNECT: Duration = Duration::from_secs(3);
-/// A whole exchange: many queries or one update.
+/// The time limit for a whole exchange with a name server: many queries, or one update.
 const EXCHANGE: Duration = Duration::from_secs(20);
-/// Queries in flight.
+/// The most queries in flight on one connection.
 const PIPELINE: usize = 50;
 
-/// Why an exchange failed.
+/// Why a query or an update to a name server failed.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::mx) enum ExchangeError {
     #[error("{0} cannot be reached: {1}")]
@@ -32,10 +33,10 @@ pub(in crate::mx) enum ExchangeError {
     Invalid(SocketAddr, String),
     #[error("{0} does not serve the zone (it is {1} for {2})")]
     NotServed(SocketAddr, &'static str, String),
-    /// This update is rejected; another one may be accepted.
+    /// The server rejects this update, but may accept others.
     #[error("{server} refuses the update: {why}")]
     Refused { server: SocketAddr, why: String },
-    /// All updates are rejected.
+    /// The server rejects all our updates, for example because of the TSIG key.
     #[error("{server} refuses the update: {why}")]
     NotAuthorized { server: SocketAddr, why: String },
     #[error(
@@ -52,26 +53,27 @@ pub(in crate::mx) enum ExchangeError {
 }
 
 impl ExchangeError {
-    /// Whether it may end without an operator.
+    /// Returns whether the error may go away without action by an operator.
     pub(super) fn is_temporary(&self) -> bool {
         matches!(self, Self::Unreachable(..) | Self::Late(_) | Self::Changed(_) | Self::NotLeader)
     }
 
-    /// Whether updates of other names may succeed.
+    /// Returns whether the error may be specific to one name, so that updates of other names may
+    /// succeed.
     pub(super) fn may_concern_one_name(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::Changed(_) | Self::Unusable(..))
     }
 }
 
-/// The sets that a server has.
+/// The record sets that were read from one name server.
 #[derive(Debug, Default)]
 pub(super) struct ServerRecords {
     pub(super) sets: Sets,
-    /// Sets that could not be read.
+    /// The error for each record set that could not be read.
     pub(super) errors: BTreeMap<SetName, ExchangeError>,
 }
 
-/// A random message ID.
+/// Returns a random ID for a DNS message.
 pub(super) fn message_id() -> u16 {
     let [low, high, ..] = random_u64().to_le_bytes();
     u16::from_le_bytes([low, high])
@@ -97,7 +99,8 @@ pub(super) async fn read_sets(
     timeout(EXCHANGE, work).await.map_err(|_| ExchangeError::Late(server))?
 }
 
-/// Ask over one connection, and take the answered sets out of `left`.
+/// Queries the record sets in `left` over one connection, and moves each answered set from `left`
+/// to `found`.
 async fn ask(
     server: SocketAddr,
     left: &mut BTreeSet<&SetName>,
@@ -161,7 +164,7 @@ fn set_of(server: SocketAddr, answer: &Message, asked: &SetName) -> Result<Set, 
     Ok(set)
 }
 
-/// Send an update, signed at `now_s` (seconds since 1970), and check the answer.
+/// Sends a dynamic update, signed at `now_s` (seconds since 1970), and verifies the answer.
 pub(super) async fn send_update(
     server: SocketAddr,
     mut update: Message,
@@ -239,7 +242,8 @@ async fn connect(server: SocketAddr) -> Result<TcpStream, ExchangeError> {
     connected.map_err(|error| ExchangeError::Unreachable(server, error))
 }
 
-/// RFC 1035 section 4.2.2: two bytes of length before a message.
+/// Appends `message` to `out` with the two-byte length prefix of DNS over TCP (RFC 1035 section
+/// 4.2.2).
 fn frame(server: SocketAddr, message: &Message, out: &mut Vec<u8>) -> Result<(), ExchangeError> {
     let bytes = message.to_vec().map_err(|error| invalid(server, &error.to_string()))?;
     let length = u16::try_from(bytes.len());

@@ -6,7 +6,8 @@ use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
 use hickory_proto::rr::{Name, TSigner};
 use mxfleet_base::system::text_file;
 
-/// The maximum difference between the clocks, in seconds (RFC 8945 section 10).
+/// The largest difference that TSIG allows between our clock and the name server's, in seconds
+/// (RFC 8945 section 10).
 const FUDGE_S: u16 = 300;
 
 /// Why a key file cannot be used.
@@ -34,7 +35,8 @@ fn parse(text: &str) -> Option<TSigner> {
         let at = tokens.iter().position(|token| token.eq_ignore_ascii_case(word))?;
         tokens.get(at + 1).copied()
     };
-    // `tsig-keygen` writes a statement, `dnssec-keygen` a record, and `nsupdate -y` reads one word.
+    // Three formats are accepted: the statement that `tsig-keygen` writes, the record that
+    // `dnssec-keygen` writes, and the single word that `nsupdate -y` reads.
     let (algorithm, name, secret) = match tokens[..] {
         [word] if word.contains(':') => {
             let (algorithm, rest) = word.split_once(':')?;
@@ -55,7 +57,7 @@ fn parse(text: &str) -> Option<TSigner> {
     TSigner::new(secret, algorithm, Name::from_ascii(name).ok()?, FUDGE_S).ok()
 }
 
-/// The words of a BIND configuration, without comments, quotes, braces and semicolons.
+/// Splits a BIND configuration into words, dropping comments, quotes, braces and semicolons.
 fn tokens(text: &str) -> Vec<&str> {
     let (mut tokens, mut rest) = (Vec::new(), text);
     let is_separator = |c: char| c.is_whitespace() || "{};".contains(c);

@@ -1,4 +1,5 @@
-//! Observed TLSA records, for certificates that wait until senders can know their keys. Pure.
+//! Evaluates observed TLSA records, for new certificates that wait until senders can find their
+//! keys in DNS. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,8 @@ use mxfleet_cluster::{CertificateCommand, State, UnixTime};
 use super::sets::{Data, Set, SetName, Sets};
 use crate::mx::records::tlsa_owner;
 
-/// The TLSA sets that decide about waiting certificates.
+/// Returns the TLSA record sets that must be observed to decide when waiting certificates can be
+/// used.
 pub(super) fn watched(state: &State, now: UnixTime) -> BTreeSet<SetName> {
     let awaits =
         |name: &str| state.certificates().waiting().any(|next| next.certificate.covers(name));
@@ -16,7 +18,8 @@ pub(super) fn watched(state: &State, now: UnixTime) -> BTreeSet<SetName> {
     waiting.chain(state.certificates().names_with_old_tlsa()).map(|row| set_of(&row.name)).collect()
 }
 
-/// The changes that follow from the sets observed at each server.
+/// Returns the commands that record which keys are in DNS, given the record sets `observed` at each
+/// name server.
 pub(super) fn changes(state: &State, observed: &[Sets], now: UnixTime) -> Vec<CertificateCommand> {
     let all_have = |name: &str, good: &dyn Fn(&Set) -> bool| {
         let set = set_of(name);

@@ -41,36 +41,36 @@ use self::sets::{Sets, desired};
 
 /// How often the controller checks whether there is something to do.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How often the servers are read while DNS is out of sync.
+/// How often the name servers are queried while DNS is out of sync.
 pub(super) const RETRY_EVERY: Duration = Duration::from_secs(2);
-/// How often it checks for changes by others while DNS is in sync.
+/// How often the name servers are checked for changes by third parties while DNS is in sync.
 const DRIFT_EVERY: Duration = Duration::from_mins(1);
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "dns";
 
-/// Keeps DNS in sync while this node leads.
+/// The reconciler that keeps DNS in sync with the replicated state while this node is the leader.
 #[derive(Clone)]
 pub(super) struct DnsController {
     access: DnsAccess,
 }
 
-/// What the controller knows since this node became the leader.
+/// The state that the DNS controller keeps for as long as this node is the leader.
 struct Memory {
     publisher: Publisher,
     last: Option<Last>,
 }
 
-/// The last reconciliation.
+/// The inputs and the result of the last reconciliation, and when the next one is due.
 struct Last {
     desired: Sets,
     target: Target,
-    /// When these two changed.
+    /// When the desired records or the target last changed.
     since: Instant,
     in_sync: bool,
     next: Instant,
 }
 
-/// Whether this file contains a usable key.
+/// Checks that `file` contains a usable TSIG key.
 pub(super) fn check_key(file: &Path) -> Result<(), KeyError> {
     key::read(file).map(drop)
 }
@@ -80,7 +80,7 @@ impl DnsController {
         Self { access }
     }
 
-    /// Run until `stop`.
+    /// Keeps DNS in sync until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) {
         let work = async {
             let mut memory = None;
@@ -92,7 +92,8 @@ impl DnsController {
         stop.run_until_cancelled(work).await;
     }
 
-    /// Reconcile if this node leads and the desired records are new or a retry is due.
+    /// Reconciles DNS if this node is the leader, and the desired records have changed or the next
+    /// check is due.
     async fn check(&self, memory: &mut Option<Memory>) {
         if !self.access.cluster.acts_for_fleet() {
             *memory = None;
@@ -136,18 +137,21 @@ impl DnsController {
         }
         let is_recorded = self.record(&state, &desired, &synced, now).await;
         self.record_errors(&state, &synced.errors).await;
-        // Another TTL may be the old one still, or the provider's choice.
+        // A TTL that differs from the desired value may be left from the old records, or be the
+        // provider's choice.
         let may_change = since.elapsed() < DRIFT_EVERY
             && desired.iter().any(|(name, set)| synced.observed.differs(name, set));
         let pause = if in_sync && is_recorded && !may_change { DRIFT_EVERY } else { RETRY_EVERY };
         *last = Some(Last { desired, target, since, in_sync, next: Instant::now() + pause });
     }
 
-    /// Record what the servers have. Returns whether that succeeded.
+    /// Records in the replicated state what was observed at the name servers. Returns whether all
+    /// commands were applied.
     async fn record(&self, state: &State, desired: &Sets, synced: &Synced, now: UnixTime) -> bool {
         let observed = &synced.observed;
         let (before, after) = (longest_ttls(&synced.before), longest_ttls(observed));
-        // First, because the waits that begin below depend on them.
+        // The TTLs are recorded first, because the waits for DNS caches that begin below depend on
+        // them.
         let seen = |row: &MxName| before.get(&*row.name).max(after.get(&*row.name)).copied();
         if let Some(longer) = longer_ttls(state, seen)
             && !self.propose(longer).await
@@ -179,7 +183,7 @@ impl DnsController {
         is_recorded
     }
 
-    /// Log and record why DNS is out of sync, if that has changed.
+    /// Logs and records why DNS is out of sync, if the reasons have changed.
     async fn record_errors(&self, state: &State, errors: &SyncErrors) {
         METRICS.dns_out_of_sync.set(i64::from(!errors.is_empty()));
         let names = errors.names.iter().map(|(name, error)| (name.clone(), error.to_string()));
@@ -198,7 +202,8 @@ impl DnsController {
         }
     }
 
-    /// Returns whether it was applied. Otherwise the next reconciliation proposes it again.
+    /// Proposes `command` and returns whether it was applied. If not, the next reconciliation
+    /// proposes it again.
     async fn propose(&self, command: Command) -> bool {
         match self.access.cluster.change(ACTOR, wall_time(), command).await {
             Ok(Ok(_)) => return true,
@@ -209,8 +214,8 @@ impl DnsController {
     }
 }
 
-/// The command that records TTLs that are longer than the known ones. Resolvers may cache them even
-/// if not all servers are ever observed to have them.
+/// Returns the command that records any TTLs longer than the known ones. Resolvers may cache such a
+/// TTL even if it is never observed at all name servers.
 fn longer_ttls(state: &State, ttl_of: impl Fn(&MxName) -> Option<u32>) -> Option<Command> {
     let longer = |row: &MxName| {
         ttl_of(row).filter(|ttl_s| *ttl_s > row.ttl_max_s()).map(|ttl_s| (row.name.clone(), ttl_s))
@@ -219,7 +224,7 @@ fn longer_ttls(state: &State, ttl_of: impl Fn(&MxName) -> Option<u32>) -> Option
     (!ttls.is_empty()).then_some(Command::Name(NameCommand::AnnounceTtls { ttls }))
 }
 
-/// The longest TTL of each MX name in any set of any server, in seconds.
+/// Returns the longest TTL of each MX name in any record set at any name server, in seconds.
 fn longest_ttls(observed: &Observed) -> BTreeMap<&str, u32> {
     let mut longest = BTreeMap::new();
     for (name, set) in observed.sets() {
@@ -229,10 +234,12 @@ fn longest_ttls(observed: &Observed) -> BTreeMap<&str, u32> {
     longest
 }
 
-/// The command for a name that all servers have as desired, unless the state has that already.
+/// Returns the command that records that all name servers have the desired records of `row`, or
+/// `None` if the state has that already.
 fn observation(state: &State, row: &MxName, seen_ttl_s: u32, now: UnixTime) -> Option<NameCommand> {
     let (host, ttl_s) = row.desired_record(now, state.names().ttl()).unzip();
-    // A longer one that was sent may not have arrived yet.
+    // An update with a longer TTL may not have arrived yet, so the larger of the desired and
+    // observed TTL counts.
     let ttl_s = ttl_s.map(|ttl_s| ttl_s.max(seen_ttl_s));
     let is_new = row.is_moving(now)
         || ttl_s.is_some_and(|ttl_s| !row.has_ttl(ttl_s))

@@ -11,12 +11,13 @@ use super::exchange::{ExchangeError, ServerRecords, read_sets};
 use super::ownership::Ownership;
 use super::sets::{Set, SetName, Sets, describe};
 
-/// A label that no zone has.
+/// A label that no zone is expected to contain, used to detect wildcard answers.
 const PROBE: &str = "mxfleet-probe";
-/// The longest name that has room for that label (RFC 1035 section 2.3.4).
+/// The length of the longest DNS name that still has room for the probe label (RFC 1035 section
+/// 2.3.4).
 const PROBED_BYTES_MAX: usize = 252 - PROBE.len();
 
-/// What the servers have.
+/// The record sets that were read from the authoritative name servers.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     /// The servers that answered, with the sets that could be read.
@@ -26,7 +27,7 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    /// Read the `desired` and `watched` sets from all servers at once.
+    /// Reads the `desired` and `watched` record sets from all `servers` concurrently.
     pub(super) async fn read(
         servers: &[SocketAddr],
         desired: &Sets,
@@ -50,18 +51,20 @@ impl Observed {
         (Self { is_complete: answers.len() == servers.len(), answers }, errors)
     }
 
-    /// A set at each server that has answered for it.
+    /// Returns the record set `name` from each server that has answered for it.
     pub(super) fn of<'a>(&'a self, name: &'a SetName) -> impl Iterator<Item = &'a Set> {
         self.answers.iter().filter_map(|(_, sets)| sets.get(name))
     }
 
-    /// Whether all servers have the data of this set. Providers may change its TTL.
+    /// Returns whether all servers have the data of `desired`. The TTL is ignored, because
+    /// providers may change it.
     pub(super) fn confirms(&self, name: &SetName, desired: &Set) -> bool {
         let same = self.of(name).filter(|found| found.data == desired.data);
         self.is_complete && same.count() == self.answers.len()
     }
 
-    /// Whether a server has no address for a name; `None` if a missing answer could hide that.
+    /// Returns whether any server has no address for `name`, or `None` if missing answers leave
+    /// that open.
     pub(super) fn lacks_addresses(&self, name: &str) -> Option<bool> {
         let kinds =
             [RecordType::A, RecordType::AAAA].map(|kind| SetName { name: name.to_owned(), kind });
@@ -73,7 +76,7 @@ impl Observed {
         (is_missing || (self.is_complete && !found.contains(&None))).then_some(is_missing)
     }
 
-    /// The first server with other data.
+    /// Returns the difference at the first server whose data for `name` is not as desired.
     pub(super) fn difference(&self, name: &SetName, desired: &Set) -> Option<Difference> {
         self.answers.iter().find_map(|(server, sets)| {
             let found = sets.get(name).filter(|found| found.data != desired.data)?;
@@ -81,18 +84,19 @@ impl Observed {
         })
     }
 
-    /// Whether a server has other data or another TTL.
+    /// Returns whether the data or the TTL at any server differs from `desired`.
     pub(super) fn differs(&self, name: &SetName, desired: &Set) -> bool {
         self.of(name).any(|found| !desired.is_same_as(found))
     }
 
-    /// Every set of every server.
+    /// Returns every record set of every server.
     pub(super) fn sets(&self) -> impl Iterator<Item = (&SetName, &Set)> {
         self.answers.iter().flat_map(|(_, sets)| sets)
     }
 }
 
-/// The sets at one server. Unwanted answers that come from a wildcard are no records of the name.
+/// Reads the record sets from one server. An undesired answer that comes from a wildcard counts as
+/// an empty set.
 async fn read(
     server: SocketAddr,
     desired: &Sets,
@@ -116,8 +120,8 @@ async fn read(
     Ok(found)
 }
 
-/// A name beside this one, and one below it. A wildcard answers for both only if the name itself
-/// does not exist (RFC 4592 section 3.3.1).
+/// Returns a sibling and a child of the set's name. A wildcard answers for both only if the name
+/// itself does not exist (RFC 4592 section 3.3.1).
 fn probes(set: &SetName) -> [SetName; 2] {
     let parent = set.name.split_once('.').map_or("", |(_, parent)| parent);
     [parent, &set.name].map(|above| SetName { name: format!("{PROBE}.{above}"), kind: set.kind })

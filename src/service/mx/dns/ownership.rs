@@ -1,5 +1,6 @@
-//! Which records in DNS the fleet may change. A new name can have records of others, for example of
-//! a web site or a name server, and so can any name with TXT records. Pure.
+//! Decides which DNS records the fleet may change. A new MX name can already have foreign records,
+//! such as those of a web site or a name server, and any name can have foreign TXT records. This
+//! module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,17 +10,18 @@ use mxfleet_cluster::{NameStage, State};
 
 use super::sets::{Data, Set, SetName, Sets};
 
-/// The beginning of the fleet's only lasting TXT record (RFC 8461 section 3.1).
+/// The prefix of the MTA-STS TXT record (RFC 8461 section 3.1), the only permanent TXT record of
+/// the fleet.
 const POLICY_TEXT: &str = "v=STSv1";
 
-/// What distinguishes the fleet's records from foreign ones.
+/// The facts that distinguish the fleet's DNS records from foreign records.
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     /// Names that the fleet has not published yet.
     new: BTreeSet<String>,
     /// Addresses of the fleet's hosts.
     addresses: BTreeSet<IpAddr>,
-    /// The beginning of the texts that are ours.
+    /// The prefix of the TXT records that belong to the fleet.
     text: String,
 }
 
@@ -40,12 +42,14 @@ impl Ownership {
         }
     }
 
-    /// Only this text is ours: other ACME clients may use the same name.
+    /// Claims only the TXT record `text` for the fleet, because other ACME clients may use the same
+    /// name.
     pub(super) fn of_text(text: &str) -> Self {
         Self { text: text.to_owned(), ..Self::default() }
     }
 
-    /// The desired sets with the texts of others that any server has. Those keep their TTL.
+    /// Returns the desired record sets plus the foreign TXT records found at any server. Sets with
+    /// such records keep their observed TTL.
     pub(super) fn with_foreign_texts<'a>(
         &self,
         desired: &Sets,
@@ -64,7 +68,8 @@ impl Ownership {
         sets
     }
 
-    /// The foreign records in these sets of a name.
+    /// Returns the foreign records found in the `sets` of one name as text, or `None` if there are
+    /// none.
     pub(super) fn foreign(&self, sets: &[SetName], found: &Sets) -> Option<String> {
         let set = |name: &SetName| found.get(name).filter(|is| self.is_foreign(name, is));
         let theirs: BTreeSet<String> =
@@ -72,8 +77,8 @@ impl Ownership {
         (!theirs.is_empty()).then(|| theirs.into_iter().collect::<Vec<_>>().join(" "))
     }
 
-    /// Drop the foreign records of new names that are not to be published any more: they stay in
-    /// DNS, and so do the TLSA records of such a name.
+    /// Removes from `found` the foreign records of new names that are no longer to be published.
+    /// These records then stay in DNS, as do the TLSA records of such a name.
     pub(super) fn ignore_foreign(&self, desired: &Sets, found: &mut Sets) {
         let stays = |(name, set): (&SetName, &Set)| {
             (!set.data.is_empty()).then(|| name.mx_name().to_owned())

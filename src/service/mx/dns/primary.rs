@@ -1,5 +1,5 @@
-//! Updates the primary: all names at once; if it rejects that, name by name, so that the error of
-//! one name does not affect the others.
+//! Sends dynamic updates to the primary name server. Names are updated in batches. A rejected batch
+//! is repeated name by name, so that the error of one name does not affect the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,10 +15,10 @@ use super::ownership::Ownership;
 use super::sets::{SetName, Sets, differences};
 use super::update::{compose, compose_new};
 
-/// Names in one update: a message has at most 64 KiB.
+/// The most MX names in one update, because a DNS message is limited to 64 KiB.
 const NAMES_MAX: usize = 60;
 
-/// The server that takes updates.
+/// The primary name server, which accepts dynamic updates.
 pub(super) struct Primary<'a> {
     pub(super) server: SocketAddr,
     pub(super) zone: &'a str,
@@ -28,7 +28,7 @@ pub(super) struct Primary<'a> {
 }
 
 impl Primary<'_> {
-    /// Make its records the desired ones. Returns the errors of single MX names.
+    /// Updates the primary's records to `desired`. Returns the errors that affect single MX names.
     pub(super) async fn update(
         &self,
         desired: &Sets,
@@ -83,8 +83,8 @@ impl Primary<'_> {
         Ok(errors)
     }
 
-    /// Add a new name that seems to have foreign records. The server accepts that if they only come
-    /// from a wildcard of the zone.
+    /// Adds a new name that seems to have foreign records. The server accepts the update if those
+    /// records only come from a wildcard of the zone.
     async fn introduce(
         &self,
         sets: &[SetName],
@@ -102,8 +102,9 @@ impl Primary<'_> {
         }
     }
 
-    /// Replace the sets of one name. Records that come from a wildcard of the zone look like the
-    /// name's own, but cannot be replaced.
+    /// Replaces the record sets of one name. Records that come from a wildcard of the zone look
+    /// like the name's own but cannot be replaced, so a second update assumes that the sets do not
+    /// exist.
     async fn replace(
         &self,
         sets: &[SetName],
@@ -137,8 +138,9 @@ impl Primary<'_> {
         self.send_as_leader(compose(self.zone, sets, found, desired)?).await
     }
 
-    /// Reading the server may have taken long. If the next leader changes the records after this
-    /// check, the prerequisites of the update fail.
+    /// Sends `update` if this node is still the leader, since reading the server may have taken a
+    /// while. If the next leader changes the records after this check, the prerequisites of the
+    /// update fail.
     async fn send_as_leader(&self, update: Message) -> Result<(), ExchangeError> {
         if !self.cluster.acts_for_fleet() {
             return Err(ExchangeError::NotLeader);

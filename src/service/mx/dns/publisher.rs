@@ -1,5 +1,5 @@
-//! Makes DNS have the desired record sets, with the DNS command or with dynamic updates, and reads
-//! them back from every authoritative server.
+//! Publishes the desired record sets with the DNS command or with dynamic updates, and reads them
+//! back from every authoritative server.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use super::sets::{Data, Set, SetName, Sets, listed};
 #[derive(Clone)]
 pub(in crate::mx) struct DnsAccess {
     pub(in crate::mx) cluster: Cluster,
-    /// The key that signs dynamic updates.
+    /// The file with the TSIG key that signs dynamic updates.
     pub(in crate::mx) key_file: Option<PathBuf>,
     pub(in crate::mx) command: DnsCommand,
 }
@@ -33,7 +33,7 @@ pub(in crate::mx) struct DnsAccess {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::mx) struct Target {
     pub(super) way: Way,
-    /// The servers that confirm a change.
+    /// The authoritative name servers that are queried to confirm a change.
     pub(super) servers: Vec<SocketAddr>,
 }
 
@@ -44,27 +44,29 @@ pub(super) enum Way {
     ByHand,
 }
 
-/// Publishes one group of sets, and remembers what it has tried.
+/// The publisher of one group of record sets, which remembers its earlier attempts.
 pub(in crate::mx) struct Publisher {
     access: DnsAccess,
-    /// The schedule is valid for this target.
+    /// The method and name servers that `schedule` applies to. The schedule is reset when they
+    /// change.
     target: Target,
     schedule: Schedule,
 }
 
-/// The result of a reconciliation.
+/// The result of one attempt to bring DNS in sync.
 #[derive(Debug, Default)]
 pub(super) struct Synced {
-    /// What the servers had before a change; empty if they were read only once.
+    /// The records that the servers had before a change. Empty if the servers were read only once.
     pub(super) before: Observed,
     pub(super) observed: Observed,
-    /// Whether other data was found, and replaced.
+    /// Whether records with undesired data were found, and a replacement was sent.
     pub(super) is_changed: bool,
     pub(super) errors: SyncErrors,
 }
 
 impl DnsAccess {
-    /// A host with a command uses it; `mx.dns_primary` is for the others.
+    /// Returns how and where this host publishes records. Its `dns.command` takes precedence over
+    /// `mx.dns_primary`.
     pub(in crate::mx) fn target(&self, state: &State) -> Target {
         let primary = state.settings().get(settings::mx::DNS_PRIMARY);
         let mut servers = state.settings().get(settings::mx::DNS_SERVERS);
@@ -87,8 +89,9 @@ impl Publisher {
         Self { access, target, schedule: Schedule::default() }
     }
 
-    /// Try once to add this text at `owner`, or to remove it. Other texts there stay. If all
-    /// servers confirm that, the result is the longest TTL that they answer, in seconds.
+    /// Tries once to add the TXT record `text` at `owner`, or to remove it, leaving other TXT
+    /// records alone. If all servers confirm the change, returns the longest TTL in their answers,
+    /// in seconds.
     pub(in crate::mx) async fn sync_text(
         &mut self,
         owner: &str,
@@ -107,7 +110,7 @@ impl Publisher {
         synced.errors.into_first().map_or(Ok(ttl_s.unwrap_or_default()), Err)
     }
 
-    /// Reconcile once. The `watched` sets are only read.
+    /// Makes one attempt to publish the `desired` record sets. The `watched` sets are only read.
     pub(super) async fn sync(
         &mut self,
         state: &State,
@@ -165,7 +168,7 @@ impl Publisher {
         synced
     }
 
-    /// Run the command if any sets are due, and return those.
+    /// Runs the DNS command if any record sets are due, and returns the sets that it was given.
     async fn run(&mut self, program: &Program, zone: &str, sets: &Sets, found: &Observed) -> Sets {
         let due = self.schedule.due(sets, found, Instant::now());
         if due.is_empty() {
@@ -207,7 +210,7 @@ impl Publisher {
         }
     }
 
-    /// Why a set is not as desired.
+    /// Returns why a record set is not as desired, or `None` if there is no problem.
     fn explain(
         &self,
         state: &State,
@@ -231,7 +234,8 @@ impl Publisher {
     }
 }
 
-/// Take out the names that have records of others, which the command would replace.
+/// Removes from `sets` the names that have foreign records, which the DNS command would overwrite,
+/// and adds an error for each.
 fn refuse_foreign(
     sets: &mut Sets,
     found: &Observed,

@@ -1,4 +1,4 @@
-//! When to run the DNS command, and with which sets. Pure.
+//! Decides when to run the DNS command, and with which record sets. This module does no I/O.
 //!
 //! A new change is sent at once. Everything else is a retry, and all retries share one timer,
 //! because providers limit the requests of an account.
@@ -12,20 +12,23 @@ use super::sets::{Set, SetName, Sets};
 
 /// The shortest pause before a retry.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
-/// The same after a successful run: providers need some time to publish a change.
+/// The shortest pause before a retry after a successful run. Providers need some time to publish a
+/// change.
 const PROPAGATION: Duration = Duration::from_secs(15);
-/// The longest pause. deSEC, the strictest of the known providers, allows 300 changes a day.
+/// The longest pause before a retry. deSEC, the strictest of the known DNS providers, allows 300
+/// changes a day.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
-/// MX names in one run, so that it ends within its time limit.
+/// The most MX names in one run of the DNS command, so that the run ends within its time limit.
 const NAMES_MAX: usize = 20;
 
-/// What the command was given, and with which result.
+/// The retry state of the DNS command: the record sets that it was given, and the results.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     sent: BTreeMap<SetName, Sent>,
     /// When the last run ended, and whether it failed.
     last: Option<(Instant, bool)>,
-    /// The end of the first run since anything was new or confirmed.
+    /// When the first run since the last progress ended. A new or newly confirmed record set counts
+    /// as progress.
     stuck_since: Option<Instant>,
 }
 
@@ -38,7 +41,8 @@ struct Sent {
 }
 
 impl Schedule {
-    /// Note which sets have arrived, and forget those that are no longer managed.
+    /// Marks the record sets that all name servers have as confirmed, and forgets the sets that are
+    /// no longer managed.
     pub(super) fn observe(&mut self, desired: &Sets, observed: &Observed) {
         self.sent.retain(|name, _| desired.contains_key(name));
         for (name, sent) in &mut self.sent {
@@ -48,7 +52,7 @@ impl Schedule {
         }
     }
 
-    /// The sets to send now, out of `desired`.
+    /// Returns the record sets of `desired` that should be sent now.
     pub(super) fn due(&self, desired: &Sets, observed: &Observed, now: Instant) -> Sets {
         let needed = || desired.iter().filter(|(name, set)| self.is_needed(name, set, observed));
         let new = needed().filter(|(name, set)| self.sent_as(name, set).is_none());
@@ -72,7 +76,7 @@ impl Schedule {
         due.map(|(name, set)| (name.clone(), set.clone())).collect()
     }
 
-    /// The command was given these sets, and ended at `now`.
+    /// Records that a run of the DNS command with `sets` ended at `now`.
     pub(super) fn record(&mut self, sets: Sets, run: &Run, now: Instant) {
         for (name, set) in sets {
             if self.sent_as(&name, &set).is_none() {
@@ -84,7 +88,7 @@ impl Schedule {
         self.last = Some((now, run.failure.is_some()));
     }
 
-    /// The last run with this set, if it has to be repeated.
+    /// Returns the result of the last run with this record set, if the set must be sent again.
     pub(super) fn unfinished(
         &self,
         name: &SetName,
@@ -101,9 +105,10 @@ impl Schedule {
 
     fn is_needed(&self, name: &SetName, set: &Set, observed: &Observed) -> bool {
         match self.sent.get(name) {
-            // Another value may still be on its way to the servers.
+            // A different value that was sent earlier may still be on its way to the name servers.
             Some(sent) if sent.set != *set && !sent.is_confirmed => true,
-            // The provider was given the TTL, and has chosen its own.
+            // The provider has been given our TTL and may have chosen its own, so only the data is
+            // compared.
             Some(sent) if sent.set == *set && sent.run.failure.is_none() => {
                 observed.difference(name, set).is_some()
             }
@@ -111,7 +116,8 @@ impl Schedule {
         }
     }
 
-    /// The pause is half of the time without progress.
+    /// Returns whether a retry is due. Within limits, the pause is half of the time that has passed
+    /// without progress.
     fn may_retry(&self, now: Instant) -> bool {
         let Some((last, has_failed)) = self.last else { return true };
         let Some(since) = self.stuck_since else { return now >= last + PAUSE_MIN };

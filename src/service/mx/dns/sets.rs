@@ -1,4 +1,4 @@
-//! Desired and observed records of MX names. Pure.
+//! The desired and observed DNS record sets of MX names. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,13 +20,14 @@ pub(super) struct SetName {
 }
 
 impl SetName {
-    /// The MX name that the set belongs to.
+    /// Returns the MX name that the record set belongs to.
     pub(super) fn mx_name(&self) -> &str {
         mx_name_of(&self.name)
     }
 }
 
-/// The records of a set; empty if there are none.
+/// The TTL and data of the DNS records with one name and type (an RRset). The data is empty if
+/// there are no such records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Set {
     pub(super) ttl_s: u32,
@@ -34,35 +35,37 @@ pub(super) struct Set {
 }
 
 impl Set {
-    /// Whether both have the same records, with the same TTL.
+    /// Returns whether both sets have the same records and, unless they are empty, the same TTL.
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         self.data == other.data && (self.data.is_empty() || self.ttl_s == other.ttl_s)
     }
 }
 
-/// The data of a record.
+/// The data of a DNS record (RDATA).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Data {
     Address(IpAddr),
-    /// TLSA: usage, selector, matching type and data. The fleet publishes [`Data::key`].
+    /// A TLSA record has a usage, a selector, a matching type and data. The fleet publishes
+    /// [`Data::key`].
     Tlsa(u8, u8, u8, Vec<u8>),
-    /// TXT: its strings, joined.
+    /// A TXT record has its strings joined into one.
     Text(String),
-    /// CNAME.
+    /// A CNAME record points to the given name.
     Alias(String),
-    /// A type that the fleet never publishes, as text.
+    /// A record of a type that the fleet never publishes is kept as text.
     Other(String),
 }
 
 pub(super) type Sets = BTreeMap<SetName, Set>;
 
-/// One string of a TXT record (RFC 1035 section 3.3).
+/// The maximum length of one string in a TXT record (RFC 1035 section 3.3).
 const STRING_BYTES_MAX: usize = 255;
-/// Types of the records of an MX name.
+/// The types of the address records of an MX name.
 const KINDS: [RecordType; 2] = [RecordType::A, RecordType::AAAA];
 
 impl Data {
-    /// TLSA 3 1 1 with this hash (RFC 7671 section 5.1).
+    /// Creates the data of a `TLSA 3 1 1` record from the SHA-256 hash of a public key (RFC 7671
+    /// section 5.1).
     pub(super) fn key(hash: [u8; 32]) -> Self {
         let (usage, selector, matching) = (CertUsage::DaneEe, Selector::Spki, Matching::Sha256);
         Self::Tlsa(usage.into(), selector.into(), matching.into(), hash.to_vec())
@@ -85,7 +88,8 @@ impl Data {
         }
     }
 
-    /// For an update; `None` for types that the fleet never publishes.
+    /// Converts the data for a dynamic update. Returns `None` for types that the fleet never
+    /// publishes.
     pub(super) fn to_rdata(&self) -> Option<RData> {
         match self {
             Self::Address(IpAddr::V4(ip)) => Some(RData::A(A(*ip))),
@@ -119,10 +123,11 @@ impl std::fmt::Display for Data {
     }
 }
 
-/// The desired records at `now`, with empty sets for names that must not be in DNS.
+/// Returns the desired record sets at `now`, with empty sets for names that must not be in DNS.
 pub(super) fn desired(state: &State, now: UnixTime) -> Sets {
     let mut sets = Sets::new();
-    // Others may publish TLSA records then.
+    // If `mx.tlsa` is `ignore`, third parties may publish TLSA records, so the fleet leaves them
+    // alone.
     let with_keys = state.settings().get(settings::mx::TLSA) != settings::Tlsa::Ignore;
     for row in state.names().iter() {
         let is_removed = matches!(row.stage, NameStage::Removed { .. });
@@ -151,7 +156,7 @@ pub(super) fn desired(state: &State, now: UnixTime) -> Sets {
     sets
 }
 
-/// The observed sets that differ from the desired ones, each with a description.
+/// Returns the observed record sets that differ from the desired sets, each with a description.
 pub(super) fn differences(desired: &Sets, observed: &Sets) -> Vec<(SetName, String)> {
     let mut differences = Vec::new();
     for (name, expected) in desired {
@@ -163,12 +168,12 @@ pub(super) fn differences(desired: &Sets, observed: &Sets) -> Vec<(SetName, Stri
     differences
 }
 
-/// A difference in words.
+/// Describes how the record set `found` differs from `expected`, for logs and errors.
 pub(super) fn describe(name: &SetName, expected: &Set, found: &Set) -> String {
     format!("{} {} is {}, expected {}", name.name, name.kind, listed(found), listed(expected))
 }
 
-/// A set in words.
+/// Formats the data and the TTL of a record set, for logs and errors.
 pub(super) fn listed(set: &Set) -> String {
     if set.data.is_empty() {
         return "nothing".to_owned();

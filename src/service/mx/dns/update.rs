@@ -1,4 +1,5 @@
-//! Updates (RFC 2136). An update is atomic, and applies only if the sets are as they were read.
+//! Builds dynamic DNS updates (RFC 2136). An update is atomic, and applies only if the record sets
+//! are still as they were read.
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
@@ -6,7 +7,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use super::exchange::{ExchangeError, message_id, name};
 use super::sets::{Data, Set, SetName, Sets};
 
-/// The update that replaces the `found` records of these sets by the desired ones.
+/// Builds the update that replaces the `found` records of `sets` with the `desired` records.
 pub(super) fn compose(
     zone: &str,
     sets: &[SetName],
@@ -23,7 +24,8 @@ pub(super) fn compose(
         let old = found.get(set).unwrap_or(&none);
         let new = desired.get(set).unwrap_or(&none);
         for record in prerequisite(&owner, set.kind, old) {
-            // An alias is found for every type.
+            // A CNAME record is returned for every queried type, but is added as a prerequisite
+            // only once.
             if record.record_type() != RecordType::CNAME || !message.answers.contains(&record) {
                 message.add_answer(record);
             }
@@ -33,7 +35,8 @@ pub(super) fn compose(
     Ok(message)
 }
 
-/// The same for a new name, and only if the name has no foreign address or alias.
+/// Builds the update that adds a new name, on the condition that the name has no foreign address or
+/// CNAME record.
 pub(super) fn compose_new(
     zone: &str,
     sets: &[SetName],
@@ -50,7 +53,8 @@ pub(super) fn compose_new(
     Ok(message)
 }
 
-/// RFC 2136 section 2.4.2, the set exists with this value, or 2.4.3, it does not exist.
+/// Returns the prerequisite that the record set has the value `old` (RFC 2136 section 2.4.2) or, if
+/// `old` is empty, does not exist (section 2.4.3).
 fn prerequisite(owner: &Name, kind: RecordType, old: &Set) -> Vec<Record> {
     let data: Vec<RData> = old.data.iter().filter_map(Data::to_rdata).collect();
     if data.is_empty() {
@@ -59,8 +63,9 @@ fn prerequisite(owner: &Name, kind: RecordType, old: &Set) -> Vec<Record> {
     data.into_iter().map(|data| Record::from_rdata(owner.clone(), 0, data)).collect()
 }
 
-/// RFC 2136 section 2.5.2, delete the set, and 2.5.1, add to it. Where there is an alias, nothing
-/// can be added (section 3.4.2.2).
+/// Returns the update records that delete a set (RFC 2136 section 2.5.2) and add `new` (section
+/// 2.5.1). A CNAME record is deleted first, because nothing can be added beside it (section
+/// 3.4.2.2).
 fn replacement(owner: &Name, kind: RecordType, old: &Set, new: &Set) -> Vec<Record> {
     let alias = old.data.iter().any(|data| matches!(data, Data::Alias(_)));
     let alias = alias.then(|| empty(owner, RecordType::CNAME, DNSClass::ANY));

@@ -1,4 +1,4 @@
-//! Sums up the MX records of a customer's domains. Pure.
+//! Summarizes the MX records of a customer's domains. This module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,20 +14,21 @@ fn exchangers(lookups: &Lookups) -> impl Iterator<Item = &Exchanger> {
     lookups.iter().flat_map(|(_, lookup)| lookup.iter().flatten())
 }
 
-/// Whether a lookup for a domain has failed.
+/// Returns whether the MX lookup of a domain failed, or the address lookup for one of its records.
 fn has_failed(adviser: &Adviser<'_>, lookup: &Lookup) -> bool {
     lookup.as_ref().map_or(true, |found| found.iter().any(|found| adviser.is_unknown(found)))
 }
 
-/// Whether it is not known where mail for a domain goes. A wildcard without records has
-/// subdomains with their own.
+/// Returns whether it is unknown where a domain's mail goes. That includes a wildcard without MX
+/// records, whose subdomains may have their own.
 fn is_incomplete(adviser: &Adviser<'_>, lookup: &Lookup) -> bool {
     has_failed(adviser, lookup) || lookup.as_ref().is_ok_and(Vec::is_empty)
 }
 
-/// The MX names in the records of any domain. The name that most domains prefer comes first.
+/// Returns our MX names that occur in the records of a customer's domains. The name that most
+/// domains prefer comes first.
 pub(super) fn used_names(adviser: &Adviser<'_>, customer: &str, lookups: &Lookups) -> UsedNames {
-    // How many domains prefer a name, and its best place in any.
+    // A name is ranked by how many domains prefer it, and then by its best position in any domain.
     let mut ranks: BTreeMap<&String, (Reverse<usize>, usize)> = BTreeMap::new();
     for (_, lookup) in lookups {
         let names = lookup.iter().flatten().filter_map(|found| adviser.name_in(found));
@@ -46,7 +47,7 @@ pub(super) fn used_names(adviser: &Adviser<'_>, customer: &str, lookups: &Lookup
     }
 }
 
-/// The result for one domain. A domain of the service has no `row`.
+/// Returns the survey result for one domain. `row` is `None` for the service's own domains.
 pub(super) fn of_domain(
     adviser: &Adviser<'_>,
     row: Option<&Domain>,
@@ -60,8 +61,8 @@ pub(super) fn of_domain(
     DomainMx { status, names: names.cloned().collect() }
 }
 
-/// The result for a migration: one domain with a retired name decides it; a domain without an
-/// answer makes it unknown.
+/// Returns whether a customer has followed a migration. One domain with a retired name means that
+/// it has not; failing that, a domain without an answer makes the result unknown.
 pub(super) fn summarize(adviser: &Adviser<'_>, lookups: &Lookups, at: UnixTime) -> Survey {
     match () {
         () if exchangers(lookups).any(|found| adviser.is_retired(found)) => Survey::Old { at },
@@ -71,7 +72,7 @@ pub(super) fn summarize(adviser: &Adviser<'_>, lookups: &Lookups, at: UnixTime) 
     }
 }
 
-/// Those of the `new` names that the records of any domain have.
+/// Returns the `new` MX names that occur in the records of at least one domain.
 pub(super) fn adopted(adviser: &Adviser<'_>, lookups: &Lookups, new: &[String]) -> Vec<String> {
     let names: BTreeSet<&String> =
         exchangers(lookups).filter_map(|found| adviser.name_in(found)).collect();

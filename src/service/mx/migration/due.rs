@@ -1,4 +1,4 @@
-//! Which customers are mailed about a migration next. Pure.
+//! Decides which customers are notified of a migration next. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,9 @@ use mxfleet_cluster::{
 };
 use mxfleet_inbound::policy::contacts::contacts;
 
-/// Whether notifications can be sent at `now`: the names that they announce serve mail. After
-/// the end, customers that were suspended until then are notified.
+/// Returns whether the notifications of `migration` can be sent at `now`: the names that they
+/// announce must serve mail. After the migration has ended, customers that were suspended until
+/// then are notified.
 pub(super) fn is_ready(state: &State, migration: &Migration, now: UnixTime) -> bool {
     match migration.stage {
         MigrationStage::Announced { .. } => state.migrations().unready_name().is_none(),
@@ -18,7 +19,8 @@ pub(super) fn is_ready(state: &State, migration: &Migration, now: UnixTime) -> b
     }
 }
 
-/// Active customers that may have to act, and have not got their notification of the newest round.
+/// Returns the active customers that may have to act, and have not received the notification of the
+/// latest round.
 pub(super) fn due<'a>(
     state: &'a State,
     migration: &'a Migration,
@@ -53,9 +55,10 @@ fn is_due(
     let is_next = step.round < migration.rounds;
     match () {
         () if migration.is_cancelled() => is_next,
-        // Notified customers could move in time; customers that were suspended could not.
+        // After the migration has ended, only customers that were never notified, because they were
+        // suspended, are due. The others had time to move.
         () if !migration.is_open() => step.round == 0 && late.contains(&customer.id),
-        // A customer without a contact may have one by now.
+        // A customer that could not be notified for lack of a contact may have added one by now.
         () if !step.is_notified() => is_next || !contacts(customer).is_empty(),
         () => is_next && late.contains(&customer.id),
     }

@@ -16,13 +16,14 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Time limit for a policy. RFC 8461 section 3.3 suggests a minute, but a survey has many domains.
+/// The time limit for fetching a policy. RFC 8461 section 3.3 suggests a minute, but a survey
+/// covers many domains.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum length of a policy (RFC 8461 section 3.3).
 const BYTES_MAX: usize = 64 << 10;
 const PORT: u16 = 443;
 
-/// Reads policies.
+/// A client that fetches customers' MTA-STS policies over HTTPS.
 #[derive(Clone)]
 pub(in crate::mx) struct PolicyReader {
     pub(in crate::mx) dns: Dns,
@@ -31,8 +32,8 @@ pub(in crate::mx) struct PolicyReader {
 }
 
 impl PolicyReader {
-    /// Whether a domain's policy allows mail to these MX hosts. An unreadable policy does not: many
-    /// senders still have an earlier version, which is unknown.
+    /// Returns whether the MTA-STS policy of `domain` allows mail to all `hosts`. An unreadable
+    /// policy counts as a refusal, because many senders still cache an earlier, unknown version.
     pub(super) async fn allows(&self, domain: &str, hosts: &[String]) -> bool {
         // A policy is for one domain, and the subdomains of a wildcard are not known.
         if mxfleet_cluster::wildcard_parent(domain).is_some() {
@@ -73,7 +74,7 @@ impl PolicyReader {
     }
 }
 
-/// Whether a policy allows mail to a host, or is not enforced.
+/// Returns whether `policy` allows mail to `host`, or is not enforced.
 fn allows(policy: &str, host: &str) -> bool {
     let fields = policy.lines().filter_map(|line| line.split_once(':'));
     let fields: Vec<(&str, &str)> = fields.map(|(key, value)| (key.trim(), value.trim())).collect();

@@ -1,4 +1,4 @@
-//! What a notification about a migration contains. Pure.
+//! Builds the content of a notification about a migration. This module does no I/O.
 
 use mxfleet_cluster::{
     Customer, Migration, MigrationMail, MigrationStage, MigrationStep, Route, State,
@@ -9,11 +9,12 @@ use crate::customers::mail::variables::{self, DomainRecords, KindVariables, Reco
 use crate::customers::mail::{Draft, NotificationKind};
 use crate::mx::advice::{Adviser, MxRecord, Obstacle, from_scratch};
 
-/// Records that are listed; the other domains follow the same pattern.
+/// The most MX records that a notification lists. Further domains follow the same pattern, and are
+/// only counted.
 const RECORDS_MAX: usize = 1000;
 
-/// The next notification to a customer about the newest migration. Its ID depends on the migration,
-/// the round and the customer only, so that a notification that is sent twice is recognized.
+/// Builds the next notification to `customer` about the newest migration. Its ID depends only on
+/// the migration, the round and the customer, so that a duplicate is recognized.
 pub fn draft(state: &State, migration: &Migration, customer: &Customer, found: &Lookups) -> Draft {
     let step = state.migrations().step(&customer.id);
     let kind = match migration.stage {

@@ -21,12 +21,13 @@ use super::survey::{Findings, Surveyor};
 use crate::customers::mail::{Mailer, are_notifications_on};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Notifications recorded with one command, and so the most that are sent twice.
+/// The most notifications that one command records, and so the most that a change of leader can
+/// duplicate.
 const BATCH: usize = 20;
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "migration";
 
-/// Mails customers while this node leads.
+/// The task that notifies customers of a migration while this node is the leader.
 #[derive(Clone)]
 pub(in crate::mx) struct MigrationNotifier {
     pub(in crate::mx) cluster: Cluster,
@@ -35,7 +36,8 @@ pub(in crate::mx) struct MigrationNotifier {
 }
 
 impl MigrationNotifier {
-    /// Run until a record is rejected: then the same notifications would be sent again and again.
+    /// Sends notifications as they become due. Stops if the fleet refuses to record them, because
+    /// they would be sent again and again.
     pub(in crate::mx) async fn run(self) {
         loop {
             let has_more =
@@ -54,7 +56,8 @@ impl MigrationNotifier {
         }
     }
 
-    /// Notify the next customers; `false` if nobody is due or notifications cannot be queued.
+    /// Notifies the next batch of customers. Returns `false` if nobody is due or notifications
+    /// cannot be queued.
     async fn notify_next(&self) -> Result<bool, CommandError> {
         let Some(findings) = self.survey_next().await else { return Ok(false) };
         let state = self.cluster.view();
@@ -85,10 +88,12 @@ impl MigrationNotifier {
         Ok(queued.is_ok())
     }
 
-    /// Look up the records of the next customers; `None` if there is nothing to do for now.
+    /// Looks up the MX records of the next batch of customers. Returns `None` if there is nothing
+    /// to do for now.
     async fn survey_next(&self) -> Option<Findings> {
         let state = self.cluster.view();
-        // A notification advises names, which must serve mail, and which cached MTA-STS policies must allow.
+        // The MX names that a notification recommends must serve mail, and cached MTA-STS policies
+        // must allow them.
         let is_served = |names: &[String]| {
             names.is_empty() || names.iter().any(|name| state.names().serves(name))
         };
@@ -113,8 +118,8 @@ impl MigrationNotifier {
         Some(findings)
     }
 
-    /// Repeats the command until it is decided: without a record the same notifications are due
-    /// again.
+    /// Records sent notifications. Retries until `command` is applied or refused, because
+    /// unrecorded notifications would be sent again.
     async fn record(&self, command: MigrationCommand) -> Result<(), CommandError> {
         let request = Request::new(random_id(), ACTOR, wall_time(), Command::Migration(command));
         loop {
@@ -127,7 +132,7 @@ impl MigrationNotifier {
     }
 }
 
-/// The migration whose notifications can be sent.
+/// Returns the newest migration if its notifications can be sent now.
 fn ready(state: &State) -> Option<&Migration> {
     state.migrations().newest().filter(|last| is_ready(state, last, wall_time()))
 }

@@ -23,41 +23,43 @@ use crate::mx::advice::{Adviser, Lookup, look_up};
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after results could not be recorded, so that name servers are not asked in a loop.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
-/// Domains that are looked up at the same time. Each dead one occupies a place for `dns_timeout`.
+/// The most domains that are looked up concurrently. A domain whose name servers do not answer
+/// occupies a slot for `dns_timeout`.
 const LOOKUPS_MAX: usize = 128;
-/// Domains of one customer that are listed because of their MTA-STS policy.
+/// The most domains of one customer that are listed as blocked by their MTA-STS policy.
 const DOMAINS_MAX: usize = 20;
-/// Customers or domains in one command.
+/// The most customers or domains whose results one command records.
 const BATCH: usize = 200;
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "survey";
 
-/// Takes the place of a customer for the service's own domains. No customer has this ID.
+/// The placeholder customer ID for the service's own domains. No real customer has this ID.
 const SERVICE: &str = "";
 
-/// The MX records of each domain, by customer, in order.
+/// The result of a survey: for each customer ID, its domains in order of name, with their MX
+/// records.
 pub type Findings = BTreeMap<String, Vec<(String, Lookup)>>;
 
-/// Why findings were not recorded.
+/// Why the results of a survey were not recorded.
 #[derive(Debug, thiserror::Error)]
 pub enum SurveyError {
-    /// The change of the replicated state was not decided.
+    /// The fleet reached no decision on the command, for example for lack of a quorum.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The change was rejected.
+    /// The replicated state refused the command.
     #[error(transparent)]
     Refused(#[from] CommandError),
 }
 
-/// Surveys the domains of customers: regularly while this node leads, when there are new domains or
-/// names, and before decisions that depend on the result.
+/// The task that looks up customers' MX records: regularly while this node is the leader, when
+/// there are new domains or names, and before decisions that depend on the result.
 #[derive(Clone)]
 pub struct Surveyor {
     cluster: Cluster,
     dns: Dns,
     router: Router,
     policies: PolicyReader,
-    /// The newest survey that an operator waits for.
+    /// The progress of the newest survey that an operator is waiting for.
     watched: Arc<Mutex<Weak<Progress>>>,
 }
 
@@ -66,7 +68,7 @@ pub struct Surveyor {
 struct Progress {
     total: AtomicUsize,
     done: AtomicUsize,
-    /// Our own resolver does not answer, so the other domains are not tried.
+    /// Whether our own resolver has stopped answering, so that the remaining domains are skipped.
     is_abandoned: AtomicBool,
 }
 
@@ -76,7 +78,8 @@ impl Surveyor {
     }
 
     pub(in crate::mx) async fn run(self) {
-        // The state of the last survey, and when the last complete one ended.
+        // `last` holds the replicated state that the last survey used, and the time at which the
+        // last complete survey ended.
         let mut last: Option<(Arc<State>, Instant)> = None;
         loop {
             tick(CHECK_EVERY).await;
@@ -106,20 +109,21 @@ impl Surveyor {
         }
     }
 
-    /// Look up all domains while an operator waits.
+    /// Looks up the MX records of all domains, and tracks the progress for a waiting operator.
     pub async fn look_up_all(&self) -> Findings {
         let progress = Arc::new(Progress::default());
         *self.watched.lock() = Arc::downgrade(&progress);
         self.look_up_with(all_customers(&self.cluster.view()), &progress).await
     }
 
-    /// The domains that [`Self::look_up_all`] has looked up so far, and all of them.
+    /// Returns how many domains [`Self::look_up_all`] has looked up so far and their total, or
+    /// `None` if it is not running.
     pub fn progress(&self) -> Option<(usize, usize)> {
         let progress = self.watched.lock().upgrade()?;
         Some((progress.done.load(Ordering::Relaxed), progress.total.load(Ordering::Relaxed)))
     }
 
-    /// Look up the domains of these customers.
+    /// Looks up the MX records of all domains of `customers`.
     pub async fn look_up(&self, customers: Vec<String>) -> Findings {
         self.look_up_with(customers, &Progress::default()).await
     }
@@ -161,7 +165,13 @@ impl Surveyor {
         lookup
     }
 
-    /// Record everything. Returns the number of customers that got other names.
+    /// Records a survey's results for domains, customers and any open migration. Returns the number
+    /// of customers whose MX names changed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a batch of results cannot be committed, as without a quorum, or is refused. Earlier
+    /// batches stay recorded.
     pub async fn record(&self, findings: &Findings) -> Result<u64, SurveyError> {
         let reassigned = self.record_names(findings).await?;
         if open_migration(&self.cluster.view()).is_some() {
@@ -170,8 +180,13 @@ impl Surveyor {
         Ok(reassigned)
     }
 
-    /// Record the status of each domain, and assign customers the names that they use. Returns the
-    /// number of customers that had others.
+    /// Records the status of each domain, and assigns customers the MX names that they use. Returns
+    /// the number of customers whose names changed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a batch of domains or customers cannot be committed, as without a quorum, or is
+    /// refused. Earlier batches stay recorded.
     pub async fn record_names(&self, findings: &Findings) -> Result<u64, SurveyError> {
         self.record_domains(findings).await?;
         let state = self.cluster.view();
@@ -206,7 +221,12 @@ impl Surveyor {
         Ok(())
     }
 
-    /// Record what the findings mean for the newest migration.
+    /// Records how far each surveyed customer has followed the newest migration.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a batch of customers cannot be committed, as without a quorum, or is refused.
+    /// Earlier batches stay recorded.
     pub async fn record_steps(&self, findings: &Findings) -> Result<(), SurveyError> {
         let (state, at) = (self.cluster.view(), wall_time());
         let Some(migration) = state.migrations().newest() else { return Ok(()) };
@@ -227,7 +247,7 @@ impl Surveyor {
         Ok(())
     }
 
-    /// The domains by customer whose MTA-STS policy does not allow their names.
+    /// Returns the domains whose MTA-STS policy does not allow their new MX names, by customer ID.
     async fn disallowed(&self, checks: Vec<PolicyCheck>) -> BTreeMap<String, Vec<String>> {
         let one = |check: PolicyCheck| async move {
             (self.policies.allows(&check.domain, &check.names).await, check)
@@ -253,12 +273,12 @@ struct PolicyCheck {
     names: Vec<String>,
 }
 
-/// The names that are new in the records of each domain: those that it still has to add, and those
-/// of the migration that it has added.
+/// Returns the new MX names that each domain's MTA-STS policy must allow: the names that the domain
+/// has yet to add, and the migration's names that it has added.
 fn policy_checks(state: &State, adviser: &Adviser<'_>, findings: &Findings) -> Vec<PolicyCheck> {
     let new = state.migrations().newest().map_or(&[][..], |migration| &migration.introduce);
     let check = |(domain, lookup): &(String, Lookup)| {
-        // The fleet keeps the policies that it hosts up to date.
+        // Policies that the fleet hosts need no check, because the fleet keeps them up to date.
         let is_own = state.mta_sts().mode(domain) == MtaStsMode::Off;
         let row = state.domains().get(domain).filter(|_| is_own)?;
         let advice = adviser.advise(row, lookup);
@@ -278,7 +298,8 @@ fn all_customers(state: &State) -> Vec<String> {
     state.customers().iter().map(|row| row.id.clone()).chain([SERVICE.to_owned()]).collect()
 }
 
-/// What the results of a survey depend on, besides DNS and the domains of customers.
+/// Returns the parts of the state that survey results depend on, apart from customers' domains. A
+/// change requires a complete survey.
 fn premises(state: &State) -> (Vec<(&str, NameStage, bool)>, Vec<&str>) {
     let names = state.names().iter().filter(|row| row.desired_host().is_some());
     (

@@ -14,9 +14,9 @@ use super::record::{self, OWNER_PREFIX, Published};
 use super::{HOST_PREFIX, LOOKUP_TIMEOUT, Policies, waits_for};
 use crate::probe::Prober;
 
-/// MX hosts whose certificates are checked.
+/// The most hosts from a domain's MX records whose certificates are checked.
 const HOSTS_MAX: usize = 8;
-/// How long an operator waits for the certificates.
+/// The time limit for checking the certificate of an MX host, while an operator waits.
 const CERTIFICATES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a domain's hosted MTA-STS policy.
@@ -26,21 +26,22 @@ pub struct MtaStsRow {
     pub records: Vec<AliasRow>,
     /// What keeps senders from finding the policy, or from delivering once it is enforced.
     pub problems: Vec<String>,
-    /// What a new MX name of its customer waits for. Until then it must not be in MX records.
+    /// What a new MX name of the domain's customer is waiting for. The name must not appear in MX
+    /// records until the wait is over.
     pub waits_for: Option<String>,
 }
 
-/// A CNAME record that a customer adds.
+/// A CNAME record that a customer must publish to use the hosted MTA-STS policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AliasRow {
     /// The record, as a line of a zone file.
     pub record: String,
-    /// Whether DNS has it; absent if the lookup fails.
+    /// Whether the record is in DNS; absent if the lookup failed.
     pub published: Option<bool>,
 }
 
 impl AliasRow {
-    /// Whether DNS has it, for people.
+    /// Returns whether the record is in DNS, as text for display.
     pub fn verdict(&self) -> &'static str {
         match self.published {
             Some(true) => "published",
@@ -51,7 +52,8 @@ impl AliasRow {
 }
 
 impl Policies {
-    /// The records that a domain needs; none if its mode is `off`.
+    /// Returns the CNAME records that `domain` needs, and whether each is published. The list is
+    /// empty if the MTA-STS mode is `off`.
     pub async fn aliases(&self, state: &State, domain: &str) -> Vec<AliasRow> {
         if state.mta_sts().mode(domain) == MtaStsMode::Off {
             return Vec::new();
@@ -68,7 +70,8 @@ impl Policies {
             if aliases.contains(&target) || addresses.is_empty() {
                 return Some(aliases.contains(&target));
             }
-            // Some providers answer with the addresses of the target.
+            // Some DNS providers flatten a CNAME record, and answer with the addresses of its
+            // target.
             let wanted = self.dns.addresses(&target).await.ok()?;
             Some(addresses.iter().all(|address| wanted.contains(address)))
         };
@@ -76,7 +79,8 @@ impl Policies {
         AliasRow { record: format!("{name}. IN CNAME {target}."), published }
     }
 
-    /// Check everything, for an operator; `None` if the domain's mode is `off`.
+    /// Checks the DNS records, settings and certificates that a domain's policy needs. Returns
+    /// `None` if its MTA-STS mode is `off`.
     pub async fn check(&self, prober: &Prober, state: &State, row: &Domain) -> Option<MtaStsRow> {
         if state.mta_sts().mode(&row.name) == MtaStsMode::Off {
             return None;
@@ -102,7 +106,7 @@ impl Policies {
         Some(MtaStsRow { records, problems: problems.collect(), waits_for })
     }
 
-    /// What an operator must know after setting the mode of a domain.
+    /// Returns the warnings for an operator who has just set the MTA-STS mode of a domain.
     pub async fn warnings(&self, prober: &Prober, state: &State, row: &Domain) -> Vec<String> {
         match state.mta_sts().mode(&row.name) {
             MtaStsMode::Off => Vec::new(),
@@ -114,7 +118,8 @@ impl Policies {
         }
     }
 
-    /// MX hosts that a sender which enforces the policy would not deliver to.
+    /// Describes each MX host of a domain that senders would not deliver to if they enforced the
+    /// policy.
     async fn certificate_problems(
         &self,
         prober: &Prober,
@@ -140,7 +145,7 @@ impl Policies {
 }
 
 async fn certificate_problem(prober: &Prober, state: &State, host: &str) -> Option<String> {
-    // If the lookup fails, the test of TLS reports that.
+    // A failed lookup is ignored here, because the TLS test below reports it.
     let addresses = prober.dns().addresses(host).await.unwrap_or_default();
     if !prober.router().is_fleet(host, &addresses) {
         return prober.tls_problem(host).await;
@@ -159,7 +164,7 @@ fn missing_settings(state: &State) -> impl Iterator<Item = String> {
     missing.map(|(_, setting)| format!("senders cannot find the policy until you set {setting}"))
 }
 
-/// The host name of the public site.
+/// Returns the host name of the public site, from the setting `site.url`.
 fn site_host(state: &State) -> Option<&str> {
     let (_, authority) = state.settings().get(settings::site::URL)?.split_once("://")?;
     authority.split(':').next().filter(|host| mxfleet_cluster::is_host_name(host))

@@ -1,7 +1,8 @@
 //! Hosts MTA-STS policies (RFC 8461) for customers' domains.
 //!
-//! Every host serves them, and a reverse proxy has their certificates. The replicated state has
-//! their content and their ID, which the leader keeps up to date with DNS.
+//! Every host serves the policies, behind a reverse proxy that has their TLS certificates. The
+//! replicated state holds the content and the ID of the policies, and the leader keeps both in sync
+//! with DNS.
 
 mod check;
 mod record;
@@ -23,14 +24,15 @@ pub(super) use self::record::record;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::clock::{moment, wall_time};
 
-/// What the host name of a domain's policy begins with (RFC 8461 section 3.2).
+/// The prefix of the host name that serves a domain's policy (RFC 8461 section 3.2).
 pub const HOST_PREFIX: &str = "mta-sts.";
-/// How long a request waits for the newest state. Without a quorum it does not come.
+/// How long a policy request waits for the newest replicated state, which never arrives without a
+/// quorum.
 const CATCH_UP_TIMEOUT: Duration = timers::ANSWER;
-/// Time limit for a lookup. Senders wait only a few seconds for a policy.
+/// The time limit for a DNS lookup. Senders wait only a few seconds for a policy.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The policies, as this host serves them. Clones share them.
+/// A shared handle to the MTA-STS policies that this host serves for customers' domains.
 #[derive(Clone)]
 pub struct Policies {
     cluster: Cluster,
@@ -39,7 +41,7 @@ pub struct Policies {
     caught_up: Arc<Mutex<(Instant, bool)>>,
 }
 
-/// Why a sender gets no policy. It keeps the one that it has.
+/// Why a sender gets no MTA-STS policy. The sender then keeps using its cached policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoPolicy {
     #[error("This service has no MTA-STS policy for this host name.")]
@@ -51,21 +53,28 @@ pub enum NoPolicy {
 }
 
 impl Policies {
-    /// `dns` should have a cache: each request looks up the MX records of its domain.
+    /// Creates the handle. `dns` should have a cache, because each request looks up the MX records
+    /// of its domain.
     pub fn new(cluster: Cluster, dns: Dns) -> Self {
         Self { cluster, dns, caught_up: Arc::new(Mutex::new((Instant::now(), false))) }
     }
 
-    /// Whether a domain (lowercase A-label) has a policy.
+    /// Returns whether the fleet hosts a policy for `domain`, given in lowercase A-labels.
     pub async fn is_hosted(&self, domain: &str) -> bool {
         self.catch_up().await;
         self.cluster.view().mta_sts().policy(domain, wall_time()).is_some()
     }
 
-    /// The policy of a domain as senders read it.
+    /// Returns the policy file of `domain`, as senders fetch it.
     ///
-    /// A sender stores it with the ID that it has just found in DNS, and may keep it until that
-    /// changes. So this host must not answer from a state that is older than that ID.
+    /// A sender caches the policy under the ID that it has just found in DNS, and may keep it until
+    /// the ID changes. So this host must not answer from a state that is older than that ID.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NoPolicy::NotHosted`] if the domain has no policy here, [`NoPolicy::Outdated`] if
+    /// neither the leader nor DNS confirms that this host's state is recent enough, and
+    /// [`NoPolicy::UnknownHosts`] if the domain's MX hosts are unknown.
     pub async fn text(&self, domain: &str) -> Result<String, NoPolicy> {
         let is_current = self.catch_up().await;
         let state = self.cluster.view();
@@ -76,19 +85,22 @@ impl Policies {
         if policy.mode == MtaStsMode::Off {
             return Ok(render(&policy));
         }
-        // The leader may not have seen the newest records yet.
+        // The MX hosts are looked up again, because the leader may not have seen the newest records
+        // yet.
         match self.mx_hosts(domain).await {
             Some(hosts) => policy.patterns.extend(hosts),
             None if policy.is_complete => {}
             None if is_backup_mx(&state, domain) => return Err(NoPolicy::UnknownHosts),
-            // Most such domains have only our names, but mail must not depend on a guess.
+            // The MX hosts are unknown. They are probably just our names, but mail must not depend
+            // on a guess, so the policy is not enforced.
             None => policy.mode = MtaStsMode::Testing,
         }
         if policy.patterns.is_empty() { Err(NoPolicy::UnknownHosts) } else { Ok(render(&policy)) }
     }
 
-    /// Whether this host has all changes that were made before this call. Waiting calls share one
-    /// question to the leader, so that strangers cannot flood it.
+    /// Waits for all changes that were committed before this call, and returns whether this host
+    /// has them. Concurrent calls share one request to the leader, so that outside clients cannot
+    /// flood it.
     async fn catch_up(&self) -> bool {
         let called = Instant::now();
         let mut last = self.caught_up.lock().await;
@@ -100,7 +112,8 @@ impl Policies {
         last.1
     }
 
-    /// The hosts that senders find for a domain, the preferred ones first; `None` if DNS fails.
+    /// Returns the MX hosts that senders find for `domain` in order of preference, or `None` if DNS
+    /// fails.
     async fn mx_hosts(&self, domain: &str) -> Option<Vec<String>> {
         let lookup = async {
             let mut records = self.dns.exchangers(domain).await.ok()?;
@@ -119,7 +132,7 @@ fn is_backup_mx(state: &State, domain: &str) -> bool {
     state.target_of(domain).is_some_and(|row| row.route == Route::Mx)
 }
 
-/// RFC 8461 section 3.2.
+/// Formats a policy file as in RFC 8461 section 3.2.
 fn render(policy: &MtaStsPolicy) -> String {
     let mut text = "version: STSv1\r\n".to_owned();
     // Writing to a string cannot fail.
@@ -135,7 +148,8 @@ fn render(policy: &MtaStsPolicy) -> String {
     text
 }
 
-/// For operators: completes the sentence "The MX name waits for ...".
+/// Describes an MTA-STS wait for operators. The text completes the sentence "The MX name waits for
+/// ...".
 pub fn waits_for(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
     match wait {
         MtaStsWait::Caches { until } => {
@@ -152,7 +166,7 @@ pub fn waits_for(state: &State, (wait, name): (MtaStsWait, &str)) -> String {
     }
 }
 
-/// For customers: why they must not change their MX records yet.
+/// Returns the text that explains to a customer why its MX records must not change yet.
 pub fn ask_to_wait(wait: MtaStsWait) -> String {
     let when = match wait {
         MtaStsWait::Caches { until } => format!("on {}", moment(until)),

@@ -7,21 +7,23 @@ use tokio::time::timeout;
 
 use super::LOOKUP_TIMEOUT;
 
-/// What the record of a domain's policy begins with.
+/// The prefix of the DNS name that holds a domain's MTA-STS TXT record.
 pub(super) const OWNER_PREFIX: &str = "_mta-sts.";
 const TEXT_PREFIX: &str = "v=STSv1; id=";
 
-/// The name that customers point their records to.
+/// Returns the DNS name of the fleet's MTA-STS TXT record, which customers point their CNAME
+/// records to.
 pub(super) fn owner(state: &State) -> Option<String> {
     state.settings().get(settings::mx::ZONE).map(|zone| format!("{OWNER_PREFIX}{zone}"))
 }
 
-/// Owner, TTL in seconds and text of the record; `None` if the fleet has never hosted a policy.
+/// Returns the name, the TTL in seconds and the text of the MTA-STS TXT record, or `None` if the
+/// fleet has never hosted a policy.
 pub(in crate::mx) fn record(state: &State) -> Option<(String, u32, String)> {
     Some((owner(state)?, ttl_s(state), text(state)?))
 }
 
-/// The same as a line of a zone file.
+/// Returns the MTA-STS TXT record as a line of a zone file.
 pub(super) fn line(state: &State) -> Option<String> {
     Some(format!("{}. IN TXT \"{}\"", owner(state)?, text(state)?))
 }
@@ -30,25 +32,27 @@ fn text(state: &State) -> Option<String> {
     state.mta_sts().id().map(|id| format!("{TEXT_PREFIX}{id}"))
 }
 
-/// Short, because the record can change at any time.
+/// Returns the TTL of the TXT record in seconds. The TTL is short, because the record can change at
+/// any time.
 fn ttl_s(state: &State) -> u32 {
     let max_age_s = state.settings().get(settings::mta_sts::MAX_AGE).as_secs();
     state.names().ttl().low_s.min(u32::try_from(max_age_s).unwrap_or(u32::MAX))
 }
 
-/// What the name servers have.
+/// The MTA-STS policy IDs that the name servers currently publish.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Published {
-    /// The ID at each server that answers; `None` if it has no record.
+    /// The policy ID at each name server that answered; `None` for a server without the record.
     ids: Vec<Option<u64>>,
-    /// Whether all of them answer.
+    /// Whether all name servers answered.
     is_complete: bool,
-    /// The longest TTL, in seconds. Providers may raise ours.
+    /// The longest TTL of the record, in seconds. DNS providers may raise the TTL that we request.
     pub(super) ttl_s: u32,
 }
 
 impl Published {
-    /// Ask the servers of the zone, or the resolver if the fleet does not know them.
+    /// Reads the policy ID from the zone's name servers, or from the resolver if none are
+    /// configured.
     pub(super) async fn read(dns: &Dns, state: &State) -> Self {
         let Some(owner) = owner(state) else {
             return Self { ids: vec![None], is_complete: true, ttl_s: 0 };
@@ -73,24 +77,27 @@ impl Published {
         Self { is_complete: ids.len() == asked.len(), ids, ttl_s }
     }
 
-    /// No server has an ID before this one. Without a record, no sender renews an old policy.
+    /// Returns the oldest ID at any name server, or `None` unless all answered. A server without
+    /// the record counts as `newest`, because it makes no sender renew an old policy.
     pub(super) fn oldest(&self, newest: u64) -> Option<u64> {
         let ids = self.ids.iter().map(|id| id.unwrap_or(newest));
         ids.min().filter(|_| self.is_complete)
     }
 
-    /// Whether DNS shows that a state is not behind the ID that senders find.
+    /// Returns whether DNS confirms that `state` is at least as new as the policy ID that senders
+    /// find.
     pub(super) fn is_known_to(&self, state: &State) -> bool {
         !self.ids.is_empty() && self.ids.iter().all(|id| *id <= state.mta_sts().id())
     }
 
-    /// Whether a server has another ID than the state, or none.
+    /// Returns whether any name server lacks the record, or has a different ID than `state`.
     pub(super) fn differs_from(&self, state: &State) -> bool {
         self.ids.iter().any(|id| *id != state.mta_sts().id())
     }
 }
 
-/// The ID in the TXT records of a name. One that the fleet did not make is older than all others.
+/// Returns the lowest policy ID in the TXT records of a name. An ID that the fleet did not create
+/// counts as 0, the oldest.
 fn id_in(texts: &[String]) -> Option<u64> {
     let id = |text: &String| text.strip_prefix(TEXT_PREFIX)?.trim_end_matches(';').parse().ok();
     let records = texts.iter().filter(|text| text.starts_with("v=STSv1"));

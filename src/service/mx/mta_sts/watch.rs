@@ -11,21 +11,23 @@ use tokio::time::{Instant, sleep};
 use super::Policies;
 use super::record::Published;
 
-/// The pause between two rounds. The resolver's cache answers until a TTL has passed.
+/// The pause between two rounds of DNS lookups. The resolver's cache answers them until a TTL has
+/// passed.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Domains that are looked up at the same time, and recorded with one command.
+/// The number of domains that are looked up concurrently and recorded with one command.
 const BATCH: usize = 32;
 /// The pause after a batch, so that there are at most 128 lookups a second.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
-/// Changes of one domain that are recorded in [`CHANGES_PERIOD`]. Each replaces the ID of all
-/// policies, so records that change all the time must not count all the time.
+/// The most MX changes of one domain that are recorded within [`CHANGES_PERIOD`]. Each change
+/// replaces the ID of all policies, so constantly changing records must be throttled.
 const CHANGES_MAX: u32 = 12;
 const CHANGES_PERIOD: Duration = Duration::from_hours(1);
-/// For the audit log.
+/// The actor name of this task's commands, for the audit log.
 const ACTOR: &str = "mta-sts";
 
 impl Policies {
-    /// Never ends.
+    /// Watches the published policy ID and the domains' MX hosts while this node is the leader.
+    /// Never returns.
     pub(in crate::mx) async fn run(&self) {
         tokio::join!(self.watch_id(), self.watch_hosts());
     }
@@ -75,7 +77,8 @@ impl Policies {
         }
     }
 
-    /// Returns the domains whose hosts have changed. A failed lookup changes nothing.
+    /// Looks up and records the MX hosts of the domains in `batch`, and returns the domains whose
+    /// hosts have changed. A failed lookup changes nothing.
     async fn observe(&self, state: &State, batch: &[&str]) -> Vec<String> {
         let found = join_all(batch.iter().map(|domain| self.mx_hosts(domain))).await;
         let found = batch.iter().zip(found);
@@ -91,7 +94,8 @@ impl Policies {
         names
     }
 
-    /// Whether the command was applied. If not, the next round proposes it again.
+    /// Proposes `command` and returns whether it was applied. If not, the next round proposes it
+    /// again.
     async fn propose(&self, command: MtaStsCommand) -> bool {
         let outcome = self.cluster.change(ACTOR, self.now(), command).await;
         let is_applied = matches!(outcome, Ok(Ok(_)));

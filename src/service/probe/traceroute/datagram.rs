@@ -1,4 +1,4 @@
-//! Sends a datagram with a limited number of hops, and finds out who returns it.
+//! Sends a UDP datagram with a hop limit, and reads the ICMP error that comes back.
 //!
 //! The kernel stores the replies of routers in the error queue of the socket (ip(7), `IP_RECVERR`),
 //! which needs no privileges.
@@ -20,23 +20,25 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-/// The first port, which is usually closed. Each hop has its own port, as in other traceroutes.
+/// The base of the UDP destination ports, which are usually closed. Each hop has its own port, as
+/// in other traceroute programs.
 const PORT: u16 = 33_433;
 const PAYLOAD: [u8; 32] = [0; 32];
 
-/// The meaning of a reply.
+/// What the ICMP reply to a traceroute datagram means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HopResult {
-    /// A router: the hop limit was reached.
+    /// A router on the path reports that the hop limit was reached.
     Passed,
-    /// The destination: the port is closed.
+    /// The destination reports that the port is closed, so the datagram has arrived.
     Reached,
-    /// A router or the destination: the datagram cannot be forwarded.
+    /// A router or the destination reports that the datagram cannot be forwarded, for the given
+    /// reason.
     Refused(&'static str),
 }
 
-/// Send a datagram to `to` with this hop limit. Returns who replied, the meaning, and the time;
-/// `None` after a timeout.
+/// Sends a datagram to `to` with the hop limit `hops`. Returns the address that replied, the kind
+/// of reply and the round-trip time, or `None` after a timeout.
 pub(super) async fn send(
     from: Option<IpAddr>,
     to: IpAddr,
@@ -77,7 +79,8 @@ fn open(from: Option<IpAddr>, to: IpAddr, hops: u8) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket)
 }
 
-/// The next reply in the error queue; `None` if it does not come from a router or the destination.
+/// Reads the next entry of the socket's error queue. Returns `None` unless it is an ICMP reply from
+/// a router or the destination.
 fn read(socket: RawFd) -> io::Result<Option<(IpAddr, HopResult)>> {
     let (mut returned, mut control) =
         ([0; PAYLOAD.len()], cmsg_space!(sock_extended_err, sockaddr_in6));
@@ -106,7 +109,7 @@ fn ip_v4(from: sockaddr_in) -> IpAddr {
     Ipv4Addr::from(u32::from_be(from.sin_addr.s_addr)).into()
 }
 
-/// RFC 792, RFC 1812 section 5.2.7.
+/// Interprets the type and code of an ICMP error (RFC 792, RFC 1812 section 5.2.7).
 fn answer_v4(error: &sock_extended_err) -> Option<HopResult> {
     match (error.ee_origin, error.ee_type, error.ee_code) {
         (origin, _, _) if origin != SO_EE_ORIGIN_ICMP => None,
@@ -120,7 +123,7 @@ fn answer_v4(error: &sock_extended_err) -> Option<HopResult> {
     }
 }
 
-/// RFC 4443 section 3.
+/// Interprets the type and code of an ICMPv6 error (RFC 4443 section 3).
 fn answer_v6(error: &sock_extended_err) -> Option<HopResult> {
     match (error.ee_origin, error.ee_type, error.ee_code) {
         (origin, _, _) if origin != SO_EE_ORIGIN_ICMP6 => None,

@@ -13,25 +13,27 @@ use self::datagram::HopResult;
 use super::ping::port;
 use super::report::{Details, Finding, milliseconds};
 
-/// Maximum number of hops.
+/// The highest hop limit (TTL) that a traceroute tries.
 const HOPS_MAX: u8 = 30;
-/// Number of hops that are tested at the same time.
+/// The number of hops that are probed concurrently.
 const WAVE: u8 = 6;
-/// Datagrams for each hop, because routers drop some and limit their replies.
+/// The most datagrams sent for each hop. Routers drop some datagrams, and limit the rate of their
+/// replies.
 const TRIES: usize = 2;
-/// Timeout of each reply. If no hop replies, the whole test takes nine seconds.
+/// How long to wait for each reply. If no hop replies, the whole traceroute takes nine seconds.
 const WAIT: Duration = Duration::from_millis(900);
 
 /// The result for one hop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Hop {
     number: u8,
-    /// Who replied, the meaning, and the time.
+    /// The address that replied, the kind of reply and the round-trip time, or `None` without a
+    /// reply.
     reply: Option<(IpAddr, HopResult, Duration)>,
 }
 
-/// The path to a server, and whether its SMTP port is open. Routers that are not `shown` appear
-/// without their address.
+/// Traces the path to a server, and tests whether its SMTP port is open. Routers for which `shown`
+/// is false appear without their address.
 pub(super) async fn trace(
     from: Option<IpAddr>,
     address: SocketAddr,
@@ -63,7 +65,8 @@ async fn hops(from: Option<IpAddr>, to: IpAddr) -> io::Result<Vec<Hop>> {
             let hop = match hop {
                 Ok(hop) => hop,
                 Err(error) if hops.is_empty() => return Err(error),
-                // Report the path so far, and that it ends here.
+                // If a later hop cannot be probed, it counts as silent, so that the path so far is
+                // still reported.
                 Err(_) => Hop { number, reply: None },
             };
             hops.push(hop);
@@ -84,7 +87,7 @@ async fn hop(from: Option<IpAddr>, to: IpAddr, number: u8) -> io::Result<Hop> {
     Ok(Hop { number, reply: None })
 }
 
-/// Several hops without a reply at the end become one finding.
+/// Converts `hops` to findings. The silent hops at the end become a single finding.
 fn report(hops: &[Hop], shown: impl Fn(IpAddr) -> bool) -> Vec<Finding> {
     let reply = hops.iter().rposition(|hop| hop.reply.is_some()).map_or(0, |last| last + 1);
     let mut findings: Vec<Finding> = hops[..reply].iter().map(|hop| row(hop, &shown)).collect();

@@ -1,6 +1,7 @@
 //! What the operators of the web console and the HTTP API may do.
 //!
-//! The admin socket of a node has no such limits: only the node's user and root can open it.
+//! Roles do not apply to the admin socket of a node, because only the node's user and root can open
+//! it.
 
 use std::time::Duration;
 
@@ -35,10 +36,10 @@ use super::trace;
 use super::turns::Turn;
 use super::{Admin, Answer, domain_name};
 
-/// How long a call that only reads may take. A search waits less than that for silent hosts.
+/// The time limit for a read-only call. A search gives up on unresponsive hosts sooner.
 const READ_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// What a call needs.
+/// Returns the permission that `call` requires.
 pub fn needed(call: &Call) -> Permission {
     use Permission::{Admin, Assist, Audit, Inspect, Provision, Read, Socket, Support};
     match call {
@@ -88,10 +89,10 @@ pub fn needed(call: &Call) -> Permission {
             SettingsCall::List | SettingsCall::Get { .. } => Inspect,
             SettingsCall::Set { name, .. } => setting(name),
         },
-        // It names operators and files.
+        // The doctor's report is only for admins, because it names operators and files.
         Call::Doctor => Admin,
         Call::Forget(_) => Admin,
-        // A file can have any setting.
+        // `export` and `apply` need the admin socket, because their file can contain any setting.
         Call::Desired(_) => Socket,
         Call::Operator(call) => match call {
             OperatorCall::List => Audit,
@@ -120,10 +121,11 @@ fn cluster(call: &ClusterCall) -> Permission {
     }
 }
 
-/// A server that a setting names gets mail, login links or control of DNS. So the kind of the value
-/// decides, and a new setting cannot be forgotten. This includes the return to the default.
+/// Returns the permission needed to set or reset a setting. A server that a setting names gets
+/// mail, login links or control of DNS, so such settings need the admin socket. The kind of value
+/// decides, so that no new setting can be overlooked.
 fn setting(name: &str) -> Permission {
-    // The call reports an unknown name.
+    // An unknown setting is reported later, by the call itself.
     let Some(setting) = settings::find(name) else { return Permission::Admin };
     match setting.kind {
         SettingKind::Servers { .. }
@@ -155,7 +157,8 @@ fn queue(call: &QueueCall) -> Permission {
         QueueCall::List { .. } | QueueCall::Show { .. } | QueueCall::Kept(_) => Inspect,
         QueueCall::Text { .. } => Socket,
         QueueCall::Retry(_) => Support,
-        // All mail to a domain could wait unnoticed.
+        // A hold without queue IDs needs an admin, because it could stop all mail to a domain
+        // unnoticed.
         QueueCall::Hold(selection) if selection.ids.is_empty() => Admin,
         QueueCall::Hold(_) | QueueCall::Release(_) => Support,
         QueueCall::Delete { .. } | QueueCall::Bounce { .. } => Admin,
@@ -175,7 +178,7 @@ fn blacklist(call: &BlacklistCall) -> Permission {
 
 fn notification(call: &NotificationCall) -> Permission {
     match call {
-        // A template is a program, even if it is only tried.
+        // A custom template is code, so even previewing it needs an admin.
         NotificationCall::Preview(notification) if notification.template.is_some() => {
             Permission::Admin
         }
@@ -216,7 +219,8 @@ fn domain(call: &DomainCall) -> Permission {
         {
             Permission::Read
         }
-        // Mail to a recipient that is no longer listed is rejected for good.
+        // Removing recipients needs more rights than adding them, because mail to an unlisted
+        // recipient is rejected permanently.
         DomainCall::Recipients { entries, remove, .. }
             if entries.is_some() || !remove.is_empty() =>
         {
@@ -224,7 +228,8 @@ fn domain(call: &DomainCall) -> Permission {
         }
         DomainCall::Recipients { .. } | DomainCall::Onboarding { .. } => Permission::Assist,
         DomainCall::HandOver { .. } => Permission::Admin,
-        // Maintenance stops the delivery to a whole domain, for days.
+        // Maintenance needs the same rights as changing a domain, because it can stop all delivery
+        // to the domain for days.
         DomainCall::Maintenance { .. }
         | DomainCall::Add(_)
         | DomainCall::Set(_)
@@ -233,8 +238,8 @@ fn domain(call: &DomainCall) -> Permission {
 }
 
 impl Admin {
-    /// Answer a call of an operator, as far as its role and its quota allow.
-    /// The audit log gets what is forbidden, and changes that contradict the state.
+    /// Answers a call of an operator, if the operator's role and quota allow it. Forbidden calls,
+    /// and changes that conflict with the state, are recorded in the audit log.
     pub fn answer_to<'a>(
         &'a self,
         credential: &'a Credential,
@@ -246,7 +251,8 @@ impl Admin {
             let id = options.request_id.unwrap_or_else(random_id);
             let options = &CallOptions { request_id: Some(id), ..options.clone() };
             let answer = self.answer_within_role(credential, call, options).await;
-            // The state machine records what it refuses itself.
+            // The state machine audits the commands that it refuses, so only other refusals are
+            // recorded here.
             let is_unrecorded = || is_change && !self.view().knows_request(id);
             if let Err(ApiError { kind, error, .. }) = &answer
                 && (*kind == ErrorKind::Forbidden
@@ -273,7 +279,8 @@ impl Admin {
         options: &CallOptions,
     ) -> Answer<Value> {
         let needed = needed(&call);
-        // These changes do not pass Raft, which would stop those of a host that was just cut off.
+        // Queue changes bypass Raft, so an explicit quorum check must stop them on a host that was
+        // just cut off.
         if needed.is_change() && matches!(call, Call::Queues(_) | Call::Queue(_)) {
             self.current().await?;
         }
@@ -293,7 +300,8 @@ impl Admin {
                         true => Some(self.change_turn(id).await?),
                         false => None,
                     };
-                    // The customer may have been removed while it waited.
+                    // The credential is checked again, because the customer may have been removed
+                    // while the call waited for its turn.
                     self.authorize(credential, needed).await?;
                     answer_to_customer(self, id, call, options).await
                 }
@@ -303,7 +311,7 @@ impl Admin {
                 (_, call) => self.answer(call, options).await,
             }
         };
-        // A change must not be abandoned between its steps.
+        // Only reads have a timeout, because a change must not be abandoned between its steps.
         if needed.is_change() {
             return answer.await;
         }
@@ -313,7 +321,8 @@ impl Admin {
     }
 }
 
-/// A call and the row that it names. Its other values may be secret or personal.
+/// Describes a call for the audit log by its command and the name of its target. Other arguments
+/// are left out, because they may be secret or personal.
 fn describe(call: &Call) -> String {
     let fields = to_json(call).unwrap_or_default();
     let command = ["call", "verb"].map(|key| Some(fields[key].as_str()?.replace('_', "-")));
@@ -321,8 +330,8 @@ fn describe(call: &Call) -> String {
     command.into_iter().chain(row).flatten().collect::<Vec<String>>().join(" ")
 }
 
-/// A customer reaches its own domains and their recipients only. What is not listed here is
-/// forbidden.
+/// Answers a call made with a customer's token, which reaches only the customer's own domains and
+/// their recipients. Calls that are not listed here are forbidden.
 async fn answer_to_customer(
     admin: &Admin,
     customer: &str,

@@ -17,7 +17,8 @@ impl Connected<IncomingStream<'_, UnixListener>> for Caller {
 }
 
 impl Caller {
-    /// `root at mx1`, or `alice as root at mx1` if the client claims another name.
+    /// Returns the actor for the audit log: `root at mx1`, or `alice as root at mx1` if the client
+    /// claims another name.
     pub(super) fn at(self, node: &str, claimed: &str) -> String {
         let users = std::fs::read_to_string(USERS).unwrap_or_default(); // then the ID is shown
         let user = self.0.map_or_else(|| "unknown user".to_owned(), |uid| name_of(uid, &users));

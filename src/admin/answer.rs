@@ -1,20 +1,21 @@
-//! Which function answers each call, and with which type.
+//! The macro that maps each admin call to its handler and its response type.
 //!
-//! Each subject has a table, [`answers!`]. A call without a row does not compile, and neither does
-//! a row whose function returns another type. The OpenAPI description is made of the same rows,
-//! and a debug build checks each client against them.
+//! Each enum of calls has an [`answers!`] table. A call without a row does not compile, and neither
+//! does a row whose handler returns another type. The OpenAPI description is generated from the
+//! same rows, and a debug build checks each client against them.
 
 use serde::Serialize;
 use serde_json::Value;
 
 use super::protocol::ApiError;
 
-/// The result of a call.
+/// The result of an admin call.
 pub type Answer<T> = Result<T, ApiError>;
 
-/// The table of an enum of calls. The first line names the enum, and what the answers need. A row
-/// is `Variant { fields } => Type = answer;`. A last row `..Variant(call) => module(call, ...);`
-/// leaves a nested enum to the table of that module.
+/// Generates the dispatcher and the response schemas for an enum of calls. The first line names the
+/// enum and the parameters that handlers need. A row is `Variant { fields } => Type = answer;`. A
+/// final row `..Variant(call) => module(call, ...);` delegates a nested enum to the table of that
+/// module.
 macro_rules! answers {
     (
         $call:ident($($argument:ident: $kind:ty),*);
@@ -49,7 +50,7 @@ macro_rules! answers {
             }
         }
 
-        /// Add the schemas of the answers to all calls that begin with these words.
+        /// Adds the response schemas of all calls whose command begins with `words`.
         #[allow(unreachable_pub, reason = "only some tables are exported")]
         pub fn add_schemas(
             words: &[&str],
@@ -72,7 +73,8 @@ pub(super) fn to_json(answer: &impl Serialize) -> Answer<Value> {
     serde_json::to_value(answer).map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
-/// Whether the first word, such as `ok-to-stop`, names this variant. No word names all.
+/// Returns whether the first of `words`, such as `ok-to-stop`, names `variant`. An empty list
+/// matches every variant.
 pub(super) fn begins_with(words: &[&str], variant: &str) -> bool {
     words.first().is_none_or(|word| word.replace('-', "").eq_ignore_ascii_case(variant))
 }

@@ -1,4 +1,4 @@
-//! Whether hosts answer the leader.
+//! Finds out which hosts are up, as seen by the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use tokio::time::{Instant, sleep};
 use super::Admin;
 use super::protocol::ApiError;
 
-/// A new leader has contact with every running host after this time.
+/// The time that a new leader needs to make contact with every running host.
 pub(super) const DETECTION: Duration = Duration::from_secs(3);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The state of each host by name.
+/// Whether each host is up as seen by the leader, by host name.
 pub(super) struct Availability(pub(super) BTreeMap<String, MemberState>);
 
 impl Availability {
@@ -29,7 +29,8 @@ impl Availability {
         self.state(host) == MemberState::Down
     }
 
-    /// The fleet for the planner, which must not move MX names to a host that is down.
+    /// Marks the hosts that are down as unusable in `fleet`, so that the planner moves no MX names
+    /// to them.
     pub(super) fn without_down(&self, mut fleet: Fleet) -> Fleet {
         for host in fleet.hosts.iter_mut().filter(|host| self.is_down(&host.name)) {
             host.usable = false;
@@ -38,19 +39,19 @@ impl Availability {
     }
 }
 
-/// The members of the fleet, with their state as seen by the leader.
+/// Returns the members of the fleet, with their state as seen by the leader.
 pub(super) async fn members(admin: &Admin) -> Result<Vec<Member>, ApiError> {
     let members = admin.cluster.members().await;
     members.map_err(|error| ApiError::unavailable(format!("cannot list the members: {error}")))
 }
 
-/// Which hosts answer, at first sight.
+/// Returns which hosts are up, without waiting to confirm that the others are down.
 pub(super) async fn availability(admin: &Admin) -> Result<Availability, ApiError> {
     Ok(Availability::of(&members(admin).await?))
 }
 
-/// Which hosts answer, for a decision. If a host that `matters` seems to be down, this waits a
-/// moment, because a new leader may not be in contact with it yet. It is an error if there is no
+/// Returns which hosts are up, reliably enough for a decision. If a host that `matters` seems to be
+/// down, waits briefly, because a new leader may not have reached it yet. Fails if there is no
 /// leader.
 pub(super) async fn current_availability(
     admin: &Admin,
@@ -72,7 +73,7 @@ pub(super) async fn current_availability(
     }
 }
 
-/// Refuse a host that does not answer as the target of an MX name.
+/// Fails if `host` is down, so that no MX name is pointed to it.
 pub(super) async fn require_up(admin: &Admin, host: &str) -> Result<(), ApiError> {
     if !current_availability(admin, |name| name == host).await?.is_down(host) {
         return Ok(());
@@ -90,7 +91,7 @@ pub(super) fn no_leader() -> ApiError {
     )
 }
 
-/// The name of a host, also if it was removed.
+/// Returns the name of a host, or "a removed host" if the ID is unknown.
 pub(super) fn host_name(state: &State, id: HostId) -> String {
     state.hosts().get(id).map_or("a removed host", |host| &host.name).to_owned()
 }

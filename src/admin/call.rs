@@ -112,7 +112,8 @@ pub enum Call {
 pub struct PostedCall(pub Call);
 
 impl PostedCall {
-    /// This is not generic, so that the code that reads all calls is compiled only once.
+    /// Deserializes a call from its JSON fields. This function is not generic, so that the
+    /// deserializers of all calls are compiled only once.
     fn from_fields(fields: Vec<(String, serde_json::Value)>) -> serde_json::Result<Self> {
         Call::deserialize(MapDeserializer::new(fields.into_iter())).map(Self)
     }
@@ -124,7 +125,8 @@ impl<'de> Deserialize<'de> for PostedCall {
     }
 }
 
-/// Reads an object's fields in order, with duplicates, which the call's own type rejects.
+/// A visitor that reads an object's fields in order. It keeps duplicates, so that the call's own
+/// type can reject them.
 struct Fields;
 
 impl<'de> Visitor<'de> for Fields {

@@ -18,36 +18,40 @@ use super::protocol::{
     REQUEST_ID_HEADER,
 };
 
-/// The socket of a node that was installed from a package.
+/// The path of the admin socket of a node that was installed from a package.
 const DEFAULT_SOCKET: &str = "/var/lib/mxfleet/admin.sock";
 
-/// Sends calls to the admin socket of a node.
+/// A client that sends calls to the admin socket of a node.
 #[derive(Debug, Clone)]
 pub struct AdminClient {
     socket: PathBuf,
     options: CallOptions,
 }
 
-/// Why a call has no answer.
+/// Why an admin call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The node refused the call.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// There is no connection.
+    /// The connection to the admin socket failed.
     #[error("no node answers at {socket}")]
     Connect {
         socket: PathBuf,
-        /// The error of the system.
+        /// The operating system's reason for the failed connection.
         source: std::io::Error,
     },
-    /// The connection broke, or the response is not one of the admin API.
+    /// The connection broke, or the response is not valid for the admin API.
     #[error("cannot read the node's response: {0}")]
     Response(String),
 }
 
 impl AdminClient {
-    /// A client for this socket; without one, for the node that is installed on this host.
+    /// Creates a client for `socket`, or by default for the node that is installed on this host.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `socket` is `None` and the default socket does not exist.
     pub fn new(socket: Option<PathBuf>, options: CallOptions) -> anyhow::Result<Self> {
         let default = || Some(PathBuf::from(DEFAULT_SOCKET)).filter(|path| path.exists());
         let socket = socket.or_else(default).context(
@@ -57,17 +61,27 @@ impl AdminClient {
         Ok(Self { socket, options })
     }
 
-    /// The request ID that was chosen for the next change.
+    /// Returns the request ID that this client sends with changes, if one was chosen.
     pub fn request_id(&self) -> Option<u128> {
         self.options.request_id
     }
 
-    /// Send a call and wait for the answer.
+    /// Sends a call and blocks until the answer arrives.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::call_async`], or if no async runtime can be started.
     pub fn call<T: DeserializeOwned + 'static>(&self, call: &Call) -> anyhow::Result<T> {
         Ok(decode(call, &self.send_blocking(call)?)?)
     }
 
-    /// Like [`Self::call`], for callers inside of a runtime.
+    /// Sends a call and returns the answer. Unlike [`Self::call`], this works inside an async
+    /// runtime.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClientError::Connect`] if the socket cannot be opened, and [`ClientError::Api`] if
+    /// the node reports an error. After [`ClientError::Response`], a change may have been applied.
     pub async fn call_async<T: DeserializeOwned + 'static>(
         &self,
         call: &Call,
@@ -80,7 +94,8 @@ impl AdminClient {
         Ok(runtime.block_on(self.send(call))?)
     }
 
-    /// Returns the answer as JSON, so that only [`decode`] is compiled for each type of answer.
+    /// Sends a call and returns the raw JSON answer, so that only [`decode`] is compiled for each
+    /// answer type.
     fn send<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Bytes, ClientError>> {
         Box::pin(async move {
             let stream = UnixStream::connect(&self.socket)

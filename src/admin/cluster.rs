@@ -93,17 +93,17 @@ pub enum ClusterCall {
     },
 }
 
-/// A join token. It is a secret.
+/// A join token: the secret that lets one host join the fleet once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRow {
-    /// The host that it is for.
+    /// The name of the host that may join with the token.
     pub name: String,
     pub token: String,
     /// How long it is valid.
     pub life_seconds: u64,
 }
 
-/// A backup was written.
+/// The result of writing a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupRow {
     /// The maximum age of the state in the backup; 0 if it was current.
@@ -155,7 +155,7 @@ fn token_life(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The node may run in another folder than the command.
+/// Makes a path absolute, because the node may have another working directory than the command.
 fn absolute_path(text: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(text)
 }

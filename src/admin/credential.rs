@@ -1,4 +1,4 @@
-//! How operators prove who they are. It is checked again for each call, so that a removed operator
+//! Authenticates operators. Credentials are checked again for each call, so that a removed operator
 //! is locked out at once.
 
 use std::net::IpAddr;
@@ -13,25 +13,28 @@ use super::permission::{Permission, User, no_quorum};
 use super::protocol::{ApiError, ErrorKind};
 use super::{Admin, Answer};
 
-/// How long an unknown secret waits for the newest state: another host may just have created it.
+/// How long a request with an unknown secret waits for the newest state. Another host may just have
+/// created the secret.
 const LOOKUP_TIMEOUT: Duration = timers::ANSWER;
-/// The precision of the last use of a token, so that calls do not each cause a Raft entry.
+/// The granularity with which a token's last use is recorded, so that not every call causes a Raft
+/// entry.
 const USE_PRECISION: Duration = Duration::from_mins(10);
 
-/// What a request presents. A secret is represented by its SHA-256.
+/// The proof of identity that a request presents. Secrets are represented by their SHA-256 hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Credential {
-    /// A token of the HTTP API.
+    /// The request has a token of the HTTP API.
     Token([u8; 32]),
-    /// A login link of the console.
+    /// The request uses a login link of the console.
     Link([u8; 32]),
-    /// The cookie of a session.
+    /// The request has the cookie of a console session.
     Session([u8; 32]),
-    /// The name that a trusted proxy has confirmed.
+    /// A trusted proxy has confirmed this operator name.
     Identity(String),
 }
 
-/// The hash of a secret. A malformed one gets a hash that nothing has, and fails like any other.
+/// Returns the hash of a secret. A malformed secret gets a hash that matches nothing, so it fails
+/// like any unknown secret.
 pub fn hash_of(text: &str) -> [u8; 32] {
     text.parse::<Secret>().map_or([u8::MAX; 32], |secret| secret.hash())
 }
@@ -55,7 +58,7 @@ impl Credential {
         }
     }
 
-    /// Why it has no operator.
+    /// Returns the reason to report when this credential matches no operator.
     fn fault(&self) -> &'static str {
         match self {
             Self::Token(_) => "the token is unknown or has expired",
@@ -71,7 +74,8 @@ impl Credential {
 }
 
 impl Admin {
-    /// The operator behind a request from `client`. A failure is counted and recorded.
+    /// Returns the operator that `credential` belongs to. A failure is counted against `client` and
+    /// recorded in the audit log.
     pub async fn identify(&self, credential: &Credential, client: IpAddr) -> Answer<Operator> {
         let operator = match credential.operator(&self.view()) {
             Some(operator) => operator,
@@ -99,8 +103,9 @@ impl Admin {
         Err(refusal)
     }
 
-    /// The operator, according to a state that is recent enough for `needed`. Fails unless its role
-    /// has that permission; what a customer may do depends on the call, so the caller checks it.
+    /// Returns the operator, according to a state that is recent enough for `needed`. Fails unless
+    /// the operator's role has that permission. A customer's rights depend on the call, so the
+    /// caller must check them.
     pub async fn authorize(&self, credential: &Credential, needed: Permission) -> Answer<Operator> {
         if needed == Permission::Socket {
             return Err(ApiError::forbidden("only the command line on a host can do this"));
@@ -114,7 +119,7 @@ impl Admin {
         Ok(operator)
     }
 
-    /// The call does not wait for this. A report that fails is repeated with a later call.
+    /// Records the use of an API token in the background. If that fails, a later call tries again.
     fn report_use(&self, operator: &Operator, token: [u8; 32]) {
         let (state, now) = (self.view(), wall_time());
         let used_at = state.operators().token_used_at(&operator.name);

@@ -1,4 +1,4 @@
-//! Calls about customers.
+//! The admin calls that add, list, change and remove customers.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ pub enum CustomerCall {
 pub struct CustomerArgs {
     /// Permanent ID of the customer: lowercase letters, digits and hyphens
     pub id: String,
-    /// Its new values.
+    /// The new values of the customer.
     #[command(flatten)]
     #[serde(flatten)]
     pub values: CustomerValues,
@@ -96,11 +96,11 @@ pub struct CustomerValues {
 }
 
 impl CustomerValues {
-    /// The names of the fields, in the order in which people see them.
+    /// The names of the fields, in display order.
     pub const FIELDS: &[&str] = &["name", "contacts", "status", "names"];
 
-    /// The values that differ from their defaults. MX names are left out: the fleet changes them
-    /// in migrations, which an older file must not undo.
+    /// Returns the values of a customer that differ from their defaults. MX names are left out,
+    /// because the fleet changes them in migrations, which applying an older file must not undo.
     pub(super) fn of(Customer { id, name, contacts, status }: &Customer) -> Self {
         Self {
             name: (name != id).then(|| name.clone()),
@@ -117,36 +117,36 @@ pub struct CustomerFilter {
     /// Only customers whose ID or name contains this text
     #[arg(long, value_name = "TEXT")]
     pub contains: Option<String>,
-    /// The part of the list.
+    /// The page of the list to return.
     #[command(flatten)]
     #[serde(flatten)]
     pub page: Page,
 }
 
-/// A customer. It can be sent back to `customer/set`.
+/// A customer, in a form that `customer/set` also accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CustomerRow {
-    /// Its ID.
+    /// The permanent ID of the customer.
     pub id: String,
-    /// Its display name.
+    /// The name of the customer in emails and on pages.
     pub name: String,
     pub status: CustomerStatus,
-    /// Contact addresses.
+    /// The mail addresses that receive notifications about the service.
     pub contacts: Vec<String>,
-    /// The MX names for its MX records, in order of preference.
+    /// The MX names for the customer's MX records, in order of preference.
     pub names: Vec<String>,
-    /// The log index of the last change.
+    /// The Raft log index of the last change to the customer.
     pub version: u64,
 }
 
 /// A login link to a customer page. It is returned only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LinkRow {
-    /// ID of the customer.
+    /// The ID of the customer whose page the link opens.
     pub customer: String,
-    /// The URL; only its path if `site.url` is not set.
+    /// The URL of the link, or only its path if `site.url` is not set.
     pub link: String,
-    /// When it expires.
+    /// When the link expires.
     pub ends: String,
 }
 
@@ -188,7 +188,7 @@ answers! {
     Remove { id } => Changed = admin.change(CustomerCommand::Remove { id }, options).await?;
 }
 
-/// Why a customer must not put its names into its MX records yet.
+/// Returns a warning if the customer `id` must not put its MX names into its MX records yet.
 fn names_wait(admin: &Admin, id: &str) -> Option<String> {
     let state = admin.view();
     let mut names = state.names().of_customer(id).iter();
@@ -199,13 +199,13 @@ fn names_wait(admin: &Admin, id: &str) -> Option<String> {
     Some(format!("before {id} changes its MX records, it must wait for {what}"))
 }
 
-/// A valid customer that does not exist, to try out values.
+/// Returns a valid customer with a random ID, on which single values can be validated.
 pub(super) fn stand_in() -> Customer {
     let (id, status) = (format!("{:x}", random_id()), CustomerStatus::Active);
     Customer { id, name: String::new(), contacts: Vec::new(), status }
 }
 
-/// The fields of a customer that the fleet would refuse, with its reasons.
+/// Returns the reason for each field of a customer that the fleet would refuse, by field name.
 pub fn faults(
     state: &State,
     new_id: Option<&str>,
@@ -222,7 +222,7 @@ pub fn faults(
     )
 }
 
-/// The steps that add a customer.
+/// Plans the steps that add the customer `id` with `values`.
 pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
     let add = CustomerCommand::Add(Customer {
         id: id.to_owned(),
@@ -235,11 +235,11 @@ pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
     Ok([Step::new(ROW, add)].into_iter().chain(names.map(|set| Step::new("names", set))).collect())
 }
 
-/// The steps that change a customer.
+/// Plans the steps that change the customer `id` to `values`.
 pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> Plan {
     state.customers().require(id).map_err(|refusal| vec![Fault::new(ROW, refusal)])?;
     let CustomerValues { name, contacts, status, names } = values.clone();
-    // Setting contacts ends the customer's login links, so the same ones are left out.
+    // Unchanged contacts are left out, because setting contacts revokes the customer's login links.
     let set = |name, contacts| CustomerCommand::Set { id: id.to_owned(), name, contacts };
     let contacts = contacts.filter(|new| !state.is_in_effect(&set(None, Some(new.clone())).into()));
     let commands = [
@@ -279,7 +279,8 @@ pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
     }
 }
 
-/// `operator`: the link has the rights of this operator, and ends with it.
+/// Creates a login link to a customer's page. If `operator` is given, the link has that operator's
+/// rights and ends with the operator.
 pub(super) async fn link(
     admin: &Admin,
     customer: String,

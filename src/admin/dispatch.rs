@@ -1,4 +1,4 @@
-//! The table of all calls, which leads to those of the subjects.
+//! Dispatches each admin call to its handler, or to the table of its module.
 
 use std::any::{TypeId, type_name};
 
@@ -51,8 +51,8 @@ answers! {
     ..Settings(call) => settings(call, admin, options);
 }
 
-/// In a debug build, check that a client reads the answer to a call as the type of its row. JSON
-/// would hide a mistake for as long as the fields happen to fit, or a list is empty.
+/// Asserts in a debug build that `T` is the declared answer type of `call`. JSON would hide a
+/// mistake as long as the fields happen to fit, or a list is empty.
 pub fn check_answer_type<T: 'static>(call: &Call) {
     let is_right = answer_type(call) == TypeId::of::<T>();
     debug_assert!(is_right, "the answer to {call:?} is not {}", type_name::<T>());

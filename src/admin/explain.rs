@@ -19,9 +19,9 @@ use super::protocol::ApiError;
 use super::replay::{Envelope, Replayed, replay};
 use super::{Admin, Answer};
 
-/// Appended to a reply that depends on the customer's server.
+/// The caveat that is appended to a reply that depends on a callout to the customer's server.
 const UNLESS_UNKNOWN: &str = ", unless the customer's server rejects the recipient";
-/// The same for a domain that accepts only known recipients during an outage.
+/// The caveat for a callout in a domain that accepts only known recipients during an outage.
 const UNLESS_DOWN: &str = ", unless the customer's server is down or rejects the recipient";
 
 /// Calls that explain a decision.
@@ -47,20 +47,21 @@ pub enum ExplainCall {
     },
 }
 
-/// The reply to a recipient.
+/// The reply that RCPT TO would get for a recipient, and the reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
     /// Whether the recipient would be accepted.
     pub accepted: bool,
-    /// The check that decides.
+    /// The name of the check that decides the reply.
     pub check: String,
     /// The reply that a client would receive.
     pub reply: String,
     /// The domain that matches the address. It may be a wildcard or an alias.
     pub domain: Option<String>,
-    /// The recipient that the mail would be delivered to. It differs in an alias domain.
+    /// The address that the mail would be delivered to. In an alias domain it differs from the
+    /// given address.
     pub recipient: Option<String>,
-    /// The route of that recipient.
+    /// The route that the mail would take.
     pub route: Option<String>,
     /// The last callout for the recipient.
     pub last_check: Option<CalloutRow>,
@@ -73,7 +74,8 @@ answers! {
     Replay { envelopes } => Vec<Replayed> = replay(admin, &envelopes).await?;
 }
 
-/// The addresses are parsed first, as in an SMTP session; then the policy decides.
+/// Explains the reply to RCPT TO for `address`. As in an SMTP session, the addresses are parsed
+/// first, and then the policy decides.
 async fn rcpt(
     admin: &Admin,
     address: &str,
@@ -128,7 +130,8 @@ async fn rcpt(
     })
 }
 
-/// Whether filters reject this client or sender. Milters are not asked: they may record it.
+/// Returns the refusal if a filter rejects this client or sender. Milters are skipped, because they
+/// might record the attempt.
 async fn filtered(
     admin: &Admin,
     client: Option<IpAddr>,
@@ -140,8 +143,9 @@ async fn filtered(
     admin.filters.recipient(&mut Screening::default(), client, sender, &[], recipient).await
 }
 
-/// Text that is not an address is the operator's mistake. An address that SMTP clients may not use
-/// here gets the reply that a client would receive.
+/// Turns `parsed` into an API error if `text` is not an address at all, which is the operator's
+/// mistake. An address that SMTP clients may not use here keeps the reply that a client would
+/// receive.
 fn parse<T>(text: &str, parsed: Result<T, Canned>) -> Result<Result<T, Canned>, ApiError> {
     match (&parsed, Address::parse(text, true)) {
         (Err(canned::BAD_SENDER | canned::BAD_RECIPIENT), Err(error))

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::protocol::{ApiError, CallOptions};
 use super::{Admin, Answer};
 
-/// Records that `forget` does not erase, and when they expire.
+/// The notice that lists the records that `forget` does not erase, and when they expire.
 pub const NOT_ERASED: &str = "Not erased: mail that is still queued (`mxfleet queue list`), \
     delivery logs (rotated after 14 days), backups, the logs of the nodes, changes in the audit \
     log (1 year), customers' contacts (`mxfleet customer set`), recipient lists, and recipients \
@@ -31,23 +31,24 @@ pub struct ForgetCall {
     pub yes: bool,
 }
 
-/// What was erased.
+/// The number of records that `forget` has erased.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForgetRow {
-    /// Records in the replicated state: rejections, callout results, and that it received mail.
+    /// The number of records erased from the replicated state: rejections, callout results, and the
+    /// fact that the address has received mail.
     pub shared: u64,
-    /// Records of each node.
+    /// What each node has erased from its own stores.
     pub nodes: Vec<ForgetNodeRow>,
 }
 
 /// What one node erased.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForgetNodeRow {
-    /// The node's name.
+    /// The name of the node that was asked to erase its records.
     pub node: String,
     /// The numbers of erased records, by kind.
     pub erased: Option<Erased>,
-    /// Why it erased nothing.
+    /// Why the node could not complete the erasure; absent on success.
     pub error: Option<String>,
 }
 
@@ -58,13 +59,15 @@ pub(super) async fn forget(
 ) -> Answer<ForgetRow> {
     let address = Address::parse(&call.address, true)
         .map_err(|error| ApiError::invalid(format!("{}: {error}", call.address.escape_debug())))?;
-    // A search for the address often comes just before, and must be erased as well.
+    // Pending audit events are flushed first, because a recent search for the address must be
+    // erased too.
     admin.audit.settled().await;
     let state = admin.current().await?;
     let person = state.person(address.as_str());
     let command = BlacklistCommand::Erase(person.clone());
     let shared = admin.propose(command, options).await?;
-    // Otherwise a host that is down now would later hand the address over to others.
+    // The erasure is recorded in the replicated state, so that a host that is down now does not
+    // later send the address to others in its trace log.
     let command =
         TraceLogCommand::Erase { hash: address_hash(&state.mailbox_of(address.as_str())) };
     let options = CallOptions { request_id: None, ..options.clone() };

@@ -1,7 +1,7 @@
 //! The admin API: the calls that the `mxfleet` command sends to a node over its Unix socket.
 //!
-//! Each subject has a file with its calls, the rows that they return, and the table of their
-//! answers. The command line prints the rows.
+//! Each subject, such as customers or hosts, has a file with its calls, the rows that they return,
+//! and the table that maps calls to handlers. The command line prints the rows.
 
 pub mod access;
 mod actor;
@@ -89,69 +89,71 @@ pub struct Admin {
     pub node: String,
     /// The URL of this node's console, if its configuration has one.
     pub console: Option<String>,
-    /// The replicated state.
+    /// The handle to the replicated state.
     pub cluster: Cluster,
     /// This node's addresses, which no route may lead to.
     pub own: Arc<HostIdentity>,
-    /// The health of all hosts.
+    /// The monitor that knows the health of all hosts.
     pub health: Monitor,
-    /// Examines every node.
+    /// The checks that `mxfleet doctor` runs on every node.
     pub doctor: Doctor,
-    /// Looks up customers' MX records.
+    /// The surveyor, which looks up customers' MX records.
     pub surveyor: Surveyor,
     /// The MTA-STS policies that the fleet hosts.
     pub mta_sts: Policies,
-    /// Sends test notifications.
+    /// The mailer that sends test notifications.
     pub mailer: Mailer,
-    /// Login links of customers.
+    /// The service behind the customer pages, which issues login links.
     pub portal: Portal,
-    /// How often operators and customers may call.
+    /// The rate limits for calls of operators and customers.
     pub quotas: Arc<quotas::Quotas>,
-    /// The decision at RCPT.
+    /// The policy that accepts or rejects recipients at RCPT.
     pub policy: Arc<Policy>,
     /// The filters for senders and clients.
     pub filters: Filters,
     pub deliveries: QueueManager,
-    /// The copies of queued mail.
+    /// The replication of queued mail between hosts.
     pub copies: Copies,
-    /// Finds customers' servers.
+    /// The router, which finds customers' servers.
     pub router: Router,
-    /// Knows the workarounds for customers' servers.
+    /// The SMTP client, which knows the workarounds for customers' servers.
     pub client: Client,
-    /// Rejections that this node has not reported to the fleet yet.
+    /// The recorder that holds the recipient rejections that this node has not reported to the
+    /// fleet yet.
     pub blacklist: EventRecorder,
-    /// Reports the load of every node.
+    /// The query for the load of every node.
     pub loads: QueryAll<LoadHandler>,
-    /// Asks every node for rejections that do not count.
+    /// The query to every node for recipient rejections that do not count toward the blacklist.
     pub uncounted: QueryAll<domains::UncountedHandler>,
-    /// Operates on the queue of every node.
+    /// The query that inspects or changes the queue of every node.
     pub queues: QueryAll<QueueHandler>,
-    /// Searches the mail of every node.
+    /// The query that searches the trace of every node.
     pub trace: QueryAll<TraceHandler>,
-    /// Counts the mail of every node.
+    /// The query for the mail statistics of every node.
     pub stats: QueryAll<stats::StatsHandler>,
-    /// Tests customers' servers from every node.
+    /// The query that tests customers' servers from every node.
     pub probes: Probes,
-    /// Erases records about people on every node.
+    /// The query that erases personal data on every node.
     pub retention: QueryAll<Retention>,
-    /// Adds logins and searches to the audit log.
+    /// The recorder that adds logins and searches to the audit log.
     pub audit: audit::Recorder,
     /// The copies of the state that `export` and `apply` work on.
     pub drafts: desired::Drafts,
 }
 
 impl Admin {
-    /// Boxed, because the compiler would otherwise examine every operation again for each caller.
+    /// Dispatches `call` to its handler. The future is boxed, because the compiler would otherwise
+    /// examine every handler again for each caller.
     fn answer<'a>(&'a self, call: Call, options: &'a CallOptions) -> BoxFuture<'a, Answer<Value>> {
         Box::pin(dispatch::answer(call, self, options))
     }
 
-    /// The last applied state.
+    /// Returns the last replicated state that this node has applied, which may be outdated.
     fn view(&self) -> Arc<State> {
         self.cluster.view()
     }
 
-    /// The state with everything that was committed before this call, also through other hosts.
+    /// Returns a state that includes every change committed before this call, through any host.
     async fn current(&self) -> Answer<Arc<State>> {
         match self.cluster.catch_up(timers::quorum()).await {
             true => Ok(self.view()),
@@ -166,7 +168,7 @@ impl Admin {
         self.cluster.clock(wall_time()).agreed()
     }
 
-    /// Change the replicated state; returns the number of changed rows.
+    /// Applies `command` to the replicated state, and returns the number of changed rows.
     async fn propose(
         &self,
         command: impl Into<Command>,
@@ -179,7 +181,8 @@ impl Admin {
         Ok(self.cluster.propose(request).await??)
     }
 
-    /// Change the replicated state as the only effect of a call.
+    /// Applies `command` to the replicated state, and returns the answer for a call that does
+    /// nothing else.
     async fn change(&self, command: impl Into<Command>, options: &CallOptions) -> Answer<Changed> {
         Ok(changed(self.propose(command, options).await?))
     }
@@ -195,13 +198,13 @@ fn changed(changed: u64) -> Changed {
     Changed { changed, warning: None }
 }
 
-/// Add a warning to the answer to a change, if no contact of the customer can be reached while its
-/// server fails.
+/// Adds a warning to `changed` if no contact of `customer` would be reachable while its server
+/// fails.
 fn with_contact_warning(admin: &Admin, customer: &str, changed: Changed) -> Changed {
     changed.warn(incidents::warning(&admin.view(), customer))
 }
 
-/// Run a function that takes long on a thread of its own.
+/// Runs slow `work` on a blocking thread, so that it does not stall the async runtime.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Answer<T> {
@@ -209,7 +212,12 @@ pub async fn run_blocking<T: Send + 'static>(
     done.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
-/// A domain in the form that tables use as their key, without a trailing dot.
+/// Normalizes a domain or wildcard to the key that tables use: A-labels, without a trailing dot.
+///
+/// # Errors
+///
+/// Returns an error of the kind `Invalid` if `text` is neither a domain name nor `*.` followed by
+/// one.
 pub fn domain_name(text: &str) -> Result<String, ApiError> {
     let name = text.strip_suffix('.').unwrap_or(text);
     let (wildcard, name) = wildcard_parent(name).map_or(("", name), |parent| ("*.", parent));

@@ -76,35 +76,35 @@ pub enum NoticeCall {
     List,
 }
 
-/// A notice.
+/// A notice on the status page, such as about an outage or planned work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NoticeRow {
-    /// Its number.
+    /// The number that identifies the notice.
     pub id: u64,
     pub state: NoticeStatus,
     pub kind: NoticeKind,
-    /// Its title, one line.
+    /// The title of the notice, on one line.
     pub title: String,
-    /// Its description, plain text.
+    /// The body of the notice, as plain text.
     pub text: String,
     /// The affected part of the service; the whole service if absent.
     pub component: Option<String>,
-    /// The start of the outage.
+    /// When the outage or the planned work starts.
     pub starts: String,
-    /// The expected end.
+    /// When the outage or the planned work is expected to end.
     pub ends: Option<String>,
-    /// When it was resolved.
+    /// When the notice was resolved, if it has been.
     pub resolved: Option<String>,
-    /// Later additions, oldest first.
+    /// The updates that were added to the notice, oldest first.
     pub updates: Vec<NoticeUpdateRow>,
 }
 
 /// An update of a notice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NoticeUpdateRow {
-    /// When it was added.
+    /// When the update was added.
     pub at: String,
-    /// Its text.
+    /// The text of the update.
     pub text: String,
 }
 
@@ -129,7 +129,7 @@ async fn change(admin: &Admin, command: NoticeCommand, options: &CallOptions) ->
     changed.map_err(|error| error.blaming(|_| faults(&admin.view(), command)))
 }
 
-/// The fields of a command that the fleet refuses, with its reasons.
+/// Returns the reason for each field of `command` that the fleet refuses, by field name.
 fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
     let open = |title: &str, text: &str, component, (starts_at, ends_at)| {
         let (title, text) = (title.to_owned(), text.to_owned());
@@ -157,7 +157,8 @@ fn faults(state: &State, command: NoticeCommand) -> BTreeMap<String, String> {
     refused(state, commands)
 }
 
-/// Customers read the component, so it must be something that they know.
+/// Fails unless `component` is a host, an MX name or a domain. Customers read it, so it must be a
+/// name that they know.
 fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
     let is_known = state.hosts().named(component).is_some()
         || state.names().get(component).is_some()
@@ -172,7 +173,7 @@ fn check_component(state: &State, component: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// A notice as the API and the status page return it.
+/// Converts a notice to the form that the API and the status page return.
 pub fn notice_row(notice: &Notice) -> NoticeRow {
     let update = |update: &NoticeUpdate| NoticeUpdateRow {
         at: render(update.at),

@@ -27,7 +27,7 @@ use super::answer::{answers, to_json};
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::{Admin, Answer};
 
-/// How long a person waits for name servers.
+/// The time limit for looking up the DKIM record while an operator waits.
 const DNS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Calls about notifications.
@@ -71,7 +71,7 @@ pub enum NotificationCall {
     /// Send the preview of a notification to the operators. The customer gets nothing
     #[command(after_help = "Example: mxfleet notification test migration --to me@relay.example")]
     Test {
-        /// The notification.
+        /// The notification to send as a test.
         #[command(flatten)]
         #[serde(flatten)]
         notification: PreviewArgs,
@@ -105,11 +105,11 @@ pub struct PreviewArgs {
     pub template: Option<String>,
 }
 
-/// A kind of notification.
+/// A kind of notification to customers, with its template.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NotificationRow {
     pub name: NotificationKind,
-    /// When it is sent.
+    /// A description of when the notification is sent.
     pub about: String,
     /// Whether `template` is the built-in one.
     pub built_in: bool,
@@ -119,16 +119,16 @@ pub struct NotificationRow {
 /// A notification as a customer would get it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PreviewRow {
-    /// ID of the customer.
+    /// The ID of the customer whose data fills the template.
     pub customer: String,
     pub from: String,
-    /// The customer's contacts; for a test, its recipients.
+    /// The customer's contacts or, for a test, the addresses that the test was sent to.
     pub to: Vec<String>,
     pub subject: String,
     pub body: String,
-    /// What the template was filled with.
+    /// The variables that the template was rendered with.
     pub variables: Value,
-    /// How it differs from a real notification.
+    /// A note on how the preview differs from a real notification.
     pub note: Option<String>,
 }
 
@@ -137,9 +137,10 @@ pub struct PreviewRow {
 pub struct DkimRecordRow {
     /// The name of the TXT record.
     pub name: String,
-    /// Its text. In a zone file, it must be split into strings of at most 255 bytes.
+    /// The text of the TXT record. In a zone file, it must be split into strings of at most 255
+    /// bytes.
     pub text: String,
-    /// Whether DNS has it; `null` if DNS does not answer.
+    /// Whether the record is in DNS; `null` if DNS does not answer.
     pub published: Option<bool>,
 }
 
@@ -162,7 +163,8 @@ answers! {
     Dkim { replace } => Vec<DkimRecordRow> = dkim(admin, replace, &options.actor).await?;
 }
 
-/// One record, or one for each host if the service has no domain.
+/// Returns the DNS record of the DKIM key, or one for each host if the service has no domain.
+/// Creates a key first if there is none or `replace` is set.
 async fn dkim(admin: &Admin, replace: bool, actor: &str) -> Answer<Vec<DkimRecordRow>> {
     let present = admin.view().dkim_key().map(|key| key.selector.clone());
     if replace || present.is_none() {
@@ -189,13 +191,13 @@ fn row(name: NotificationKind, own: Option<&str>) -> NotificationRow {
     NotificationRow { name, about, built_in: own.is_none(), template }
 }
 
-/// The same as [`set`], for a name from a file.
+/// Validates `template`, and returns the command that sets it for the notification called `name`.
 pub(super) fn set_named(name: &str, template: &str) -> Answer<NotificationCommand> {
     let kind = NotificationKind::all().find(|kind| kind.name() == name);
     set(kind.ok_or_else(|| ApiError::no_such("notification", name, "notification list"))?, template)
 }
 
-/// The command that sets a template, if that has no error.
+/// Validates `template`, and returns the command that sets it for `kind`.
 fn set(kind: NotificationKind, template: &str) -> Answer<NotificationCommand> {
     let template = template.replace("\r\n", "\n");
     check_template(kind, &template)
@@ -241,7 +243,8 @@ fn is_about_migration(kind: NotificationKind) -> bool {
     }
 }
 
-/// The customer that was asked for, or the first that would get the notification, or any.
+/// Picks the customer for a preview: the requested one, or else the first that would get the
+/// notification, or else any customer or an example.
 fn customer_for(admin: &Admin, state: &State, args: &PreviewArgs) -> Answer<Customer> {
     if let Some(id) = &args.customer {
         let found = state.customers().get(id).cloned();
@@ -261,7 +264,8 @@ fn customer_for(admin: &Admin, state: &State, args: &PreviewArgs) -> Answer<Cust
     }))
 }
 
-/// The notification with real facts if there are any, and a note about it.
+/// Drafts a notification for a preview, with real data where there is any. Also returns a note on
+/// how it differs from a real notification.
 async fn draft(
     admin: &Admin,
     state: &State,

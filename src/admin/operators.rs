@@ -15,9 +15,9 @@ use super::protocol::{ApiError, CallOptions, Changed};
 use super::time::{parse, render};
 use super::{Admin, Answer};
 
-/// The lifetime of a token by default, so that one that was forgotten ends by itself.
+/// The default lifetime of an API token, so that a forgotten token expires by itself.
 const TOKEN_LIFE: Duration = days(90);
-/// The time that `never` stands for.
+/// The expiry time that represents `--expires never`.
 const NEVER: UnixTime = UnixTime::MAX;
 
 /// Calls about operators.
@@ -80,64 +80,65 @@ pub enum OperatorCall {
     },
 }
 
-/// An operator.
+/// A person or program with access to the web console or the HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperatorRow {
-    /// Its name.
+    /// The operator's name, as it appears in the audit log.
     pub name: String,
-    /// `admin`, `support`, `provisioning`, `read-only` or `customer:ID`.
+    /// The operator's role: `admin`, `support`, `provisioning`, `read-only` or `customer:ID`.
     pub role: String,
-    /// When it was added.
+    /// When the operator was added.
     pub added: String,
-    /// When its token expires; `null` if it never does.
+    /// When the operator's API token expires; `null` if it never does.
     pub expires: Option<String>,
-    /// Whether that time has passed.
+    /// Whether the operator's API token has expired.
     #[serde(default)]
     pub is_expired: bool,
-    /// When its token was last used on any host. The real time can be up to ten minutes later.
+    /// When the operator's API token was last used on any host. The real time can be up to ten
+    /// minutes later.
     pub last_used: Option<String>,
-    /// The number of its sessions of the web console.
+    /// The number of the operator's open sessions in the web console.
     #[serde(default)]
     pub sessions: usize,
 }
 
-/// A new token. It is returned only once.
+/// A new token for the HTTP API. It is returned only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiTokenRow {
-    /// The name of its operator.
+    /// The name of the operator that the token belongs to.
     pub name: String,
     /// The secret for the HTTP API.
     pub token: String,
-    /// When it expires; `null` if it never does.
+    /// When the token expires; `null` if it never does.
     pub expires: Option<String>,
 }
 
 /// A login link to the web console. It is returned only once, and works once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoginLinkRow {
-    /// The name of its operator.
+    /// The name of the operator that the link logs in.
     pub name: String,
-    /// The URL; only its path if `console.url` is not set.
+    /// The URL of the link, or only its path if `console.url` is not set.
     pub link: String,
-    /// When it expires.
+    /// When the link expires.
     pub ends: String,
     /// The URL of the console's listener on this host, if it has one.
     pub console: Option<String>,
 }
 
-/// A new operator.
+/// The credentials of an operator that has just been added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NewOperatorRow {
-    /// Its name and token.
+    /// The operator's name and API token.
     #[serde(flatten)]
     pub token: ApiTokenRow,
-    /// Its first login link, as from `operator link`. A customer has none.
+    /// The operator's first login link, as from `operator link`. The role `customer:ID` gets none.
     pub link: Option<String>,
-    /// When that expires.
+    /// When the login link expires.
     pub link_ends: Option<String>,
     /// The URL of the console's listener on this host, if it has one.
     pub console: Option<String>,
-    /// Why no link could be created.
+    /// Why no login link could be created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -163,13 +164,13 @@ answers! {
         add(admin, name, parse_role(&role)?, expiry(expires_at)?, options).await?;
 }
 
-/// The secret of a token, a link or a session.
+/// Generates a random secret for a token, a login link or a session.
 pub fn new_secret() -> Answer<Secret> {
     Secret::new().ok_or_else(|| ApiError::unavailable("the system provides no random bytes"))
 }
 
-/// Store the hash of a new secret. A repeated request would be answered as the first one was, and
-/// the secret would not work, so each gets an ID of its own.
+/// Applies a command that stores the hash of a new secret. The caller's request ID is ignored,
+/// because a repeated request would be deduplicated and its new secret would not work.
 async fn issue(admin: &Admin, command: OperatorCommand, options: &CallOptions) -> Answer<()> {
     let options = CallOptions { request_id: None, ..options.clone() };
     let done = admin.propose(command, &options).await;
@@ -225,7 +226,7 @@ fn parse_expiry(text: &str) -> Result<UnixTime, String> {
     if text == "never" { Ok(NEVER) } else { parse(text) }
 }
 
-/// When a new token expires; `None` if it never does.
+/// Returns when a new token expires, given the requested time, or `None` if it never does.
 fn expiry(asked_at: Option<UnixTime>) -> Answer<Option<UnixTime>> {
     match asked_at {
         None => Ok(Some(wall_time() + TOKEN_LIFE)),

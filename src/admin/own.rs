@@ -1,4 +1,5 @@
-//! Values that a row may have instead of their defaults.
+//! The fields of API calls that can be absent (unchanged), `null` (reset to the default), or set to
+//! a value.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -7,24 +8,25 @@ use mxfleet_cluster::OptionValue;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// A value; `null` in JSON stands for the default.
+/// A value that overrides a default. `None`, which is `null` in JSON, stands for the default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Own<T>(pub Option<T>);
 
 impl<T> Own<T> {
-    /// A field that is given, with this value.
+    /// Creates a field that is present, with `value`. `None` selects the default.
     pub fn given(value: impl Into<Option<T>>) -> Option<Self> {
         Some(Self(value.into()))
     }
 }
 
-/// The value of a field, unless it is absent or the default.
+/// Returns the value of `field`, unless the field is absent or selects the default.
 pub fn own<T>(field: &Option<Own<T>>) -> Option<&T> {
     field.as_ref()?.0.as_ref()
 }
 
-/// Read a field that is present. Serde would take `null` for an absent one.
+/// Deserializes a field that is present as `Some`, even if it is `null`. Serde would treat `null`
+/// like an absent field.
 pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

@@ -1,4 +1,4 @@
-//! Pages of long lists, so that no answer takes much memory or time.
+//! Pagination of long lists, so that no answer takes much memory or time.
 
 use clap::Args;
 use schemars::JsonSchema;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Answer;
 use super::protocol::ApiError;
 
-/// Rows in one answer. This many domains take about 25 MiB while they are sent.
+/// The most rows in one answer. This many domains take about 25 MiB while they are sent.
 pub const ROWS_MAX: usize = 5000;
 
 /// A part of a list that is sorted by name.
@@ -22,8 +22,8 @@ pub struct Page {
 }
 
 impl Page {
-    /// The rows that `find` returns for a name to begin after, and a count. A caller that sets no
-    /// limit gets all rows or an error, never a part that it could take for the whole.
+    /// Returns this page's rows by calling `find` with the name to begin after and a count. Without
+    /// a limit, returns all rows or an error, never a part that could be mistaken for the whole.
     pub(super) fn rows<T>(&self, find: impl FnOnce(&str, usize) -> Vec<T>) -> Answer<Vec<T>> {
         if self.limit.is_some_and(|limit| !(1..=ROWS_MAX).contains(&limit)) {
             return Err(ApiError::invalid(format!("the limit is 1 to {ROWS_MAX}")));

@@ -1,4 +1,4 @@
-//! What each role may do, and how old the state may be that grants it.
+//! The permissions of each role, and how current the replicated state must be to grant them.
 
 use std::time::Duration;
 
@@ -8,42 +8,43 @@ use mxfleet_cluster::{Cluster, Operator, OperatorRole, timers};
 use super::Answer;
 use super::protocol::ApiError;
 
-/// How long people can still read mail on a host without a quorum. The support desk is needed most
-/// during an outage, but the host cannot know whether somebody was removed meanwhile.
+/// How long people can still inspect mail on a host without a quorum. The support desk is needed
+/// most during an outage, but the host cannot know whether an operator was removed meanwhile.
 const OUTAGE_MAX: Duration = Duration::from_hours(4);
 
-/// What a call, a page or a form needs.
+/// The permission that an admin call, a page or a form requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Permission {
-    /// It shows customers, domains, hosts or totals.
+    /// The operator may view customers, domains, hosts and totals.
     Read,
-    /// It shows mail, rejected recipients or settings.
+    /// The operator may view mail, rejected recipients and settings.
     Inspect,
-    /// It shows the operators, or what they did.
+    /// The operator may view the list of operators and the audit log.
     Audit,
-    /// It helps a customer to set up a domain, which both support and provisioning do.
+    /// The operator may help a customer to set up a domain, as both support and provisioning do.
     Assist,
-    /// It helps with a single message, recipient or customer's server.
+    /// The operator may act on a single message, recipient or customer's server.
     Support,
-    /// It changes customers or domains.
+    /// The operator may change customers and domains.
     Provision,
-    /// It changes hosts, MX names, settings, or much mail at once.
+    /// The operator may change hosts, MX names, settings, or many messages at once.
     Admin,
-    /// It could give strangers control of the fleet, so it needs a host's admin socket.
+    /// The action could give outsiders control of the fleet, so it requires a host's admin socket.
     Socket,
 }
 
-/// Who is at the other end.
+/// Whether a request comes from a person or from a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum User {
-    /// Somebody with a browser.
+    /// A person uses a browser.
     Person,
-    /// The holder of a token, which can try another host.
+    /// A program uses an API token, and can retry on another host.
     Program,
 }
 
 impl Permission {
-    /// Whether a role has this permission for the whole fleet. A customer has none.
+    /// Returns whether `role` has this permission for the whole fleet. A customer's role never
+    /// does.
     pub fn is_granted_to(self, role: &OperatorRole) -> bool {
         use Permission::{Assist, Inspect, Provision, Read, Socket, Support};
         match role {
@@ -55,12 +56,13 @@ impl Permission {
         }
     }
 
-    /// Whether a customer link has it for its customer. `maker`: the operator who made the link.
+    /// Returns whether a login link to a customer page grants this permission for its customer.
+    /// `maker` is the operator who created the link, if any.
     pub fn is_granted_to_link(self, maker: Option<&Operator>) -> bool {
         maker.is_none_or(|operator| self.is_granted_to(&operator.role))
     }
 
-    /// Whether it allows more than looking.
+    /// Returns whether this permission allows changes, and not only reading.
     pub fn is_change(self) -> bool {
         match self {
             Self::Read | Self::Inspect | Self::Audit => false,
@@ -68,20 +70,21 @@ impl Permission {
         }
     }
 
-    /// Whether an outdated state of this age may grant it.
+    /// Returns whether an outdated state of the given `age` may still grant this permission to
+    /// `user`.
     fn survives(self, user: User, age: Duration) -> bool {
         self == Self::Read || !self.is_change() && user == User::Person && age < OUTAGE_MAX
     }
 
-    /// Wait until this host's state is recent enough to grant it. The caller must read the state
-    /// after that.
+    /// Waits until this host's state is recent enough to grant this permission. The caller must
+    /// read the state afterwards.
     pub async fn await_state(self, user: User, cluster: &Cluster) -> Answer<()> {
         let age = wall_time() - cluster.view().last_request_at();
         if self.survives(user, age) { Ok(()) } else { await_quorum(cluster).await }
     }
 }
 
-/// Wait until this host's state is current.
+/// Waits until a quorum confirms that this host's state is current.
 pub async fn await_quorum(cluster: &Cluster) -> Answer<()> {
     let is_current = cluster.is_current() || cluster.catch_up(timers::current_for()).await;
     is_current.then_some(()).ok_or_else(no_quorum)

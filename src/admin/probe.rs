@@ -15,7 +15,7 @@ use super::domains::no_such_domain;
 use super::protocol::ApiError;
 use super::{Admin, Answer, domain_name};
 
-/// The test to run.
+/// A request to test the mail servers of one domain from every node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Args)]
 #[command(
     after_help = "No mail is sent: SMTP sessions end after RCPT TO. The exit code is 1 if a \
@@ -37,15 +37,15 @@ pub struct ProbeCall {
 /// One finding of one node at one address, or the reason why the node has none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProbeRow {
-    /// The node's name.
+    /// The name of the node that ran the test.
     pub node: String,
     /// Why the node has no findings; then all other fields are absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The server's name.
+    /// The hostname of the tested server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
-    /// `address:port`, if the name has an address.
+    /// The tested `address:port`. It is absent if the server's hostname has no address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     #[serde(flatten)]

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// Path of the admin API on the admin socket.
 pub(crate) const CALL_PATH: &str = "/api/v1/admin/call";
-/// Largest request and response: the longest recipient list fits.
+/// The maximum size of a request or response body. It is large enough for the longest recipient
+/// list.
 pub const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The header that carries [`CallOptions::request_id`] on the admin socket, in hexadecimal.
 pub(crate) const REQUEST_ID_HEADER: &str = "x-request-id";
@@ -23,45 +24,51 @@ pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 pub const EXPECTED_VERSION_HEADER: &str = "x-expected-version";
 /// The header that carries [`CallOptions::actor`].
 pub(crate) const ACTOR_HEADER: &str = "x-actor";
-/// When to retry a call that found no leader: an election takes no longer.
+/// The seconds after which a client should retry a call that found no leader. An election takes no
+/// longer than this.
 const ELECTION_SECONDS: u64 = 5;
 
-/// How a change is made.
+/// The options of an admin call that changes state: who makes the change, and under which
+/// conditions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CallOptions {
     /// The operator's name for the audit log, if it differs from the user that connects.
     pub actor: String,
-    /// Chosen by the client. A change with the same ID is applied once, however often it is sent.
+    /// The ID that the client chose for the change. A change with the same ID is applied once,
+    /// however often it is sent.
     pub request_id: Option<u128>,
-    /// Change only a row that was last changed at this version (0: it must not exist yet).
+    /// If set, the row is changed only if it was last changed at this version. 0 means that the row
+    /// must not exist yet.
     pub expected_version: Option<u64>,
-    /// Whether the caller's role is below admin. The node sets it.
+    /// Whether the caller's role is below admin. The node sets this field, not the client.
     pub is_restricted: bool,
 }
 
 impl CallOptions {
-    /// The options for the next change of a call that makes several. Its request ID is derived, so
-    /// that a retry of the call applies none of them twice.
+    /// Returns the options for the next change of a call that makes several changes. The new
+    /// request ID is derived from this one, so that a retry of the call applies no change twice.
     pub(super) fn next(&self) -> Self {
         let request_id = self.request_id.map(|id| id.wrapping_add(1));
         Self { request_id, expected_version: None, ..self.clone() }
     }
 }
 
-/// A row with the host that has it.
+/// A row of an answer, with the name of the host that the row comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}OnHost")]
 pub struct OnHost<T> {
-    /// The host's name.
+    /// The name of the host that the row comes from.
     pub host: String,
-    /// The row.
+    /// The fields of the row.
     #[serde(flatten)]
     pub row: T,
 }
 
-/// The word that stands for a state in JSON, so that tables and pages show the same one.
+/// Returns the name that an enum value has in JSON, so that tables and pages show the same name as
+/// the API.
 pub fn word(state: impl Serialize) -> String {
-    // Writing fails only for a value that is neither a word nor a number.
+    // Serializing into a formatter fails only for a value that is neither a plain string nor a
+    // number.
     let mut word = String::new();
     match write!(word, "{}", fmt::from_fn(|f| state.serialize(f))) {
         Ok(()) => word,
@@ -69,7 +76,7 @@ pub fn word(state: impl Serialize) -> String {
     }
 }
 
-/// The answer to a change.
+/// The answer to an admin call that changes state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Changed {
     /// Number of rows that changed.
@@ -80,7 +87,8 @@ pub struct Changed {
 }
 
 impl Changed {
-    /// Add warnings. Only the first ones are shown.
+    /// Appends `warnings` to the answer's warning. Only the first five are shown, and the rest are
+    /// counted.
     #[must_use]
     pub fn warn(self, warnings: impl IntoIterator<Item = String>) -> Self {
         const SHOWN_MAX: usize = 5;
@@ -94,15 +102,16 @@ impl Changed {
     }
 }
 
-/// Why a call failed.
+/// The error that a failed API call returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{error}")]
 pub struct ApiError {
-    /// The reason, for people.
+    /// A human-readable description of the error.
     pub error: String,
-    /// The reason, for programs.
+    /// The machine-readable category of the error.
     pub kind: ErrorKind,
-    /// Set if the outcome is unknown: sending the same change with this ID is safe and returns it.
+    /// The request ID of a change whose outcome is unknown. Sending the same change with this ID is
+    /// safe, and returns the outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
     /// Seconds after which the call may succeed, for the header `Retry-After`.
@@ -113,28 +122,29 @@ pub struct ApiError {
     pub fields: BTreeMap<String, String>,
 }
 
-/// Why a call failed, for programs.
+/// The machine-readable category of an API error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorKind {
-    /// The object does not exist.
+    /// The object that the call names does not exist.
     NotFound,
     /// The change contradicts the current state.
     Conflict,
-    /// A value is invalid.
+    /// A value in the request is invalid.
     Invalid,
     /// The token of the HTTP API is not valid.
     Unauthorized,
-    /// The role of the operator does not allow it.
+    /// The operator's role does not allow the call.
     Forbidden,
-    /// The node cannot do it now; a later attempt may succeed.
+    /// The node cannot serve the call now; a later attempt may succeed.
     Unavailable,
-    /// The operator or customer has used up its quota. The header `Retry-After` has the seconds.
+    /// The operator or customer has used up its quota. The `Retry-After` header gives the seconds
+    /// to wait.
     TooManyRequests,
 }
 
 impl ErrorKind {
-    /// The status of an HTTP response.
+    /// Returns the HTTP status code for this kind of error.
     pub fn status(self) -> StatusCode {
         match self {
             Self::NotFound => StatusCode::NOT_FOUND,
@@ -149,20 +159,23 @@ impl ErrorKind {
 }
 
 impl ApiError {
-    /// An error of this kind.
+    /// Creates an error with the message `error`. An `Unavailable` error asks the client to retry
+    /// after `ELECTION_SECONDS`.
     pub fn new(error: impl Into<String>, kind: ErrorKind) -> Self {
         let retry_after = (kind == ErrorKind::Unavailable).then_some(ELECTION_SECONDS);
         Self { error: error.into(), kind, request_id: None, retry_after, fields: BTreeMap::new() }
     }
 
-    /// The quota of `what` is used up for this time.
+    /// Creates the error for a caller that has used up its quota of `what`, and may try again after
+    /// `wait`.
     pub(super) fn too_many(what: &str, wait: Duration) -> Self {
         let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
         let error = format!("too many {what}; try again in {seconds}s");
         Self { retry_after: Some(seconds), ..Self::new(error, ErrorKind::TooManyRequests) }
     }
 
-    /// Add the time for the next attempt, if that can help (RFC 9110 section 10.2.3).
+    /// Adds a `Retry-After` header to `response` if a later attempt may succeed (RFC 9110 section
+    /// 10.2.3).
     pub fn with_retry_after(&self, mut response: Response) -> Response {
         if let Some(seconds) = self.retry_after {
             response.headers_mut().insert(RETRY_AFTER, seconds.into());
@@ -170,7 +183,8 @@ impl ApiError {
         response
     }
 
-    /// Name the fields that are at fault, unless they are known or the values are not the cause.
+    /// Attaches the rejected request fields that `find` returns. Does nothing if the error already
+    /// names fields, or was not caused by the request's values.
     #[must_use]
     pub(crate) fn blaming(self, find: impl FnOnce(&Self) -> BTreeMap<String, String>) -> Self {
         let is_refusal =
@@ -182,7 +196,8 @@ impl ApiError {
         }
     }
 
-    /// The same for one field. An empty name stands for none.
+    /// Attributes the error to the request field `field`. Does nothing if `field` is empty, the
+    /// error already names fields, or the request's values are not the cause.
     #[must_use]
     pub fn about(self, field: &str) -> Self {
         self.blaming(|this| {
@@ -191,33 +206,34 @@ impl ApiError {
         })
     }
 
-    /// The object does not exist.
+    /// Creates the error for an object that does not exist (HTTP 404).
     pub fn not_found(error: impl Into<String>) -> Self {
         Self::new(error, ErrorKind::NotFound)
     }
 
-    /// There is no `kind` of this name; `list` is the command that shows those that exist.
+    /// Creates the error "there is no `kind` `name`". `list` is the command that lists the existing
+    /// objects of that kind.
     pub(super) fn no_such(kind: &str, name: &str, list: &str) -> Self {
         let name = name.escape_debug();
         Self::not_found(format!("there is no {kind} {name}; `mxfleet {list}` shows all"))
     }
 
-    /// The change contradicts the current state.
+    /// Creates the error for a change that contradicts the current state (HTTP 409).
     pub fn conflict(error: impl Into<String>) -> Self {
         Self::new(error, ErrorKind::Conflict)
     }
 
-    /// A value is invalid.
+    /// Creates the error for an invalid value in a request (HTTP 422).
     pub fn invalid(error: impl Into<String>) -> Self {
         Self::new(error, ErrorKind::Invalid)
     }
 
-    /// The role of the operator does not allow it.
+    /// Creates the error for a call that the operator's role does not allow (HTTP 403).
     pub fn forbidden(error: impl Into<String>) -> Self {
         Self::new(error, ErrorKind::Forbidden)
     }
 
-    /// The node cannot do it now.
+    /// Creates the error for a call that the node cannot serve now, but may serve later (HTTP 503).
     pub fn unavailable(error: impl Into<String>) -> Self {
         Self::new(error, ErrorKind::Unavailable)
     }

@@ -1,5 +1,5 @@
-//! How often operators, customers and strangers may use the console, the HTTP API and customer
-//! pages. Each host counts by itself, since the limits protect that host.
+//! Rate limits for operators, customers and unauthenticated clients on the console, the HTTP API
+//! and customer pages. Each host counts separately, because the limits protect that host.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -15,15 +15,17 @@ use super::protocol::ApiError;
 use crate::turns::Turns;
 
 const MINUTE: Duration = Duration::from_mins(1);
-/// Client networks whose failures are remembered.
+/// The maximum number of client networks whose failed logins are tracked.
 const NETWORKS_MAX: usize = 10_000;
 
-/// Whose quota a request uses. More tokens, sessions or links give no more.
+/// The operator or customer whose quota a request uses. Additional tokens, sessions or links do not
+/// increase the quota.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Account {
-    /// The token and sessions of this operator, and the customer links that it made.
+    /// The quota is shared by this operator's token and sessions, and by the customer links that
+    /// the operator created.
     Operator(String),
-    /// All tokens and links of this customer.
+    /// The quota is shared by all tokens and links of this customer.
     Customer(String),
 }
 
@@ -39,27 +41,30 @@ impl From<&Operator> for Account {
     }
 }
 
-/// Changes of customers at the same time. Each may read a long recipient list.
+/// The maximum number of changes by customers that run concurrently. Each change may read a long
+/// recipient list.
 const CHANGES_MAX: usize = 4;
 
-/// What was used lately.
+/// This host's rate limiters for requests, changes, searches and failed logins.
 #[derive(Debug)]
 pub struct Quotas {
     operators: Rate<Account>,
     customers: Rate<Account>,
     changes: Rate<Account>,
     searches: Rate<Account>,
-    /// Apart from logins, because a program with an expired token may share an address with people.
+    /// Invalid API tokens by client network. They are counted separately from failed logins,
+    /// because a program with an expired token may share an IP address with people.
     failed_tokens: Mutex<Quota>,
     failed_logins: Mutex<Quota>,
-    /// Reports that the token of an operator was used, while the state does not show it yet.
+    /// Limits how often the use of an operator's token is reported while the replicated state does
+    /// not show that use yet.
     pub(super) reports: Rate<[u8; 32]>,
-    /// The changes and uploads of customers, from their pages and from the API.
+    /// Makes customers take turns at changes and uploads, both from their pages and from the API.
     pub change_turns: Turns,
 }
 
 impl Quotas {
-    /// Nothing is used yet.
+    /// Creates the rate limiters from `limits`, with every quota unused.
     pub fn new(limits: &Limits) -> Self {
         let failures = limits.failed_logins_per_minute_max;
         Self {
@@ -74,7 +79,7 @@ impl Quotas {
         }
     }
 
-    /// Count a page, a form or a call.
+    /// Counts a page view, form submission or API call against the quota of `account`.
     pub fn request(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => take(&self.operators, account, "requests"),
@@ -82,7 +87,8 @@ impl Quotas {
         }
     }
 
-    /// Count a request that changes something. Operators may use all their requests for that.
+    /// Counts a request against a customer's quota of changes. Operators have no separate quota for
+    /// changes.
     pub fn change(&self, account: &Account) -> Answer<()> {
         match account {
             Account::Operator(_) => Ok(()),
@@ -90,13 +96,14 @@ impl Quotas {
         }
     }
 
-    /// Count a request that searches the trace.
+    /// Counts a search of the trace against the quota of `account`.
     pub fn search(&self, account: &Account) -> Answer<()> {
         take(&self.searches, account, "searches")
     }
 
-    /// Count a secret that is not valid. Valid ones are never refused: they cannot be guessed, so
-    /// that would only let a stranger lock out a network.
+    /// Counts an invalid token or login against the client's network. Valid secrets are never
+    /// refused: they cannot be guessed, so refusing them would only let an attacker lock out a
+    /// network.
     pub(super) fn failure(&self, client: IpAddr, is_token: bool) -> Answer<()> {
         let quota = if is_token { &self.failed_tokens } else { &self.failed_logins };
         let is_free = quota.lock().take(client, Instant::now());

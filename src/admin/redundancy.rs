@@ -1,10 +1,12 @@
-//! What the failure of one more host would stop, once all drains and moves are done. Pure.
+//! Finds the single points of failure that the fleet will have once all drains and moves are done.
+//! This module does no I/O.
 
 use mxfleet_cluster::{State, settings, some_of};
 use mxfleet_service::health::Severity::Degraded;
 use mxfleet_service::health::{Check, Problem};
 
-/// All single points of failure, except a fleet of one host, which is that by choice.
+/// Returns the fleet's single points of failure. A fleet of one host is not reported, because its
+/// operator chose to have no redundancy.
 pub(crate) fn problems(state: &State) -> impl Iterator<Item = Problem> + use<> {
     two_voters(state).into_iter().chain(names_on_one_host(state))
 }
@@ -17,7 +19,8 @@ fn two_voters(state: &State) -> Option<Problem> {
         .then(|| Degraded.of(Check::Cluster, cause, "Add a third host."))
 }
 
-/// Customers whose mail waits at the senders if one host fails.
+/// Returns a problem if some customers have all their MX names on one host, so that their mail
+/// waits at the senders if that host fails.
 pub(crate) fn names_on_one_host(state: &State) -> Option<Problem> {
     let customers = state.names().customers_on_one_host();
     let (count, some) = (customers.len(), some_of(&customers));

@@ -1,4 +1,5 @@
-//! Decides about many envelopes at once, without sending anything, for `mxfleet compare`.
+//! Evaluates how the fleet would handle a batch of envelopes, without sending anything, for
+//! `mxfleet compare`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -18,14 +19,16 @@ use tokio::time::{Instant, timeout_at};
 use super::protocol::ApiError;
 use super::{Admin, Answer};
 
-/// Envelopes in one call. They take a few milliseconds, so that SMTP sessions do not wait.
+/// The maximum number of envelopes in one call. A batch of this size takes a few milliseconds, so
+/// it does not delay SMTP sessions.
 pub const ENVELOPES_MAX: usize = 1000;
-/// Routes that are looked up at the same time.
+/// The maximum number of routes that are looked up concurrently.
 const LOOKUPS_MAX: usize = 100;
-/// Time for the routes of one call, which must end before the call does.
+/// The time limit for all route lookups of one call. It must expire before the call itself times
+/// out.
 const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Mail to one recipient, as far as it is known.
+/// The known details of a message to one recipient.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Envelope {
     /// The address in RCPT TO.
@@ -34,50 +37,51 @@ pub struct Envelope {
     pub sender: Option<String>,
     /// The address of the sending server.
     pub client: Option<IpAddr>,
-    /// Its name, if DNS has confirmed that.
+    /// The hostname of the sending server, if DNS has confirmed the name.
     pub client_name: Option<String>,
-    /// The size of the message.
+    /// The size of the message in bytes.
     pub bytes: Option<u64>,
 }
 
 /// What the fleet would do with an envelope.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Replayed {
-    /// Why it would not be accepted.
+    /// Why the envelope would be rejected; absent if it would be accepted.
     pub rejection: Option<Rejection>,
     /// The recipient at the customer's server.
     pub recipient: Option<String>,
-    /// The route to that server.
+    /// The route to the customer's server.
     pub route: Option<String>,
     /// The servers that the route leads to today, as this host would use them.
     pub servers: Vec<Server>,
-    /// Whether that server would be asked first.
+    /// Whether the fleet would ask the customer's server about the recipient (a callout) before
+    /// accepting the mail.
     pub needs_callout: bool,
     /// Whether the sender is in a customer's domain.
     pub has_own_sender: bool,
 }
 
-/// A server of a route.
+/// A mail server that a route leads to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Server {
-    /// Its name or address; empty if the route leads to no server.
+    /// The server's hostname or IP address; empty if the route leads to no server.
     pub name: String,
     /// The addresses to which this host would connect.
     pub addresses: Vec<SocketAddr>,
-    /// Why there are none.
+    /// The reason why `addresses` is empty.
     pub problem: Option<String>,
 }
 
-/// A check that has failed.
+/// The check that would reject an envelope, with its SMTP reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Rejection {
-    /// Its name, as in `explain rcpt`.
+    /// The name of the check, as `mxfleet explain rcpt` shows it.
     pub check: String,
     /// The reply that a client would receive.
     pub reply: String,
 }
 
-/// An answer for each envelope, in order.
+/// Returns what the fleet would do with each envelope, in the order of `envelopes`.
 pub(super) async fn replay(admin: &Admin, envelopes: &[Envelope]) -> Answer<Vec<Replayed>> {
     if envelopes.len() > ENVELOPES_MAX {
         return Err(ApiError::invalid(format!("a call has at most {ENVELOPES_MAX} envelopes")));
@@ -121,7 +125,7 @@ fn one(admin: &Admin, state: &State, envelope: &Envelope, now: UnixTime) -> Repl
     };
     let address = match command::recipient(&envelope.recipient, true) {
         Ok(Some(address)) => address,
-        // `<Postmaster>` is always accepted, for the operators.
+        // The bare address `<Postmaster>` is always accepted, and its mail goes to the operators.
         Ok(None) => return Replayed::default(),
         Err(reply) => return rejected("recipient_address", reply.to_string()),
     };

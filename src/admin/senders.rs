@@ -57,10 +57,10 @@ pub enum SenderCall {
     },
 }
 
-/// A rule for the whole fleet.
+/// A rule that allows or blocks senders or clients for the whole fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SenderRow {
-    /// The senders or clients that it matches.
+    /// The senders or clients that the rule matches.
     pub pattern: String,
     pub rule: RuleName,
 }
@@ -84,7 +84,7 @@ answers! {
     };
 }
 
-/// Give all patterns this rule, or none.
+/// Sets `rule` for each pattern in `texts`. `None` removes the rules of these patterns.
 async fn set(
     admin: &Admin,
     texts: &[String],

@@ -25,7 +25,13 @@ use super::protocol::{
 use super::{Admin, Answer};
 use crate::http::until_stopped;
 
-/// Bind the socket. The file of a process that has ended is replaced.
+/// Binds the admin socket with mode 0600. A stale socket file from a process that has ended is
+/// replaced.
+///
+/// # Errors
+///
+/// Returns `AddrInUse` if another node listens on the socket. Also fails if the path exists and is
+/// not a socket, or if the socket cannot be replaced, bound or given its mode.
 pub fn bind(socket: &Path) -> std::io::Result<UnixListener> {
     if std::os::unix::net::UnixStream::connect(socket).is_ok() {
         return Err(std::io::Error::new(
@@ -44,7 +50,12 @@ pub fn bind(socket: &Path) -> std::io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serve until `stop`.
+/// Serves the admin API on `listener` until `stop` is canceled.
+///
+/// # Errors
+///
+/// Passes on an I/O error that ends the HTTP server. A failed call or connection does not end the
+/// server.
 pub fn serve(
     listener: UnixListener,
     admin: Arc<Admin>,
@@ -78,7 +89,7 @@ async fn run(admin: &Admin, caller: Caller, headers: &HeaderMap, call: Call) -> 
     options.numbered(actor, |options| async move { admin.answer(call, &options).await }).await
 }
 
-/// The response to a call.
+/// Converts the result of a call into a JSON response with the matching HTTP status.
 pub fn respond(answer: Answer<Value>) -> Response {
     let error = match answer {
         Ok(value) => return Json(value).into_response(),
@@ -87,16 +98,16 @@ pub fn respond(answer: Answer<Value>) -> Response {
     let status = error.kind.status();
     let mut response = error.with_retry_after((status, Json(&error)).into_response());
     if status == StatusCode::UNAUTHORIZED {
-        // RFC 9110 section 15.5.2.
+        // A 401 response must have a `WWW-Authenticate` header (RFC 9110 section 15.5.2).
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
     response
 }
 
 impl CallOptions {
-    /// Make a call in the name of `actor`. Every call has a request ID. One that makes several
-    /// changes derives their IDs from it, so it is also the ID to retry with when the outcome of
-    /// any of them is unknown.
+    /// Runs `call` on behalf of `actor`, with a random request ID if the client gave none. A call
+    /// that makes several changes derives their IDs from this ID, so the error names this ID for a
+    /// retry if the outcome of any change is unknown.
     pub async fn numbered<F>(self, actor: String, call: impl FnOnce(Self) -> F) -> Answer<Value>
     where
         F: Future<Output = Answer<Value>>,
@@ -110,7 +121,11 @@ impl CallOptions {
     }
 }
 
-/// The options in the headers of a call.
+/// Reads the options of a call from its HTTP headers.
+///
+/// # Errors
+///
+/// Returns an `Invalid` error if the `x-expected-version` header is not a whole number.
 pub fn options(headers: &HeaderMap, request_id: Option<u128>) -> Result<CallOptions, ApiError> {
     let read = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let expected_version = read(EXPECTED_VERSION_HEADER).map(str::parse);

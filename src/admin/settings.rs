@@ -31,16 +31,16 @@ pub enum SettingsCall {
     },
 }
 
-/// A setting.
+/// A fleet-wide setting with its current value and its documentation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SettingRow {
-    /// Its name.
+    /// The name of the setting, such as `queue.lifetime`.
     pub name: String,
     /// The value in force, with `***` for the keys of DNS lists.
     pub value: String,
-    /// The default value.
+    /// The value that applies unless an operator sets another.
     pub default: String,
-    /// What it does.
+    /// A description of what the setting does.
     pub about: String,
     /// The consequences of a value that is too low or too high.
     pub caution: String,
@@ -59,7 +59,8 @@ answers! {
         row.ok_or_else(|| ApiError::no_such("setting", &name, "settings list"))?
     };
     Set { name, value } => Changed = {
-        // A newer host may know the name, and would record the refusal differently.
+        // Unknown names are rejected before the command is proposed: a newer host may know the
+        // name, and would record a different result.
         find(&name).ok_or_else(|| ApiError::no_such("setting", &name, "settings list"))?;
         let command = SettingCommand::Set { name: name.clone(), value: value.clone() };
         let changed = admin.propose(command, options).await?;

@@ -17,10 +17,11 @@ use mxfleet_fleet::stats::{StatsAnswer, StatsQuery, Subject};
 use mxfleet_reports::stats::{Key, Measure, Row, Scope, Values};
 pub use mxfleet_reports::stats::{Period, Reason};
 
-/// A page waits for this. Other hosts have all but the last counts of one that is late.
+/// How long to wait for a host's statistics. The timeout is short because a web page waits, and
+/// other hosts have all but the latest counts of a late host.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whose mail to count.
+/// A request for mail statistics: the period, and optionally a customer, domain or host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(default)]
 pub struct StatsCall {
@@ -38,48 +39,48 @@ pub struct StatsCall {
     pub host: Option<String>,
 }
 
-/// Numbers of recipients. Mail that the fleet generates is not counted.
+/// Counts of recipients by outcome. Mail that the fleet generates is not counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Counts {
-    /// Those of accepted messages.
+    /// The number of recipients of accepted messages.
     pub accepted: u64,
-    /// Those that the next server accepted.
+    /// The number of recipients that the next server accepted.
     pub delivered: u64,
-    /// Those that failed, with or without a bounce.
+    /// The number of recipients whose delivery failed, with or without a bounce.
     pub failed: u64,
-    /// Those that an operator deleted.
+    /// The number of recipients that an operator deleted from the queue.
     pub removed: u64,
-    /// Those that were rejected, by reason. Reasons without any are left out.
+    /// The number of rejected recipients, by reason. Reasons with a count of zero are omitted.
     pub rejected: BTreeMap<Reason, u64>,
 }
 
-/// One minute, hour or day.
+/// The mail statistics of one interval: a minute, an hour or a day.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatsRow {
     /// The start of the period.
     pub start: UnixTime,
-    /// What happened in it.
+    /// The recipients that were handled during the interval, by outcome.
     #[serde(flatten)]
     pub counts: Counts,
-    /// The most recipients that were queued at one time.
+    /// The peak number of queued recipients during the interval.
     pub queued: u64,
 }
 
-/// The mail of a period.
+/// The mail statistics of a period, combined from all hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FleetStats {
-    /// Whether the rows are minutes, hours or days.
+    /// The period that is covered, which determines whether the rows are minutes, hours or days.
     pub period: Period,
-    /// All intervals, the present one last.
+    /// One row for each interval of the period, oldest first. The last row is the current interval.
     pub rows: Vec<StatsRow>,
-    /// The recipients that are queued now.
+    /// The number of recipients that are queued now.
     pub queued: u64,
-    /// Hosts whose last counts are missing, with the reason.
+    /// The hosts whose latest counts are missing, each with the reason.
     pub problems: Vec<String>,
     /// Mail before this time is not counted, or only in part. This is the time
     /// at which a host lost its statistics, and `null` if there is none in the period.
     pub counted_since: Option<UnixTime>,
-    /// Other counts that are missing for good, with the reason.
+    /// Descriptions of counts that are permanently lost, each with the reason.
     pub gaps: Vec<String>,
 }
 
@@ -95,14 +96,14 @@ impl Counts {
         }
     }
 
-    /// The rejected recipients of all reasons.
+    /// Returns the number of rejected recipients, summed over all reasons.
     pub fn rejected_total(&self) -> u64 {
         self.rejected.values().sum()
     }
 }
 
 impl FleetStats {
-    /// The sums of the period.
+    /// Returns the counts summed over all intervals of the period.
     pub fn total(&self) -> Counts {
         let mut total = Counts::default();
         for StatsRow { counts, .. } in &self.rows {
@@ -118,7 +119,8 @@ impl FleetStats {
     }
 }
 
-/// Answer a call. A domain must be one of the call's customer, if that names both.
+/// Validates a call for statistics and answers it. If the call names both a customer and a domain,
+/// the domain must belong to that customer.
 pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats> {
     let (state, domain) = (admin.view(), call.domain.as_deref().map(domain_name).transpose()?);
     if let Some(id) = call.customer.as_deref().filter(|id| state.customers().get(id).is_none()) {
@@ -139,7 +141,8 @@ pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats>
     Ok(gather(&admin.stats, &StatsCall { domain, ..call }).await)
 }
 
-/// Ask all hosts. The call's domain is the name of a row.
+/// Queries all hosts for their statistics and combines the answers. `call.domain` must be spelled
+/// as in the domain table.
 pub async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetStats {
     let (state, now) = (hosts.local().cluster.view(), wall_time());
     let owner = |name| state.domains().get(name).map(|row| row.owner);
@@ -158,13 +161,15 @@ pub async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetSt
         answers.push(reply);
     }
     let found = sum(&state, &answers, (scope, period), now);
-    // So that a peak that somebody has seen stays in the graph.
+    // Record the current queue length as a sample, so that a peak that a viewer has seen stays in
+    // the graph.
     let (stats, queued) = (hosts.local().stats.clone(), found.queued);
     drop(tokio::task::spawn_blocking(move || stats.sample([(scope, queued)])));
     found
 }
 
-/// Several hosts have copies of a row, and the highest values are the latest.
+/// Combines the hosts' answers into the fleet's statistics. Several hosts may have copies of a row;
+/// the highest values are the latest and are used.
 fn sum(
     state: &State,
     answers: &[NodeAnswer<StatsAnswer>],
@@ -203,7 +208,7 @@ fn sum(
     FleetStats { period, rows, queued, problems, counted_since, gaps }
 }
 
-/// Why counts of a member are missing.
+/// Returns the reason why counts of the host in `reply` are missing, or `None` if none are missing.
 fn problem(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Option<String> {
     let name = &reply.node;
     let has_handed_over = || {
@@ -219,7 +224,8 @@ fn problem(state: &State, reply: &NodeAnswer<StatsAnswer>) -> Option<String> {
     }
 }
 
-/// The hosts that were removed since `start`, and may have had counts that no other one has.
+/// Describes each host that was removed without a drain since `start`, and so may have had counts
+/// that no other host has.
 fn removals(state: &State, start: UnixTime) -> Vec<String> {
     let removed = state.trace_log().tenures().filter(|host| state.hosts().get(host.id).is_none());
     let removed = removed.filter(|host| !host.is_drained && host.left_at >= Some(start));

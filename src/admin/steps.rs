@@ -1,7 +1,7 @@
 //! Steps: the commands that lead from the present state to what an operator wants.
 //!
-//! `add`, `set` and `apply` all plan steps from the same values. A value that is in effect needs
-//! no step, so a change that changes nothing never reaches the log.
+//! `add`, `set` and `apply` all plan steps from the same values. A value that is already in effect
+//! needs no step, so a call that changes nothing never reaches the Raft log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,17 +16,19 @@ use mxfleet_reports::bounce::verp;
 use super::protocol::{ApiError, CallOptions, Changed};
 use super::{Admin, Answer, changed, request, run_blocking};
 
-/// The field of a step or a fault that concerns the row as a whole.
+/// The field name of a step or a validation error that concerns the whole row rather than one
+/// field.
 pub(super) const ROW: &str = "";
 
-/// The steps for one row, or everything that is wrong with its values.
+/// The result of planning the change of one row: the steps to take, or all errors in the row's
+/// values.
 pub(super) type Plan = Result<Vec<Step>, Vec<Fault>>;
 
-/// A change, with the field that asks for it.
+/// One change of the replicated state, with the name of the request field that calls for it.
 #[derive(Debug)]
 pub(super) struct Step {
     field: &'static str,
-    /// The field that is at fault if the fleet refuses it.
+    /// The request field to report as invalid if the fleet refuses the step.
     suspect: &'static str,
     action: Action,
 }
@@ -34,17 +36,17 @@ pub(super) struct Step {
 #[derive(Debug)]
 enum Action {
     Edit(Edit),
-    /// Replace a recipient list, which may be too long for one command.
+    /// Replaces a recipient list, which may be too long for one command.
     List {
         customer: String,
         domain: String,
         entries: Vec<String>,
-        /// What its file had besides.
+        /// A warning about content of the uploaded file other than the entries.
         warning: Option<String>,
     },
 }
 
-/// Why the value of a field cannot be used.
+/// An error in the value of one request field.
 #[derive(Debug)]
 pub(super) struct Fault {
     pub(super) field: &'static str,
@@ -56,7 +58,8 @@ impl Fault {
         Self { field, error: error.into().about(field) }
     }
 
-    /// One error with a line for each fault. It has the kind of the first.
+    /// Combines `faults` into one error with a line for each. The error has the kind of the first
+    /// fault.
     pub(super) fn joined(faults: Vec<Self>) -> ApiError {
         let errors = faults.into_iter().map(|Self { field, error }| match field {
             ROW => error,
@@ -76,12 +79,13 @@ impl Step {
         Self { field, suspect: field, action: Action::Edit(edit.into()) }
     }
 
-    /// For the step of a row: the one field whose value only the fleet can judge.
+    /// Sets the field to report if the fleet refuses this step for a whole row. That is the one
+    /// field whose value only the fleet can validate.
     pub(super) fn suspecting(self, suspect: &'static str) -> Self {
         Self { suspect, ..self }
     }
 
-    /// The step, unless the state already is what it would make of it.
+    /// Creates a step for `edit`, or returns `None` if the edit is already in effect in `state`.
     pub(super) fn if_needed(
         state: &State,
         field: &'static str,
@@ -104,7 +108,7 @@ impl Step {
         }
     }
 
-    /// What the operator should know about these steps.
+    /// Returns the warnings for the operator about the recipient lists in `steps`.
     pub(super) fn warnings(steps: &[Self]) -> Vec<String> {
         let warning = |step: &Self| match &step.action {
             Action::Edit(_) => None,
@@ -113,7 +117,8 @@ impl Step {
         steps.iter().filter_map(warning).collect()
     }
 
-    /// `upload` is the ID for the parts of a list.
+    /// Returns the edits that carry out this step. `upload` is the ID that ties together the parts
+    /// of a recipient list.
     fn edits(&self, upload: u128) -> Vec<Edit> {
         match &self.action {
             Action::Edit(edit) => vec![edit.clone()],
@@ -123,7 +128,8 @@ impl Step {
         }
     }
 
-    /// The first domain with signed return paths needs a key.
+    /// Returns whether this step may turn on signed return paths, for which the fleet must have a
+    /// signing key.
     fn needs_key(&self) -> bool {
         match &self.action {
             Action::Edit(Edit::Domain(DomainCommand::Add(row))) => {
@@ -137,7 +143,8 @@ impl Step {
     }
 }
 
-/// Take the steps of a row on a copy of the state. Returns all that the fleet would refuse.
+/// Applies the steps of one row to a copy of the state, and returns an error for each step that the
+/// fleet would refuse.
 pub(super) fn try_out(copy: &mut State, steps: &[Step]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for step in steps {
@@ -155,8 +162,9 @@ pub(super) fn try_out(copy: &mut State, steps: &[Step]) -> Vec<Fault> {
     faults
 }
 
-/// The fields that the fleet would refuse, with its reasons. It refuses a command as a whole and
-/// for the first reason, so each field has a command in which only its own value can be wrong.
+/// Returns the fields that the fleet would refuse, with the reasons. The fleet reports only the
+/// first error of a command, so the caller passes one command per field, in which only that field's
+/// value can be wrong.
 pub(super) fn refused<C: Into<Command>>(
     state: &State,
     commands: impl IntoIterator<Item = (&'static str, C)>,
@@ -168,7 +176,8 @@ pub(super) fn refused<C: Into<Command>>(
 }
 
 impl Admin {
-    /// Take the steps of one call, all or none. `version` is that of the row.
+    /// Applies the steps of one call atomically. `version` is the current version of the row that
+    /// they change.
     pub(super) async fn take_steps(
         &self,
         steps: Vec<Step>,
@@ -177,7 +186,8 @@ impl Admin {
     ) -> Answer<Changed> {
         let id = options.request_id.unwrap_or_else(random_id);
         let state = self.view();
-        // Somebody else may have set the same values since, so that no step is left to refuse.
+        // A retry of a refused request must fail again, even if someone else has since set the same
+        // values and no step is left.
         if let Some(refusal) = state.refusal_of(id).filter(|_| steps.is_empty()) {
             return Err(refusal.clone().into());
         }
@@ -204,7 +214,8 @@ impl Admin {
         }
     }
 
-    /// Find the fields for which the fleet has refused these steps.
+    /// Repeats the refused `steps` on a copy of the state, to add the offending fields to
+    /// `refusal`.
     async fn blame(&self, steps: Vec<Step>, refusal: ApiError) -> Answer<ApiError> {
         let mut copy = State::clone(&self.view());
         let faults = run_blocking(move || try_out(&mut copy, &steps)).await?;
@@ -212,7 +223,7 @@ impl Admin {
         Ok(if is_same { Fault::joined(faults) } else { refusal })
     }
 
-    /// Take many steps with few requests.
+    /// Applies many steps in batches, so that they need few Raft requests.
     pub(super) async fn take_in_batches(&self, steps: Vec<Step>, actor: &str) -> Answer<()> {
         self.prepare(&steps).await?;
         let edits = steps.into_iter().flat_map(|step| step.edits(random_id())).collect();

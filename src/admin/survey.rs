@@ -28,24 +28,27 @@ pub struct SurveyCall {
     pub progress: bool,
 }
 
-/// The result of a survey.
+/// The result of looking up the MX records of all customers' domains.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SurveyReport {
-    /// The number of all domains.
+    /// The total number of domains.
     pub domains: usize,
-    /// The number of those that were looked up.
+    /// The number of domains that have been looked up.
     pub done: usize,
-    /// Domains with no record that leads to the fleet.
+    /// The domains that have no MX record that leads to the fleet.
     pub elsewhere: Vec<String>,
-    /// Those of them with no record that leads to any server, so that senders return their mail.
+    /// The domains in `elsewhere` whose MX records lead to no server at all, so that senders bounce
+    /// their mail.
     pub dead: Vec<String>,
     /// Domains for which a lookup failed, and wildcards without a wildcard record.
     pub unknown: Vec<String>,
-    /// By host: domains with a record that leads to it without an MX name, and so does not move.
+    /// For each host, the domains with an MX record that points to the host directly instead of
+    /// through an MX name. Such a record does not follow a move.
     pub tied: BTreeMap<String, BTreeSet<String>>,
-    /// What keeps names that are to be removed in DNS, besides customers.
+    /// The reasons, other than customers, why MX names that are due for removal must stay in DNS.
     pub holds: Vec<String>,
-    /// The number of customers that were assigned the names that they use, in place of others.
+    /// The number of customers whose assigned MX names were replaced by the names that their
+    /// records actually use.
     pub reassigned: u64,
 }
 
@@ -78,7 +81,8 @@ pub(super) async fn answer(admin: &Admin, call: &SurveyCall) -> Answer<SurveyRep
 }
 
 impl Admin {
-    /// Look up all domains, also those that were just added through another host.
+    /// Looks up the MX records of all domains, including domains that were just added through
+    /// another host.
     pub(super) async fn survey(&self) -> Answer<Findings> {
         self.current().await?;
         Ok(self.surveyor.look_up_all().await)

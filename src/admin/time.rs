@@ -1,4 +1,4 @@
-//! Points in time, as operators write them and read them.
+//! Parses and formats points in time in the notations that operators use.
 
 use std::time::Duration;
 
@@ -9,16 +9,22 @@ use mxfleet_base::system::clock::{timestamp, unix_time, wall_time};
 use mxfleet_cluster::UnixTime;
 use mxfleet_cluster::duration::{DAY, SECOND, days, parse_duration};
 
-/// A time that is further away is taken for a typing error.
+/// How far in the future a parsed time may be. A later time is rejected as a probable typing error.
 const AHEAD_MAX: Duration = days(730);
 
-/// A time for programs: RFC 3339, to the second. Sentences have `clock::moment`.
+/// Formats a time for programs, in RFC 3339 to the second. Text for people uses `clock::moment`
+/// instead.
 pub(super) fn render(at: UnixTime) -> String {
     timestamp(at.truncate(SECOND)).to_string()
 }
 
-/// Parse `2010-05-31T12:00:00Z` (or with another offset), `2010-05-31` (the start of that day in
-/// UTC) or `48h` (from now), at most two years ahead.
+/// Parses `2010-05-31T12:00:00Z` (or a time with another offset), `2010-05-31` (the start of that
+/// day in UTC) or `48h` (from now).
+///
+/// # Errors
+///
+/// Returns a message for the operator if `text` has none of these forms, has a time of day without
+/// an offset, or is before 1970 or more than two years ahead.
 pub fn parse(text: &str) -> Result<UnixTime, String> {
     let now = wall_time();
     let at = match parse_duration(text) {
@@ -31,8 +37,12 @@ pub fn parse(text: &str) -> Result<UnixTime, String> {
     Ok(at)
 }
 
-/// Parse a time in the past: `today` and `yesterday` (their start in UTC), `2h` (ago), or a date or
-/// time as in [`parse`]. A time without an offset is in UTC, as in the output of all commands.
+/// Parses a time in the past: `today` and `yesterday` (their start in UTC), `2h` (ago), or a date
+/// or time as in [`parse`]. A time without an offset is in UTC, as in the output of all commands.
+///
+/// # Errors
+///
+/// Returns a message for the operator if `text` has none of these forms, or is a time before 1970.
 pub fn parse_past(text: &str) -> Result<UnixTime, String> {
     let now = wall_time();
     let today = now.truncate(DAY);
@@ -46,7 +56,7 @@ pub fn parse_past(text: &str) -> Result<UnixTime, String> {
     }
     let text = text.strip_suffix("UTC").unwrap_or(text).trim();
     let civil = || {
-        // A time zone in brackets would be ignored.
+        // Reject a time zone in brackets, which parsing as `DateTime` would silently ignore.
         let civil = text.parse::<DateTime>().ok().filter(|_| !text.contains('['));
         civil.and_then(|civil| civil.to_zoned(TimeZone::UTC).ok()).map(|zoned| zoned.timestamp())
     };
@@ -57,7 +67,7 @@ pub fn parse_past(text: &str) -> Result<UnixTime, String> {
 }
 
 fn parse_date(text: &str) -> Result<UnixTime, String> {
-    // Commands print `2010-05-31 12:00 UTC`.
+    // Accept the form `2010-05-31 12:00 UTC` too, because commands print times that way.
     let printed = text.strip_suffix(" UTC").map(|time| format!("{time}Z"));
     let timestamp = match printed.as_deref().unwrap_or(text).parse::<Timestamp>() {
         Ok(timestamp) => timestamp,
@@ -70,7 +80,8 @@ fn since_1970(timestamp: Timestamp) -> Result<UnixTime, String> {
     unix_time(timestamp).ok_or_else(|| "it is before 1970".to_owned())
 }
 
-/// `Date` also parses a day with a time and ignores the time, so the length is checked.
+/// Parses a date such as `2010-05-31` as midnight UTC. The length is checked because `Date` would
+/// also accept a time of day and ignore it.
 fn parse_day(text: &str) -> Result<Timestamp, String> {
     let is_day = text.len() == "2010-05-31".len();
     let zoned = text.parse::<Date>().ok().and_then(|day| day.to_zoned(TimeZone::UTC).ok());

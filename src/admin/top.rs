@@ -14,9 +14,11 @@ use serde::{Deserialize, Serialize};
 use super::Admin;
 use super::protocol::OnHost;
 
-/// The next answer follows soon, so there is no use in waiting.
+/// How long to wait for a host's load report. `mxfleet top` asks again soon, so a longer wait is
+/// useless.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Destinations of a host, those with the most mail.
+/// The maximum number of destinations that a host reports. The destinations with the most mail are
+/// reported.
 const DESTINATIONS_MAX: usize = 500;
 
 /// Reports the load of this host.
@@ -24,42 +26,43 @@ pub struct LoadHandler {
     pub queue: QueueManager,
 }
 
-/// The load of a host. All counters begin at its start.
+/// The load of a host. All counters begin at zero when the host's node starts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HostLoad {
-    /// Open SMTP sessions.
+    /// The number of open SMTP sessions.
     pub sessions: u64,
-    /// Recipients that were accepted.
+    /// The number of recipients that were accepted.
     pub accepted: u64,
-    /// Attempts for a recipient by outcome: `delivered`, `deferred`, `failed`.
+    /// The number of delivery attempts, counted per recipient, by outcome: `delivered`, `deferred`
+    /// or `failed`.
     pub attempts: BTreeMap<String, u64>,
-    /// Rejected recipients by check.
+    /// The number of rejected recipients, by the check that rejected them.
     pub rejected: BTreeMap<String, u64>,
-    /// Messages in the queue.
+    /// The number of messages in the queue.
     pub queued: u64,
-    /// Age of the oldest one.
+    /// The age of the oldest queued message.
     pub oldest_seconds: Option<u64>,
-    /// Where they go.
+    /// The destinations of the queued messages.
     pub destinations: Vec<DestinationView>,
 }
 
-/// The load of the fleet.
+/// The current load of all hosts, as `mxfleet top` shows it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FleetLoad {
-    /// Each host that answered.
+    /// The load of each host that answered.
     pub hosts: Vec<OnHost<HostLoad>>,
-    /// Messages in the queues of all hosts by customer, the most first.
+    /// The number of queued messages of each customer on all hosts, highest first.
     pub customers: Vec<CustomerLoad>,
-    /// Hosts that did not answer.
+    /// The hosts that did not answer, each with the reason.
     pub problems: Vec<String>,
 }
 
-/// The queued mail of a customer.
+/// The amount of mail that is queued for one customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CustomerLoad {
-    /// Its ID.
+    /// The customer's ID, or `(generated mail)` for mail to no customer's domain.
     pub customer: String,
-    /// Messages on all hosts.
+    /// The number of the customer's queued messages on all hosts.
     pub messages: u64,
 }
 

@@ -1,7 +1,7 @@
-//! Pools of work that customers share: searches, pages and changes.
+//! Fair concurrency limits for work that customers share: searches, pages and changes.
 //!
-//! Customers cannot delay the operators. A customer has one place at a time, so that some are left
-//! for the others, and its next request waits behind theirs.
+//! Operators have separate slots, so customers cannot delay them. Each customer uses one slot at a
+//! time, and its next request waits behind the requests of other customers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -10,35 +10,43 @@ use mxfleet_cluster::OwnerId;
 use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-/// The places of one pool.
+/// A pool of slots for concurrent work, of which each customer may use one at a time.
 #[derive(Debug)]
 pub struct Turns {
     operators: Arc<Semaphore>,
     customers: Arc<Semaphore>,
-    /// The place of each customer whose request runs or waits.
+    /// A semaphore with one permit for each customer that has a running or waiting request.
     own: Mutex<HashMap<OwnerId, Weak<Semaphore>>>,
 }
 
-/// Allows one piece of work, until it is dropped.
+/// A permit for one piece of work. Dropping it frees the slot in the pool.
 pub struct Turn {
     _shared: OwnedSemaphorePermit,
     _own: Option<OwnedSemaphorePermit>,
 }
 
 impl Turns {
-    /// A pool with this many places for operators, and as many for customers.
+    /// Creates a pool with `places` slots for operators, and the same number for customers.
     pub fn new(places: usize) -> Self {
         let [operators, customers] = [places; 2].map(Semaphore::new).map(Arc::new);
         Self { operators, customers, own: Mutex::default() }
     }
 
-    /// Wait for the turn of a customer, or of an operator.
+    /// Waits for a free slot for `customer`, or for an operator if `customer` is `None`.
+    ///
+    /// # Errors
+    ///
+    /// Fails only if a semaphore is closed, which the pool never does.
     pub async fn take(&self, customer: Option<OwnerId>) -> Result<Turn, AcquireError> {
         Ok(self.take_after(customer, async {}).await?.0)
     }
 
-    /// The same after work whose duration the customer controls, such as asking its name servers.
-    /// That takes none of the shared places.
+    /// Runs `first` while holding only the customer's own permit, and then waits for a shared slot.
+    /// `first` is work whose duration the customer controls, such as querying its name servers.
+    ///
+    /// # Errors
+    ///
+    /// Fails only if a semaphore is closed, which the pool never does.
     pub async fn take_after<T>(
         &self,
         customer: Option<OwnerId>,

@@ -1,4 +1,5 @@
-//! The audit log: reading it, and adding what is no change of the replicated state.
+//! Reads the audit log, and records events such as logins and searches, which do not change the
+//! replicated tables.
 
 mod pending;
 mod recorder;
@@ -18,17 +19,17 @@ use super::protocol::ApiError;
 use super::time::parse_past;
 use super::{Admin, Answer, run_blocking};
 
-/// Records in the answer, if the call has no limit.
+/// The number of records returned if the call sets no limit.
 const LIMIT: usize = 50;
-/// Records in one answer. They take about 40 MiB while they are sent.
+/// The most audit records in one answer. They take about 40 MiB of memory while they are sent.
 pub const RECORDS_MAX: usize = 50_000;
 
-/// What somebody did on this host.
+/// An action on this host that belongs in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     Login,
     Logout,
-    /// A link or token was not valid. The client stands for the actor.
+    /// A login link or token was invalid. The client's address is recorded as the actor.
     FailedLogin {
         client: IpAddr,
         reason: &'static str,
@@ -91,7 +92,11 @@ fn limit() -> usize {
     LIMIT
 }
 
-/// The kind with this name.
+/// Parses the name of a kind of audit record, such as `failed-login`.
+///
+/// # Errors
+///
+/// Returns a message that lists the valid names if `text` is none of them.
 pub fn parse_kind(text: &str) -> Result<AuditKind, String> {
     let kind = AuditKind::ALL.into_iter().find(|kind| kind.as_str() == text);
     kind.ok_or_else(|| format!("use {}", AuditKind::ALL.map(AuditKind::as_str).join(", ")))
@@ -100,12 +105,12 @@ pub fn parse_kind(text: &str) -> Result<AuditKind, String> {
 /// A record of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditRow {
-    /// Newer records have higher IDs.
+    /// The ID of the record. Newer records have higher IDs.
     pub id: u64,
-    /// When it happened.
+    /// When the action happened.
     pub at: String,
     pub kind: AuditKind,
-    /// Who did it, as reported by `host`.
+    /// Who performed the action, as reported by `host`.
     pub actor: String,
     /// The host that sent the record, proved by its certificate; absent for the first change.
     pub host: Option<String>,
@@ -115,7 +120,7 @@ pub struct AuditRow {
     pub before: Option<String>,
     /// Why a change was refused; absent if it was applied.
     pub refused: Option<String>,
-    /// Its index in the Raft log.
+    /// The index of the Raft log entry that added the record.
     pub index: u64,
 }
 
@@ -136,7 +141,7 @@ impl From<&AuditEntry> for AuditRow {
 }
 
 impl AuditCall {
-    /// All entries that match, regardless of the limit; the newest first. Reads the whole log.
+    /// Returns all matching entries, newest first, ignoring the limit. Scans the whole audit log.
     pub fn find<'a>(&self, state: &'a State) -> Answer<Vec<&'a AuditEntry>> {
         let past = |text: &Option<String>, otherwise: UnixTime| {
             let Some(text) = text else { return Ok(otherwise) };
@@ -161,7 +166,7 @@ impl AuditCall {
     }
 }
 
-/// The answer to `cluster audit`.
+/// Answers `cluster audit` with the matching records, newest first.
 pub(super) async fn rows(admin: &Admin, call: AuditCall) -> Answer<Vec<AuditRow>> {
     admin.audit.settled().await;
     let state = admin.view();
@@ -179,7 +184,7 @@ pub(super) async fn rows(admin: &Admin, call: AuditCall) -> Answer<Vec<AuditRow>
 }
 
 impl Admin {
-    /// Add an event to the audit log. Never waits.
+    /// Adds an event to the audit log, without waiting for it to be replicated.
     pub fn record(&self, actor: &str, event: Event) {
         self.audit.record(actor, event);
     }

@@ -1,4 +1,4 @@
-//! Events of this host that are not in the audit log yet. Pure.
+//! Buffers the events of this host that are not in the audit log yet. This module does no I/O.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -6,28 +6,30 @@ use std::time::Duration;
 
 use mxfleet_cluster::{AuditEvent, AuditKind, UnixTime};
 
-/// Events that wait for a quorum: at most 7 MB.
+/// The most events that may wait for a quorum. They take at most 7 MB.
 const WAITING_MAX: usize = 10_000;
-/// Events of one actor and kind, until all that wait have been sent.
+/// The most events of one actor and kind that are accepted until the buffer has been emptied.
 const OF_ACTOR_MAX: usize = 500;
-/// The same search within this time continues the one before, as in `trace --follow`.
+/// A search that is repeated within this time, as in `trace --follow`, is not recorded again.
 const REPEAT_AFTER: Duration = Duration::from_mins(1);
-/// Searches that are remembered for that. Others are recorded each time.
+/// The most searches that are remembered to detect repeats. Further searches are recorded each
+/// time.
 const SEARCHES_MAX: usize = 1000;
-/// Failed logins cause records at most this often.
+/// The minimum time between two summaries of failed logins.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
-/// Clients and reasons that a summary names. Others are only counted.
+/// The most pairs of client and reason that a summary of failed logins lists. The rest are only
+/// counted.
 const CLIENTS_MAX: usize = 5;
 
-/// What waits, and what is summarized.
+/// The audit events that wait to be replicated, and the counts that will be summarized.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     waiting: VecDeque<AuditEvent>,
     /// The numbers of waiting events by kind and actor.
     counts: HashMap<(AuditKind, String), usize>,
-    /// The numbers of events that found no room.
+    /// The number of events that were dropped for lack of room, by kind.
     left_out: BTreeMap<AuditKind, u64>,
-    /// When an actor last made a search.
+    /// When each search was last made, by actor and command line.
     searches: HashMap<(String, String), UnixTime>,
     /// Failed logins since the last summary, by client and reason.
     failures: BTreeMap<(IpAddr, &'static str), u64>,
@@ -36,11 +38,12 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// Let an event wait, or count it if there is no room.
+    /// Buffers `event`, or only counts it if there is no room.
     pub(super) fn push(&mut self, event: AuditEvent) {
         let key = (event.kind, event.actor.clone());
         let count = self.counts.get(&key).copied().unwrap_or(0);
-        // Strangers have any number of addresses.
+        // Failed logins get only a quarter of the buffer, because attackers can use any number of
+        // addresses.
         let is_stranger = event.kind == AuditKind::FailedLogin;
         let waiting_max = if is_stranger { WAITING_MAX / 4 } else { WAITING_MAX };
         if count >= OF_ACTOR_MAX || self.waiting.len() >= waiting_max {
@@ -51,7 +54,8 @@ impl Pending {
         }
     }
 
-    /// The oldest events. After the last, a record shows how many were left out.
+    /// Removes and returns up to `count` of the oldest events. When the buffer becomes empty,
+    /// appends records of how many events were dropped.
     pub(super) fn take(&mut self, count: usize, now: UnixTime) -> Vec<AuditEvent> {
         let count = count.min(self.waiting.len());
         let mut events: Vec<AuditEvent> = self.waiting.drain(..count).collect();
@@ -69,7 +73,7 @@ impl Pending {
         self.waiting.is_empty()
     }
 
-    /// Whether this search is not the continuation of another one.
+    /// Remembers `search`, and returns `false` if its actor has recently made the same search.
     pub(super) fn is_new_search(&mut self, search: &AuditEvent) -> bool {
         let is_recent = |last_at: UnixTime| last_at.abs_diff(search.at) < REPEAT_AFTER;
         let key = (search.actor.clone(), search.what.clone());
@@ -83,7 +87,7 @@ impl Pending {
         !last_at.is_some_and(is_recent)
     }
 
-    /// Count a failed login. A client of IPv6 is a network of 64 bits.
+    /// Counts a failed login. IPv6 clients are grouped by /64 network.
     pub(super) fn fail(&mut self, client: IpAddr, reason: &'static str) {
         let client = match client.to_canonical() {
             IpAddr::V6(ip) if !ip.is_loopback() => {
@@ -98,7 +102,8 @@ impl Pending {
         }
     }
 
-    /// The records about failed logins, if they are due or this `is_last`.
+    /// Returns the events that summarize failed logins, if a summary is due or `is_last` forces
+    /// one.
     pub(super) fn summary(&mut self, now: UnixTime, is_last: bool) -> Vec<AuditEvent> {
         let is_due = is_last || self.summarized_at.abs_diff(now) >= SUMMARY_INTERVAL;
         if self.failures.is_empty() || !is_due {

@@ -1,7 +1,9 @@
-//! Brings the events of this host into the audit log, and the audit log into the node's log.
+//! Replicates the events of this host to the audit log, and copies the audit log to the node's own
+//! log.
 //!
-//! An event is logged at once, so it survives even if the node stops before there is a quorum.
-//! Every node also logs the records of all others, which a thief of one host cannot take back.
+//! An event is written to the node's log at once, so it survives even if the node stops before
+//! there is a quorum. Every node also logs the records of all other hosts, so that an attacker who
+//! controls one host cannot erase them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,21 +22,22 @@ use tokio_util::sync::CancellationToken;
 use super::Event;
 use super::pending::Pending;
 
-/// Events in one command: at most 290 KiB.
+/// The most audit events in one command. They take at most 290 KiB.
 const BATCH_MAX: usize = 250;
-/// The pause between two commands, and so the highest rate of Raft entries for events.
+/// The pause between two batches of events, which limits the rate of Raft entries that they cause.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How often the records of other hosts are logged, and failed logins are summarized.
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
-/// The pause after a command that failed.
+/// The pause before retrying a batch of events that could not be committed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// How long a reader of the log, or a node that stops, waits for the events of this host.
+/// How long a reader of the audit log, or a stopping node, waits for this host's pending events to
+/// be replicated.
 const SETTLE_TIMEOUT: Duration = timers::ANSWER;
 const SETTLE_POLL: Duration = Duration::from_millis(20);
-/// The actor of the commands. Each event has its own.
+/// The actor of the commands that carry audit events. Each event names its own actor.
 const ACTOR: &str = "node";
 
-/// Records events. Clones share it.
+/// A shared handle that adds this host's events to the audit log.
 #[derive(Clone)]
 pub struct Recorder {
     cluster: Cluster,
@@ -44,14 +47,15 @@ pub struct Recorder {
 struct Shared {
     node: String,
     pending: Mutex<Pending>,
-    /// Whether events have left `pending` and are not in the log yet.
+    /// Whether some events have left `pending` but are not in the audit log yet.
     is_sending: AtomicBool,
-    /// `pending` has a new event.
+    /// The signal that wakes the sender when `pending` has a new event.
     added: Notify,
 }
 
 impl Recorder {
-    /// The recorder of the node with this name. It needs [`Self::run`].
+    /// Creates the recorder for the node named `node`. Events are replicated only while
+    /// [`Self::run`] is running.
     pub fn new(cluster: Cluster, node: &str) -> Self {
         let (pending, is_sending, added) = Default::default();
         Self {
@@ -60,7 +64,7 @@ impl Recorder {
         }
     }
 
-    /// Add an event to the audit log. Never waits.
+    /// Adds an event to the audit log, without waiting for it to be replicated.
     pub fn record(&self, actor: &str, event: Event) {
         let new = |kind, what: &str| AuditEvent::new(kind, wall_time(), actor, what);
         match event {
@@ -71,12 +75,12 @@ impl Recorder {
             }
             Event::Denied { what, why } => self.add(new(AuditKind::Denied, &what).refused(&why)),
             Event::Search { what } => self.search(actor, &what, ""),
-            // The hosts that made the change have logged it.
+            // A queue change is not logged here, because the hosts that made it have logged it.
             Event::Change { what } => self.push(new(AuditKind::Change, &what)),
         }
     }
 
-    /// Record a search with what it has `found`, unless it continues another one.
+    /// Records the search `what` and a note on what it `found`, unless it repeats a recent search.
     pub(super) fn search(&self, actor: &str, what: &str, found: &str) {
         let new = |what: &str| AuditEvent::new(AuditKind::Search, wall_time(), actor, what);
         let is_new = self.shared.pending.lock().is_new_search(&new(what));
@@ -107,7 +111,8 @@ impl Recorder {
         pending.is_empty() && !self.shared.is_sending.load(Ordering::Relaxed)
     }
 
-    /// Wait a moment until the events so far are in the log, if they can get there.
+    /// Waits briefly until the pending events are in the audit log. Gives up if this host is cut
+    /// off from the fleet.
     pub async fn settled(&self) {
         self.summarize(false);
         let settle = async {
@@ -123,7 +128,7 @@ impl Recorder {
         summary.into_iter().for_each(|event| self.add(event));
     }
 
-    /// Send events and log records until `stop`.
+    /// Replicates this host's events and logs new audit records, until `stop` is canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (mut logged, mut ticks) =
@@ -147,7 +152,8 @@ impl Recorder {
         })
     }
 
-    /// Never ends.
+    /// Proposes the pending events in batches, retrying each until it is applied or refused. Never
+    /// returns.
     async fn send(&self) {
         loop {
             sleep(PAUSE).await;
@@ -161,7 +167,7 @@ impl Recorder {
                 self.shared.added.notified().await;
                 continue;
             }
-            // All attempts have one ID, so the events are recorded once.
+            // All attempts use the same request ID, so the events are recorded only once.
             let request = Request::new(random_id(), ACTOR, wall_time(), Command::Audit(events));
             loop {
                 match self.cluster.propose(request.clone()).await {
@@ -177,7 +183,8 @@ impl Recorder {
         }
     }
 
-    /// Log the records after an index of the Raft log. Returns the next one to pass.
+    /// Writes the audit records after the Raft log index `index` to the node's log. Returns the
+    /// index for the next call.
     fn log_after(&self, index: u64) -> u64 {
         let state = self.cluster.view();
         let new: Vec<_> =

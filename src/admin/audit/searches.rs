@@ -7,11 +7,12 @@ use mxfleet_cluster::{domain_of, some_of};
 use super::Recorder;
 use crate::trace::{FleetTrace, TraceCall};
 
-/// Characters of one value. A long one must not push the others out of the record.
+/// The most characters recorded for one search argument, so that a long value does not push the
+/// others out of the record.
 const VALUE_CHARS_MAX: usize = 100;
 
 impl Recorder {
-    /// Record a search of the trace, with the domains whose mail it has shown.
+    /// Records a search of the trace, with the domains whose mail it has shown.
     pub fn traced(&self, actor: &str, call: &TraceCall, found: &FleetTrace) {
         let of_rows = found.rows.iter().filter_map(|found| found.row.to.as_deref());
         let of_message = found.histories.iter().flat_map(|host| &host.row.history.recipients);
@@ -26,7 +27,7 @@ impl Recorder {
     }
 }
 
-/// A search as a command line.
+/// Formats a search as the equivalent `trace` command line.
 fn command(call: &TraceCall) -> String {
     let status: BTreeSet<&str> = call.status.iter().map(|status| status.as_str()).collect();
     let status = Some(Vec::from_iter(status).join(",")).filter(|status| !status.is_empty());

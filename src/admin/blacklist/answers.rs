@@ -56,7 +56,8 @@ answers! {
         admin.change(BlacklistCommand::Unfreeze { domain: domain_name(&domain)? }, options).await?;
 }
 
-/// In any other domain the change would have no effect.
+/// Fails unless `domain` is a customer's domain. Elsewhere, a change to the blacklist would have no
+/// effect.
 fn check_served(state: &State, domain: &str) -> Result<(), ApiError> {
     match state.domains().get(domain) {
         Some(_) => Ok(()),
@@ -109,7 +110,7 @@ fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
     }
 }
 
-/// The last callout for the recipient with this key.
+/// Returns the last callout for the recipient whose table key is `address`.
 pub(crate) fn last_callout(state: &State, address: &str) -> Option<CalloutRow> {
     state.recipients().last_answer(address).map(|answer| CalloutRow {
         at: render(answer.at),

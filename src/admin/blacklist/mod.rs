@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::answers::last_callout;
 use super::time::parse;
 
-/// Recipients in a list, if the call has no limit.
+/// The number of recipients listed if the call sets no limit.
 const LIMIT: usize = 1000;
 
 fn limit() -> usize {
@@ -81,98 +81,100 @@ pub enum BlacklistCall {
 /// A blacklisted recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlacklistRow {
-    /// Its address in canonical form.
+    /// The recipient's address in canonical form.
     pub address: String,
-    /// When it leaves the blacklist.
+    /// When the recipient leaves the blacklist.
     pub until: String,
 }
 
 /// What the fleet has recorded about a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlacklistEntryRow {
-    /// Its address in canonical form.
+    /// The recipient's address in canonical form.
     pub address: String,
-    /// Whether it is blacklisted.
+    /// Whether the recipient is blacklisted.
     pub listed: bool,
-    /// When it leaves the blacklist.
+    /// When the recipient leaves the blacklist; absent if it is not blacklisted.
     pub until: Option<String>,
-    /// The latest rejections that count, oldest first.
+    /// The latest rejections that count toward blacklisting, oldest first.
     pub rejections: Vec<RejectionRow>,
-    /// Set if its server accepted mail recently: it is not blacklisted before this time.
+    /// The time before which the recipient cannot be blacklisted; set if its server has recently
+    /// accepted mail for it.
     pub trusted_until: Option<String>,
-    /// Set if it is never blacklisted.
+    /// The recipient's exemption from blacklisting, if an operator has granted one.
     pub allowed: Option<AllowedRow>,
-    /// The last callout.
+    /// The result of the last callout, which asked the server whether the recipient exists.
     pub last_check: Option<CalloutRow>,
 }
 
-/// The result of a callout.
+/// The result of a callout, which asks a customer's server whether a recipient exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CalloutRow {
     /// When the server was asked.
     pub at: String,
-    /// Whether it accepts the recipient; absent if the reply leaves it open.
+    /// Whether the server accepts the recipient; absent if the reply was inconclusive.
     pub accepted: Option<bool>,
-    /// The beginning of its reply.
+    /// The beginning of the server's reply.
     pub reply: String,
 }
 
 /// A rejection of a recipient by its server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RejectionRow {
-    /// When it happened.
+    /// When the server rejected the recipient.
     pub at: String,
-    /// The node that observed it; absent for older rejections.
+    /// The node that received the rejection; absent for older rejections.
     pub node: Option<String>,
-    /// The beginning of the reply; absent for older rejections.
+    /// The beginning of the server's reply; absent for older rejections.
     pub reply: Option<String>,
 }
 
-/// Why a recipient is never blacklisted.
+/// An exemption that keeps a recipient from being blacklisted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AllowedRow {
-    /// The operator's note.
+    /// The reason that the operator gave for the exemption.
     pub reason: String,
-    /// When this ends, if it does.
+    /// When the exemption ends; absent if it is permanent.
     pub until: Option<String>,
 }
 
-/// A recipient that is never blacklisted.
+/// A recipient that is exempt from blacklisting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AllowedRecipientRow {
-    /// Its address in canonical form.
+    /// The recipient's address in canonical form.
     pub address: String,
-    /// Reason and end.
+    /// The reason for the exemption, and when it ends.
     #[serde(flatten)]
     pub allowed: AllowedRow,
 }
 
-/// The number of recipients by state.
+/// The number of recipients in each state of the blacklist, and the frozen domains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlacklistStats {
-    /// Recipients with rejections that count.
+    /// The number of recipients with rejections that count toward blacklisting.
     pub tracked: u64,
-    /// Blacklisted recipients.
+    /// The number of blacklisted recipients.
     pub listed: usize,
-    /// Recipients that accepted mail recently and so are not blacklisted.
+    /// The number of recipients that cannot be blacklisted because their server has recently
+    /// accepted mail for them.
     pub trusted: u64,
-    /// Recipients that are never blacklisted.
+    /// The number of recipients that operators have exempted from blacklisting.
     pub allowed: usize,
     /// Domains in which no new recipient is blacklisted.
     pub frozen_domains: Vec<FrozenRow>,
-    /// Rejections that this node has not reported to the fleet yet.
+    /// The number of rejections that this node has not reported to the fleet yet.
     pub unreported: usize,
 }
 
-/// A frozen domain.
+/// A frozen domain, in which no new recipient is blacklisted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FrozenRow {
-    /// The domain.
+    /// The name of the frozen domain.
     pub domain: String,
-    /// When it was frozen.
+    /// When the domain was frozen.
     pub since: String,
-    /// When the fleet unfreezes it; absent if only an operator can.
+    /// When the fleet unfreezes the domain; absent if only an operator can.
     pub until: Option<String>,
-    /// Why it was frozen.
+    /// Why the domain was frozen.
     pub reason: String,
 }

@@ -1,4 +1,5 @@
-//! Tries rows on a copy of the state: finds their steps, differences and problems. Pure.
+//! Tries rows on a copy of the state, to find their steps, differences and problems. This module
+//! does no I/O.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -24,15 +25,15 @@ use super::{Checked, Difference, Key, Mode, Problem, Row, Table, sources};
 /// A copy of the state in which the rows that were checked so far have taken effect.
 pub(super) struct Draft {
     pub(super) state: State,
-    /// The state before the first row.
+    /// The state before any row was tried.
     pub(super) before: State,
     own: Arc<HostIdentity>,
     mentioned: HashSet<Key>,
     skipped: HashSet<Key>,
     /// When the check began.
     now: UnixTime,
-    /// Aliases that have moved to another customer with their target before their own row was
-    /// checked, each with its former customer.
+    /// The former customer of each alias domain that moved to another customer with its target,
+    /// before the alias's own row was checked.
     moved: BTreeMap<String, String>,
 }
 
@@ -55,8 +56,9 @@ impl Draft {
         }
     }
 
-    /// A row that the state refuses is tried again after the others, as long as that helps. So the
-    /// order does not matter for settings that limit each other, or for aliases and their targets.
+    /// Tries `rows` on the draft, and returns the result and the steps that apply them. Refused
+    /// rows are retried while any row makes progress, so the order does not matter for settings
+    /// that limit each other, or for aliases and their targets.
     pub(super) fn check(&mut self, rows: &[Row], mode: &Mode) -> (Checked, Vec<Step>) {
         let (mut checked, mut all_steps, mut waiting) =
             (Checked::default(), Vec::new(), Vec::new());
@@ -89,7 +91,8 @@ impl Draft {
         }
         for (at, row, key, faults) in waiting {
             self.moved.remove(&key.name);
-            // Otherwise each of its domains would have a problem, too.
+            // A refused customer is added to the draft with default values, so that its domains do
+            // not all fail too.
             if let Row::Customer { .. } = row {
                 let bare = customers::plan_new(&key.name, &CustomerValues::default());
                 try_out(&mut self.state, &bare.unwrap_or_default());
@@ -103,7 +106,8 @@ impl Draft {
         (checked, all_steps)
     }
 
-    /// `None` if the row is in effect.
+    /// Applies one row to the draft, and returns its difference and steps, or `None` if it is
+    /// already in effect.
     fn try_row(
         &mut self,
         at: usize,
@@ -119,7 +123,8 @@ impl Draft {
         if steps.is_empty() && former.is_none() {
             return Ok(None);
         }
-        // It came along under the claim of its target, which does not count for its own name.
+        // An alias that moved with its target needs its own claim, because the target's claim does
+        // not cover the alias's name.
         if let (Some(_), Row::Domain { values, .. }, Some(Domain { name, customer, .. })) =
             (&former, row, self.state.domains().get(&key.name))
         {
@@ -132,7 +137,7 @@ impl Draft {
             before.customer = Own::given(customer);
         }
         let owner = self.state.domains().get(&key.name).map(|row| row.customer.clone());
-        // A single step changes nothing if it is refused.
+        // Only several steps need a copy for rollback: a single refused step changes nothing.
         let saved = (steps.len() > 1).then(|| self.state.clone());
         let faults = try_out(&mut self.state, &steps);
         if !faults.is_empty() {
@@ -148,7 +153,8 @@ impl Draft {
         Ok(Some((Difference { row: at, before, after }, steps)))
     }
 
-    /// The row of this name has taken effect. `former` was its customer, if it is a domain.
+    /// Records the aliases that moved with the row `name`, which has just been applied. `former` is
+    /// the row's previous customer, if it is a domain.
     fn note_moved(&mut self, name: &str, former: Option<String>) {
         self.moved.remove(name);
         let domains = self.state.domains();
@@ -159,8 +165,8 @@ impl Draft {
         self.moved.extend(aliases.map(|alias| (alias.to_owned(), former.clone())));
     }
 
-    /// What the file does not mention must stay, so it must name each alias that moves.
-    /// Returns the domains that would take other aliases along, each with the reason.
+    /// Returns the domains that would take an unmentioned alias along to another customer, each
+    /// with an error text. Rows that the file does not mention must not change.
     pub(super) fn check_moved(&self) -> Vec<(Key, String)> {
         let problem = |alias: &String| {
             let name = self.state.domains().get(alias)?.alias_of()?.to_owned();
@@ -217,7 +223,8 @@ impl Draft {
         }
     }
 
-    /// The rows of this run's source that it has not named. A customer stays if a domain does.
+    /// Returns a removal for each row of this run's source that the file does not mention. A
+    /// customer stays if any of its domains does.
     pub(super) fn unmentioned(&self, mode: &Mode) -> Vec<Row> {
         let state = &self.state;
         let absent = |table, name: &str| {
@@ -260,7 +267,8 @@ fn remember(row: SourceRow) -> Step {
     Step::new(ROW, SourceCommand::Remember(row))
 }
 
-/// The key as the tables have it. Planning reports an invalid name.
+/// Returns the key of `row` in the form that the tables use. An invalid name is returned unchanged,
+/// for planning to report.
 pub fn canonical(row: &Row) -> Key {
     let Key { table, name } = row.key();
     match table {
@@ -278,10 +286,12 @@ fn domain_args(
 ) -> DomainArgs {
     let mut args =
         DomainArgs { name: name.to_owned(), values: values.clone(), ..DomainArgs::default() };
-    // `harm.rs` judges the run as a whole.
+    // The safety checks for a single recipient list are skipped, because `harm.rs` judges the run
+    // as a whole.
     (args.list.allow_empty, args.list.force) = (true, true);
     args.list.entries = lines;
-    // Customers add rules on their page, which the file does not know.
+    // Without `--prune`, sender rules are only added, because the file lacks the rules that
+    // customers add on their page.
     if !mode.prune {
         let take = |all: &mut Option<Own<_>>| all.take().and_then(|all| all.0).unwrap_or_default();
         args.senders.allow_senders = take(&mut args.values.allowed_senders);
@@ -290,7 +300,7 @@ fn domain_args(
     args
 }
 
-/// `None` if there is no such row.
+/// Returns the values of a row in `state`, or `None` if there is no such row.
 fn values(state: &State, Key { table, name }: &Key) -> Option<Values> {
     Some(match table {
         Table::Setting => {
@@ -319,7 +329,8 @@ fn values(state: &State, Key { table, name }: &Key) -> Option<Values> {
 }
 
 impl Values {
-    /// The fields that differ from the others, or from the defaults.
+    /// Returns the fields that differ from `others`. Without `others`, only a domain's default
+    /// values are left out.
     fn unlike(&self, others: Option<&Self>) -> Map<String, Value> {
         match (self, others) {
             (Self::Domain(these), Some(Self::Domain(others))) => fields(&these.unlike(others)),

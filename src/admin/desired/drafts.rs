@@ -12,9 +12,10 @@ use super::super::protocol::ApiError;
 use super::super::{Answer, run_blocking};
 use super::check::Draft;
 
-/// Drafts at the same time. Each may grow to the size of the state.
+/// The most drafts that a node keeps at a time. Each may grow to the size of the replicated state.
 const DRAFTS_MAX: usize = 8;
-/// A draft is deleted after this time without a call: its command was interrupted.
+/// A draft is deleted after this time without a call, on the assumption that its `export` or
+/// `apply` was interrupted.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The drafts of a node, with the time of their last use.
@@ -22,8 +23,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub struct Drafts(Arc<Mutex<HashMap<u64, (Instant, Draft)>>>);
 
 impl Drafts {
-    /// Returns its ID. If there are too many, the one that has waited longest is deleted, so that
-    /// interrupted commands never block another one.
+    /// Stores `draft` and returns its ID. At the limit, the least recently used draft is deleted,
+    /// so that interrupted commands never block a new one.
     pub(super) fn add(&self, draft: Draft) -> u64 {
         let mut drafts = self.0.lock();
         let oldest = drafts.iter().min_by_key(|(_, (used, _))| *used).map(|(id, _)| *id);
@@ -36,7 +37,7 @@ impl Drafts {
         id
     }
 
-    /// Work on a draft, on a thread of its own.
+    /// Runs `work` on the draft `id`, on a blocking thread.
     pub(super) async fn work_on<T: Send + 'static>(
         &self,
         id: u64,

@@ -1,4 +1,4 @@
-//! The rows that describe a state. They have only the values that differ from their defaults.
+//! Exports a state as rows, which contain only the values that differ from their defaults.
 
 use mxfleet_cluster::settings::{SETTINGS, Setting, without_secrets};
 use mxfleet_cluster::{SenderRule, State};
@@ -8,11 +8,12 @@ use super::super::domains::{DEFAULTS, DomainValues};
 use super::super::own::own;
 use super::{Key, Row, Table};
 
-/// A page ends at this many rows, or after this many recipients and senders.
+/// The most customers or domains on one page of an export.
 const ROWS_MAX: usize = 2000;
+/// The number of recipients and sender rules after which a page of domains ends.
 const ENTRIES_MAX: usize = 50_000;
 
-/// The rows that follow `after`, all of one table.
+/// Returns the page of rows that follows the key `after`. All rows of a page are from one table.
 pub(super) fn page(state: &State, after: Option<&Key>) -> Vec<Row> {
     let tables =
         [Table::Setting, Table::Sender, Table::Notification, Table::Customer, Table::Domain]

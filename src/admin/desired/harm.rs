@@ -1,4 +1,5 @@
-//! The guard of `apply`: how much of the mail that flows today would a new state reject? Pure.
+//! The safety guard of `apply`, which estimates how much of the current mail a new state would
+//! reject. This module does no I/O.
 //!
 //! The guard does not look at what has changed. It replays recent messages, and mail to the
 //! addresses that have worked, against the old state and the new one.
@@ -12,29 +13,33 @@ use mxfleet_inbound::policy::{PastMail, Refused};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The part of the mail that a run may reject, in percent: accounts are closed every day.
+/// The percentage of mail that a run of `apply` may reject without consent. Some loss is normal,
+/// because accounts are closed every day.
 const RUN_PERCENT_MAX: u64 = 10;
-/// A smaller number is much only if it is the majority, so that a small fleet can lose a customer.
+/// Fewer losses than this are excessive only if they are the majority, so that a small fleet can
+/// remove a customer.
 const SEVERAL: u64 = 5;
-/// If fewer of a source's domains have had mail, in percent, that mail shows nothing about the rest.
+/// The percentage of a source's domains that must have received mail for that mail to be
+/// representative.
 const ACTIVE_PERCENT_MIN: u64 = 5;
-/// Known addresses that are replayed for each domain. Otherwise those of a server that accepts all
-/// junk would hide the loss of all others.
+/// The most known addresses that are replayed for each domain. Without a cap, one server that
+/// accepts all junk would hide the losses of all other domains.
 const ADDRESSES_MAX: usize = 200;
 
-/// What a run would reject, as far as it needs consent.
+/// The mail that a run of `apply` would reject, where the loss needs the operator's consent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Harm {
-    /// Set if the run as a whole would reject much.
+    /// The measure and the size of the loss, if the run as a whole would reject too much.
     pub whole: Option<(Measure, Share)>,
-    /// With `whole`: the one customer without whose loss the run would be acceptable, if any.
+    /// The one customer without whose losses the run would be acceptable, if any. Set only together
+    /// with `whole`.
     pub outlier: Option<String>,
-    /// With `whole`, all domains that lose mail. Otherwise the domains that stay in service, but
+    /// If `whole` is set, all domains that lose mail. If not, the domains that stay in service but
     /// lose most of their working addresses.
     pub domains: Vec<HarmedDomain>,
 }
 
-/// What is counted.
+/// The unit in which the harm of a run is counted.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error,
 )]
@@ -45,15 +50,17 @@ pub enum Measure {
     Messages,
     #[error("domains that receive mail")]
     ActiveDomains,
-    /// Only where too little mail has flowed to measure anything else, as at a backup MX.
+    /// All domains are counted if too little mail has flowed to measure anything else, as at a
+    /// backup MX.
     #[error("domains")]
     Domains,
-    /// A new owner does not get the mail of the former one.
+    /// Domains that change owners are counted, because a new owner does not get the former owner's
+    /// queued mail.
     #[error("domains' queued mail, by giving them to other customers")]
     Owners,
 }
 
-/// The rejected part of something.
+/// How many addresses, messages or domains would be lost, out of a total.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Share {
     lost: u64,
@@ -94,13 +101,13 @@ impl fmt::Display for Share {
 pub struct HarmedDomain {
     pub name: String,
     pub aliases: Vec<String>,
-    /// The ID of its customer.
+    /// The ID of the domain's customer.
     pub customer: String,
-    /// What would be rejected and why, for people.
+    /// A description of what would be rejected, and why.
     pub text: String,
 }
 
-/// A run of `apply`, and how to judge it.
+/// The states before and after a run of `apply`, with the function that replays mail against them.
 pub(super) struct Run<'a> {
     pub(super) before: &'a State,
     pub(super) after: &'a State,
@@ -111,21 +118,22 @@ pub(super) struct Run<'a> {
     pub(super) now: UnixTime,
 }
 
-/// The result of the replay for one domain.
+/// The result of replaying one domain's mail against the new state.
 struct Tally<'a> {
     domain: &'a Domain,
     addresses: Share,
     messages: Share,
     /// The recipients of the rejected mail.
     rejected: BTreeMap<String, Refused>,
-    /// The domain would accept no recipient at all.
+    /// Whether the domain would accept no recipient at all.
     is_closed: bool,
-    /// The domain would have another owner.
+    /// Whether the domain would have another owner.
     is_moved: bool,
 }
 
 impl Tally<'_> {
-    /// The domain counts if it has working addresses, and is lost with the majority of them.
+    /// Returns this domain's contribution to the count of active domains. It counts if it has
+    /// working addresses, and is lost if most of them are.
     fn as_active(&self) -> Share {
         if self.addresses.total == 0 {
             Share::default()
@@ -136,7 +144,8 @@ impl Tally<'_> {
 }
 
 impl<'a> Run<'a> {
-    /// `recent`: the last messages that the fleet has delivered.
+    /// Assesses what the new state would reject. `recent` holds the last messages that the fleet
+    /// has delivered.
     pub(super) fn harm(&self, recent: &[PastMail]) -> Harm {
         let mut by_domain = BTreeMap::<&str, Vec<&PastMail>>::new();
         for mail in recent {
@@ -172,9 +181,10 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The first measure by which the run would do too much harm to these domains.
+    /// Returns the first measure by which the run would do too much harm to the domains in `all`.
     fn whole(&self, all: &[&Tally<'_>]) -> Option<(Measure, Share)> {
-        // A small source must not vanish in a large fleet, and settings concern all sources.
+        // The source's own domains are judged separately, so that a large fleet does not hide their
+        // loss. All domains are judged too, because settings affect every source.
         let own: Vec<_> =
             all.iter().copied().filter(|it| self.is_own(self.before, it.domain)).collect();
         let moved = sum(&own, |tally| Share::of(tally.is_moved));
@@ -208,7 +218,8 @@ impl<'a> Run<'a> {
         Tally { domain, addresses, messages, rejected, is_closed, is_moved }
     }
 
-    /// Whether a source with next to no mail so far would close most of its domains, or all.
+    /// Returns the loss if a source with almost no mail so far would close most or all of its
+    /// domains.
     fn closed(&self, own: &[&Tally<'_>]) -> Option<(Measure, Share)> {
         let share = sum(own, |tally| Share::of(tally.is_closed));
         let is_emptied =
@@ -239,7 +250,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The first measure by which these domains would lose much.
+/// Returns the first measure by which the domains in `tallies` would lose too much.
 fn much(tallies: &[&Tally<'_>]) -> Option<(Measure, Share)> {
     let shares = [
         (Measure::Addresses, sum(tallies, |tally| tally.addresses)),
@@ -253,7 +264,7 @@ fn sum(tallies: &[&Tally<'_>], share: impl Fn(&Tally<'_>) -> Share) -> Share {
     tallies.iter().map(|tally| share(tally)).fold(Share::default(), Share::plus)
 }
 
-/// The domains that accept some recipient, without aliases.
+/// Returns the domains that accept at least one recipient, excluding aliases.
 fn open_domains(state: &State) -> impl Iterator<Item = &Domain> {
     state.domains().iter().filter(|row| row.alias_of().is_none() && is_open(state, row))
 }

@@ -1,8 +1,8 @@
 //! The desired state: settings, sender rules, templates, customers and domains.
 //!
-//! `export` and `apply` work in parts, so that no call takes much memory. `apply` first tries all
-//! rows on a draft, a copy of the state, with the very commands that it would propose. Then it
-//! sends the rows that differ again, and they take effect.
+//! `export` and `apply` work in batches, so that no call takes much memory. `apply` first tries all
+//! rows on a draft, a copy of the state, with the same commands that it would propose. Then it
+//! sends the changed rows a second time, to make them take effect.
 
 mod check;
 mod drafts;
@@ -33,26 +33,29 @@ use super::steps::Step;
 use super::trace::{self, TraceCall};
 use super::{Admin, Answer, changed, domain_name, run_blocking};
 
-/// The guard replays this many of the last deliveries, if they are no older than this.
+/// The number and the maximum age of the recent deliveries that are replayed to find mail that
+/// `apply` would reject.
 const REPLAYED: (usize, &str) = (2000, "7d");
 
 /// Calls about the desired state. `draft` is the ID that `Begin` returns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "snake_case")]
 pub enum DesiredCall {
-    /// Make a draft of the present state.
+    /// Creates a draft, a copy of the current state.
     Begin,
-    /// The next rows of a draft; none after the last.
+    /// Returns the next page of a draft's rows, which is empty after the last row.
     Export { draft: u64, after: Option<Key> },
-    /// Try rows on a draft.
+    /// Tries rows on a draft, and returns their differences and problems.
     Check { draft: u64, rows: Vec<Row>, mode: Mode },
-    /// Rows that remove what was not checked, in an order in which that is possible.
+    /// Returns the removals of all rows that were not checked, in an order in which they can be
+    /// applied.
     Unmentioned { draft: u64, mode: Mode },
-    /// What the draft would reject of the mail that flows today, apart from the `forced` domains.
+    /// Returns how much of the current mail the draft would reject, ignoring the `forced` domains.
     Harm { draft: u64, mode: Mode, forced: Vec<String> },
-    /// Delete a draft. The answer has the rows that are refused in view of the whole file, and why.
+    /// Deletes a draft. Returns the rows that are refused in view of the whole file, with the
+    /// reasons.
     End { draft: u64 },
-    /// Let rows take effect.
+    /// Applies rows to the replicated state.
     Apply { rows: Vec<Row>, mode: Mode },
 }
 
@@ -77,7 +80,7 @@ pub struct Mode {
     pub restricted: bool,
 }
 
-/// The tables of the desired state. A row may need rows of those before it.
+/// The tables of the desired state, in dependency order: a row may need rows of earlier tables.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -90,14 +93,14 @@ pub enum Table {
     Domain,
 }
 
-/// Identifies a row.
+/// The table and name that identify a row of the desired state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Key {
     pub table: Table,
     pub name: String,
 }
 
-/// What an operator wants a row to be.
+/// One entry of the desired state, as `export` writes it and `apply` reads it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Row {
@@ -105,12 +108,12 @@ pub enum Row {
         name: String,
         value: String,
     },
-    /// A rule for the whole fleet.
+    /// The row allows or blocks a sender for the whole fleet.
     Sender {
         pattern: String,
         is_allowed: bool,
     },
-    /// A template in place of the built-in one.
+    /// The row replaces the built-in template of a notification.
     Notification {
         name: String,
         template: String,
@@ -119,7 +122,7 @@ pub enum Row {
         id: String,
         values: CustomerValues,
     },
-    /// `lines` are those of a file with its recipients.
+    /// The row describes a domain. `lines` holds the lines of its recipient file, if it has one.
     Domain {
         name: String,
         values: Box<DomainValues>,
@@ -132,7 +135,7 @@ pub enum Row {
 }
 
 impl Row {
-    /// Its table and name, as the operator wrote it.
+    /// Returns the row's table and its name as the operator wrote it.
     pub fn key(&self) -> Key {
         let (table, name) = match self {
             Self::Setting { name, .. } => (Table::Setting, name),
@@ -146,31 +149,31 @@ impl Row {
     }
 }
 
-/// A new draft.
+/// The answer to `Begin`, with the ID of the new draft.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Begun {
     pub draft: u64,
-    /// Whether it has everything that the fleet has committed.
+    /// Whether the draft includes every change that the fleet has committed.
     pub is_current: bool,
     /// Settings that are not exported, because they contain secrets.
     pub secret_settings: Vec<String>,
 }
 
-/// The result of trying rows. `row` is an index in those of the call.
+/// The result of trying rows on a draft. Each `row` field is an index into the rows of the call.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Checked {
-    /// In an order in which they can take effect.
+    /// The rows that would change, in an order in which they can be applied.
     pub differences: Vec<Difference>,
     pub problems: Vec<Problem>,
 }
 
-/// How a row would change. Fields that are not in both are the same.
+/// How a row would change. Unchanged fields are left out.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
     pub row: usize,
-    /// `None` if it is added.
+    /// The old values of the changed fields, or `None` if the row is added.
     pub before: Option<Map<String, Value>>,
-    /// `None` if it is removed.
+    /// The new values of the changed fields, or `None` if the row is removed.
     pub after: Option<Map<String, Value>>,
 }
 
@@ -178,7 +181,7 @@ pub struct Difference {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
     pub row: usize,
-    /// Empty if it concerns the whole row.
+    /// The name of the invalid field; empty if the problem concerns the whole row.
     pub field: String,
     pub text: String,
 }
@@ -207,7 +210,8 @@ answers! {
         apply(admin, rows, mode, &options.actor).await?;
 }
 
-/// A host that does not answer only makes the sample of messages smaller.
+/// Replays recent deliveries against a draft to find the mail that it would reject. A host that
+/// does not answer only makes the sample smaller.
 async fn measure(admin: &Admin, draft: u64, mode: Mode, forced: &[String]) -> Answer<Harm> {
     let forced = forced.iter().map(|name| domain_name(name)).collect::<Answer<_>>()?;
     let (limit, since, status) =
@@ -230,7 +234,8 @@ async fn measure(admin: &Admin, draft: u64, mode: Mode, forced: &[String]) -> An
     admin.drafts.work_on(draft, judge).await
 }
 
-/// `None` for mail that the fleet has written itself, or whose recipient was erased.
+/// Converts a trace row for replay. Returns `None` for generated mail, and for mail whose recipient
+/// was erased.
 fn past_mail(row: TraceRow) -> Option<PastMail> {
     Some(PastMail {
         to: Address::parse(&row.orig_to.or(row.to)?, true).ok()?,
@@ -240,7 +245,8 @@ fn past_mail(row: TraceRow) -> Option<PastMail> {
     })
 }
 
-/// The rows are planned again, since others may have changed the state meanwhile.
+/// Applies `rows` to the replicated state. They are planned again, because the state may have
+/// changed since the check.
 async fn apply(admin: &Admin, rows: Vec<Row>, mode: Mode, actor: &str) -> Answer<Changed> {
     let mut draft = Draft::new(&admin.view(), Arc::clone(&admin.own), admin.now().time());
     let ((checked, steps), rows) = run_blocking(move || (draft.check(&rows, &mode), rows)).await?;

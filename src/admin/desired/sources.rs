@@ -1,4 +1,5 @@
-//! Which rows a source may change, and how a row that it has pruned comes back. Pure.
+//! Decides which rows a source of `apply` may change, and restores the rows that it has pruned.
+//! This module does no I/O.
 
 use mxfleet_cluster::{Claim, Domain, SourceCommand, SourceRow, State};
 
@@ -11,7 +12,8 @@ use crate::steps::{Plan, ROW, Step, try_out};
 use crate::{Answer, domain_name};
 
 impl Key {
-    /// `None` for the tables whose rows have no source.
+    /// Returns the key under which this row's source is recorded, or `None` for tables whose rows
+    /// have no source.
     pub(super) fn source_row(&self) -> Option<SourceRow> {
         match self.table {
             Table::Customer => Some(SourceRow::Customer(self.name.clone())),
@@ -22,12 +24,13 @@ impl Key {
 }
 
 impl Mode {
-    /// Whether a row has the source of this run. A run without a source has all other rows.
+    /// Returns whether `row` belongs to this run's source. A run without a source owns all rows
+    /// without one.
     pub(super) fn owns(&self, state: &State, row: Option<&SourceRow>) -> bool {
         row.and_then(|row| state.sources().of(row)) == self.source.as_deref()
     }
 
-    /// Refuse a row that is beyond the rights of a restricted run.
+    /// Fails if the run is `--restricted` and `row` exceeds its rights.
     pub(super) fn check_rights(&self, state: &State, row: &Row, key: &Key) -> Answer<()> {
         if !self.restricted {
             return Ok(());
@@ -58,18 +61,20 @@ impl Mode {
         }
     }
 
-    /// Whether another source can still restore a customer with this ID.
+    /// Returns whether another source has pruned the customer `id` and can still restore it.
     fn is_reserved(&self, state: &State, id: &str) -> bool {
         let removed = state.sources().removed_customer(id);
         state.customers().get(id).is_none()
             && removed.is_some_and(|(_, by)| by != self.source.as_deref())
     }
 
-    /// The step that gives a row to this run's source, after the `steps` that change it.
+    /// Returns the step that assigns a row to this run's source, if one is needed after the `steps`
+    /// that change the row.
     ///
     /// # Errors
-    /// If the row has another source. It may be repeated as it is, so that an export can be applied
-    /// and sources can share a customer; but no source may name the domain of another one.
+    /// Fails if the row has another source and is not adopted. An unchanged row is allowed, so that
+    /// an export can be applied and sources can share a customer; but no source may name the domain
+    /// of another source.
     pub(super) fn mark(&self, state: &State, key: &Key, steps: &[Step]) -> Answer<Option<Step>> {
         let Some(row) = key.source_row() else { return Ok(None) };
         let (exists, is_claim) = match &row {
@@ -90,8 +95,8 @@ impl Mode {
         Err(ApiError::conflict(format!("conflict: it {origin}; --adopt takes it over")))
     }
 
-    /// The claim with which this run gives a name to a customer. A restricted source is trusted
-    /// like provisioning, except with names that it has had before.
+    /// Returns the claim with which this run gives the domain `name` to a customer. A restricted
+    /// source is trusted only as far as provisioning is, except for names that it has had before.
     pub(super) fn claim(&self, state: &State, name: &str, values: &DomainValues) -> Claim {
         if values.allow_overlap == Own::given(true) {
             Claim::Override
@@ -103,14 +108,15 @@ impl Mode {
     }
 }
 
-/// The customer that a file names for a domain.
+/// Returns the customer that `values` name for a domain, or else the customer of its alias target.
 pub(super) fn customer_of<'a>(state: &'a State, values: &'a DomainValues) -> Option<&'a String> {
     let target = || state.domains().get(&domain_name(own(&values.alias_of)?).ok()?);
     own(&values.customer).or_else(|| Some(&target()?.customer))
 }
 
-/// The steps for a customer that the fleet lacks. A customer that this source has pruned lately is
-/// restored, unless another name or only other contacts show that the ID has a new holder.
+/// Plans the steps for a customer that the fleet lacks. A customer that this source has recently
+/// pruned is restored, unless a different name or entirely new contacts show that the ID is being
+/// reused.
 pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mode: &Mode) -> Plan {
     let is_same = state.sources().removed_customer(id).is_some_and(|(old, by)| {
         let is_known = |new: &String| old.contacts.iter().any(|it| it.eq_ignore_ascii_case(new));
@@ -131,8 +137,8 @@ pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mod
     Ok(steps)
 }
 
-/// If a domain returns to the owner that `apply` took it from, fill in the values that it had and
-/// the file lacks.
+/// Fills in the former values that the file lacks, if a domain returns to the owner that `apply`
+/// took it from.
 pub(super) fn restore_values(state: &State, args: &mut DomainArgs) {
     let Some((old, list)) = state.sources().removed_domain(&args.name) else { return };
     let owner = customer_of(state, &args.values).map(|id| state.customers().owner(id));

@@ -16,26 +16,26 @@ use serde::{Deserialize, Serialize};
 use super::names::{self, NameRow};
 use super::{Admin, redundancy};
 
-/// Incidents that are named.
+/// The most incidents that are listed individually. The rest are only counted.
 const INCIDENTS_MAX: usize = 5;
 
-/// The result of all checks.
+/// The result of all checks of `mxfleet doctor`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
     /// The hosts that were asked.
     pub hosts: Vec<String>,
-    /// The worst first; none if all is well.
+    /// The problems found, the worst first. Empty if all is well.
     pub findings: Vec<DoctorFinding>,
-    /// The paths between the hosts, as those that have answered see them.
+    /// The network paths between the hosts, as reported by the hosts that answered.
     pub paths: Vec<NetworkPath>,
     /// What was not checked, and why.
     pub omissions: Vec<String>,
 }
 
-/// A problem, and where it is.
+/// A problem that `mxfleet doctor` has found, and the hosts that it affects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DoctorFinding {
-    /// The hosts that have it; none if it concerns the fleet as a whole.
+    /// The hosts that have the problem; empty if it concerns the fleet as a whole.
     pub hosts: Vec<String>,
     #[serde(flatten)]
     pub problem: Problem,
@@ -91,8 +91,8 @@ pub(super) async fn answer(admin: &Admin) -> Diagnosis {
     Diagnosis { findings: findings.collect(), ..diagnosis }
 }
 
-/// The pairs of running hosts without a connection. A host runs if it has reported its paths, or if
-/// any host has a connection to it.
+/// Returns the pairs of running hosts that have no connection. A host counts as running if it has
+/// reported its paths, or if any host is connected to it.
 fn broken_pairs(paths: &[NetworkPath]) -> BTreeSet<[String; 2]> {
     let works = |path: &NetworkPath| path.round_trip_seconds.is_some();
     let runs = |host: &str| paths.iter().any(|it| it.from == host || it.to == host && works(it));
@@ -147,7 +147,8 @@ fn orphans(state: &State, now: UnixTime) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// A server that fails for all hosts is the customer's problem.
+/// Returns the open incidents that our hosts or the network cause. A server that fails for all
+/// hosts is the customer's problem.
 fn incidents(admin: &Admin, state: &State) -> Vec<Problem> {
     let mut open = state.incidents().open(admin.now());
     open.retain(|incident| incident.cause != Cause::Server);

@@ -1,4 +1,5 @@
-//! MX records that the operator can repair, as the last survey found them. Pure.
+//! Finds the problems with MX records that an operator can repair, from the last survey. This
+//! module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +42,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     holds.chain(dead).chain(removed_too_early(state)).collect()
 }
 
+/// Returns a problem for each removed MX name that has left domains without a working MX record.
 /// Other dead records are the customer's problem.
 fn removed_too_early(state: &State) -> impl Iterator<Item = Problem> {
     let domains = state.domains().iter().map(|row| row.name.as_str());

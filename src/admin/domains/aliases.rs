@@ -1,4 +1,4 @@
-//! What operators must know about alias domains. Pure.
+//! Checks and warnings for changes that involve alias domains. This module does no I/O.
 
 use mxfleet_cluster::{Domain, State, some_of};
 
@@ -7,8 +7,8 @@ use super::super::own::own;
 use super::super::protocol::{ApiError, Changed};
 use super::{DEFAULTS, DomainValues};
 
-/// The aliases of a domain would move to another customer with it, and `domain set` names only one
-/// domain.
+/// Fails if a domain that has aliases would move to another customer. The aliases would move with
+/// it, although `domain set` names only one domain.
 pub(super) fn check_not_moved(state: &State, old: &Domain, values: &DomainValues) -> Answer<()> {
     if own(&values.customer).is_none_or(|customer| *customer == old.customer) {
         return Ok(());
@@ -24,13 +24,14 @@ pub(super) fn check_not_moved(state: &State, old: &Domain, values: &DomainValues
     }
 }
 
-/// Add a warning if the domain is an alias with options, which have no effect. They are kept for
-/// the day on which it gets a route.
+/// Adds a warning if the domain is an alias with options, which have no effect. The options are
+/// kept in case the domain gets a route later.
 pub(super) fn with_warning(state: &State, name: &str, changed: Changed) -> Changed {
     let Some(row) = state.domains().get(name) else { return changed };
     let Some(target) = row.alias_of() else { return changed };
     let options = DomainValues::of(row).unlike(&DEFAULTS);
-    // Each domain has its own MX records, and so its own policy.
+    // The MTA-STS option does apply to an alias, because each domain has its own MX records and
+    // policy.
     let options = DomainValues { customer: None, alias_of: None, mta_sts: None, ..options };
     if options == DomainValues::default() {
         return changed;

@@ -1,4 +1,4 @@
-//! Incidents of a domain's servers, and how its mail waits meanwhile.
+//! The incidents and the maintenance windows of a domain's servers, in the admin API.
 
 use mxfleet_cluster::{Cause, Incident, IncidentCommand, MaintenanceWindow, ProblemKind, UnixTime};
 use schemars::JsonSchema;
@@ -8,27 +8,27 @@ use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::time::render;
 use super::super::{Admin, Answer};
 
-/// An incident.
+/// An open incident: a problem that delays delivery to a domain's servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IncidentRow {
     pub problem: ProblemKind,
     pub cause: Cause,
-    /// When it began.
+    /// When the incident began.
     pub since: String,
     /// The server's last reply, or why it cannot be reached.
     pub reply: String,
-    /// The hosts that have the problem.
+    /// The hosts of the fleet that have the problem.
     pub failing_hosts: Vec<String>,
-    /// The hosts that can deliver.
+    /// The hosts of the fleet that can deliver to the domain.
     pub working_hosts: Vec<String>,
 }
 
-/// Maintenance of a customer's servers.
+/// An announced maintenance window of a customer's servers, during which mail stays queued.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MaintenanceRow {
-    /// Its start.
+    /// When the maintenance starts.
     pub starts: String,
-    /// Its end.
+    /// When the maintenance ends.
     pub ends: String,
 }
 
@@ -52,7 +52,7 @@ impl MaintenanceRow {
     }
 }
 
-/// Announce maintenance, or end it and deliver the mail.
+/// Schedules maintenance of a domain or, if `is_over`, ends it and delivers the waiting mail.
 pub(super) async fn set_maintenance(
     admin: &Admin,
     domain: &str,

@@ -168,7 +168,7 @@ pub struct DomainFilter {
     /// Only domains whose name contains this text
     #[arg(long, value_name = "TEXT")]
     pub contains: Option<String>,
-    /// The part of the list.
+    /// The page of the list to return.
     #[command(flatten)]
     #[serde(flatten)]
     pub page: Page,
@@ -179,11 +179,11 @@ pub struct DomainFilter {
 pub struct DomainArgs {
     /// The domain; `*.acme.test` stands for all subdomains of acme.test
     pub name: String,
-    /// Its new values.
+    /// The new values of the domain.
     #[command(flatten)]
     #[serde(flatten)]
     pub values: DomainValues,
-    /// Changes of its sender rules.
+    /// The changes to the domain's sender rules.
     #[command(flatten)]
     #[serde(flatten)]
     pub senders: SenderChanges,
@@ -230,7 +230,7 @@ pub struct RecipientFile {
     #[arg(help_heading = "Recipients")]
     #[serde(skip)]
     pub file: Option<PathBuf>,
-    /// The lines of the file.
+    /// The lines of the recipient file.
     #[arg(skip)]
     pub entries: Option<Vec<String>>,
     /// Accept an empty file, so that all mail is rejected, except to postmaster
@@ -285,8 +285,9 @@ Onboarding { name, server, test } => OnboardingRow =
     onboarding::answer(admin, &name, server.as_deref(), test.as_deref()).await?;
 }
 
-/// The steps for a domain that is `old` now, or new. Reading a long recipient list takes seconds,
-/// for which a thread of the runtime would neither relay mail nor answer the leader.
+/// Plans the steps that change the domain `old`, or add a new one. Planning runs on a blocking
+/// thread, because parsing a long recipient list takes seconds, in which a runtime thread would
+/// neither relay mail nor answer the leader.
 async fn steps(
     admin: &Admin,
     state: Arc<State>,
@@ -308,7 +309,8 @@ async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<C
     let args = &Arc::new(args);
     let steps = match steps(admin, admin.view(), None, args, options).await {
         Ok(steps) => steps,
-        // Its customer may just have been added on another host.
+        // Planning is retried on the newest state, because the domain's customer may just have been
+        // added on another host.
         Err(_) => steps(admin, admin.current().await?, None, args, options).await?,
     };
     let version = admin.view().domains().version(&domain_name(&args.name)?);
@@ -318,7 +320,8 @@ async fn add(admin: &Admin, args: DomainArgs, options: &CallOptions) -> Answer<C
     Ok(with_warnings(admin, &domain_name(&args.name)?, args, added).await)
 }
 
-/// Check the first domain of a customer that is not added yet, so that both are added or neither.
+/// Validates the first domain of a customer that does not exist yet, so that the caller adds both
+/// or neither.
 pub fn check_first(admin: &Admin, mut args: DomainArgs) -> Answer<()> {
     let (mut copy, customer) = (State::clone(&admin.view()), stand_in());
     args.values.customer = Own::given(customer.id.clone());
@@ -357,8 +360,8 @@ async fn with_warnings(admin: &Admin, name: &str, args: &DomainArgs, changed: Ch
     }
 }
 
-/// A warning if DNS has no address for any server of a domain. The change is made already, so it does
-/// not wait for slow name servers.
+/// Returns a warning if DNS has no address for any server of a domain. The change has already been
+/// made, so slow name servers are not awaited.
 async fn route_warning(admin: &Admin, name: &str) -> Option<String> {
     const WAIT_MAX: Duration = Duration::from_secs(1);
     let failures = match tokio::time::timeout(WAIT_MAX, admin.router.servers(name)).await.ok()? {
@@ -367,7 +370,8 @@ async fn route_warning(admin: &Admin, name: &str) -> Option<String> {
         }
         Err(failure) => vec![failure],
     };
-    // The subdomains of a wildcard have records of their own.
+    // A DNS failure proves nothing, and neither does a wildcard, whose subdomains have records of
+    // their own.
     let is_unknown =
         |it: &RouteFailure| matches!(it, RouteFailure::Dns(_) | RouteFailure::NoSubdomain(_));
     let failure = failures.first().filter(|_| !failures.iter().any(is_unknown))?;
@@ -395,7 +399,7 @@ async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
 
 async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {
     let destination = Destination::of(&admin.view(), domain);
-    // Without a route there is nothing to show.
+    // If the route cannot be resolved, there are no workarounds to show.
     let hops = admin.router.hops(&destination).await.unwrap_or_default();
     admin.client.health().recall().await;
     let row = |hop: &Hop| {
@@ -406,7 +410,7 @@ async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {
     hops.iter().filter_map(row).collect()
 }
 
-/// The error for a domain that belongs to no customer.
+/// Returns the error for a domain that belongs to no customer.
 pub(super) fn no_such_domain(name: &str) -> ApiError {
     ApiError::no_such("domain", name, "domain list")
 }

@@ -1,4 +1,5 @@
-//! The call that shows customers how their servers accept our mail, and tests whether they do.
+//! The call that shows how to configure a customer's servers to accept our mail, and tests whether
+//! they do.
 
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
@@ -17,12 +18,13 @@ use super::no_such_domain;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OnboardingRow {
     pub domain: String,
-    /// The addresses to allow.
+    /// The fleet's outbound addresses, which the customer's servers must allow.
     #[serde(flatten)]
     pub hosts: DeliveryHosts,
-    /// Steps for common servers; after a test, those that solve its problem.
+    /// Configuration guides for common mail servers. After a test, only the guides that solve its
+    /// problem.
     pub guides: Vec<Guide>,
-    /// Problems that the operators should solve.
+    /// Problems with the fleet's own addresses and reverse DNS, which the operators should solve.
     pub warnings: Vec<String>,
     /// The result of the test message.
     pub test: Option<TestResult>,
@@ -49,7 +51,8 @@ pub(super) async fn answer(
     Ok(OnboardingRow { domain, hosts, guides, warnings, test })
 }
 
-/// All guides, or the one for `server`, or the one that the names of the domain's servers reveal.
+/// Returns the guide for `server` if given, or else the guide that the host names in the domain's
+/// route suggest, or else all guides.
 fn guides_for(
     row: &Domain,
     hosts: &DeliveryHosts,
@@ -87,7 +90,8 @@ async fn send(admin: &Admin, recipient: &str, domain: &str) -> Result<TestResult
     sent.map_err(|NotTested(why)| ApiError::conflict(why))
 }
 
-/// Names and addresses that customers' servers may distrust.
+/// Returns warnings about hosts whose outbound address is unknown, or has DNS records that
+/// customers' servers may distrust.
 async fn warnings(admin: &Admin, state: &State) -> Vec<String> {
     let mut checks = JoinSet::new();
     for (place, (host, addresses)) in state.hosts().delivering().enumerate() {

@@ -1,4 +1,5 @@
-//! Whose a domain is: its verification, the claim to a name, and the mail of earlier owners.
+//! The ownership of a domain: its verification, the claim to its name, and the mail of earlier
+//! owners.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -16,24 +17,27 @@ use crate::own::own;
 use crate::protocol::{ApiError, CallOptions};
 use crate::{Admin, Answer, domain_name};
 
-/// How long a person waits for name servers.
+/// The time limit for the DNS lookups that verify a domain while a user waits.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a change waits for the queues of other hosts, to warn about them.
+/// How long a change waits for other hosts to report their queues, in order to warn about mail for
+/// former owners.
 const QUEUES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether bounces and notifications to a domain use its route.
+/// Whether a domain is verified, which decides whether bounces and notifications to it use its
+/// route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnershipRow {
-    /// Absent if DNS does not answer.
+    /// Whether DNS shows that the domain uses this service or belongs to its customer; absent if
+    /// DNS does not answer.
     pub verified: Option<bool>,
-    /// The explanation, for people.
+    /// An explanation of the verification status, for display.
     pub text: String,
     /// The TXT record that verifies the domain, as a line of a zone file.
     pub record: String,
 }
 
 impl OwnershipRow {
-    /// Look it up in DNS.
+    /// Checks in DNS whether `domain` is verified.
     pub async fn look_up(router: &Router, domain: &Domain) -> Self {
         let found = match timeout(TIMEOUT, router.ownership(domain)).await {
             Ok(found) => found.map_err(|error| error.to_string()),
@@ -58,13 +62,14 @@ impl OwnershipRow {
         Self { verified, text, record: Proof::new(&domain.name, &domain.customer).to_string() }
     }
 
-    /// The record, if the domain may need it.
+    /// Returns the TXT record to publish, unless the domain is known to be verified.
     pub fn missing_record(&self) -> Option<&str> {
         (self.verified != Some(true)).then_some(&self.record)
     }
 }
 
-/// The claim with which this call gives a name to a customer. DNS is asked only if that is needed.
+/// Returns the claim with which this call gives a domain to a customer. DNS is queried only if the
+/// claim needs a TXT record.
 pub(super) async fn claim(
     admin: &Admin,
     state: &State,
@@ -74,9 +79,9 @@ pub(super) async fn claim(
     let usual = if options.is_restricted { Claim::Order } else { Claim::Admin };
     let customer_of = |name: &str| Some(&state.domains().get(&domain_name(name).ok()?)?.customer);
     let customer = own(&args.values.customer).or_else(|| customer_of(own(&args.values.alias_of)?));
-    // The plan reports what is missing or invalid.
+    // An invalid name or a missing customer is reported later, by planning.
     let (Ok(name), Some(customer)) = (domain_name(&args.name), customer) else { return Ok(usual) };
-    // A repeated request must become the same command.
+    // An existing claim is kept, because a repeated request must produce the same command.
     if let Some(row) = state.domains().get(&name).filter(|row| row.customer == *customer) {
         return Ok(row.claim);
     }
@@ -87,12 +92,14 @@ pub(super) async fn claim(
     if state.check_claim(&name, customer, usual).is_ok() {
         return Ok(usual);
     }
-    // Without an answer, the fleet refuses the name and asks for the record.
+    // If DNS does not answer, the usual claim applies, so the fleet refuses the name and asks for
+    // the TXT record.
     let found = timeout(TIMEOUT, admin.router.is_published(&Proof::new(&name, customer))).await;
     Ok(if found == Ok(Ok(true)) { Claim::TxtRecord } else { usual })
 }
 
-/// A warning if a domain has lost values by moving to another customer.
+/// Returns a warning if a domain has lost its recipient list or sender rules by moving to another
+/// customer.
 pub(super) fn deleted(before: &State, after: &State, old: &Domain) -> Option<String> {
     let new = after.domains().get(&old.name).filter(|new| new.owner != old.owner)?;
     let [had_list, has_list] = [before, after].map(|at| at.recipients().list(&old.name).is_some());
@@ -101,7 +108,8 @@ pub(super) fn deleted(before: &State, after: &State, old: &Domain) -> Option<Str
     })
 }
 
-/// A warning if a name had no earlier owner, because the operator probably means another row.
+/// Returns a warning if the domain `name` had no earlier owner, because the operator probably means
+/// another domain.
 pub(super) fn nothing_to_hand_over(state: &State, name: &str) -> Option<String> {
     (!state.domains().was_owned(name)).then(|| {
         format!(
@@ -111,7 +119,8 @@ pub(super) fn nothing_to_hand_over(state: &State, name: &str) -> Option<String> 
     })
 }
 
-/// Warnings if mail is queued for former owners of these names, and no row takes it.
+/// Returns warnings if mail is queued for former owners of the domains `names`, and no current
+/// domain delivers it.
 pub(crate) async fn stranded_mail(admin: &Admin, names: &[String]) -> Vec<String> {
     let (state, mut scopes) = (admin.view(), HashMap::new());
     for name in names {

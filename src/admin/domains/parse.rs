@@ -9,7 +9,7 @@ use mxfleet_delivery::route::FleetIdentity;
 use super::super::Answer;
 use super::super::protocol::ApiError;
 
-/// A route with its host names as A-labels, as DNS needs them.
+/// Converts the host names in `route` to A-labels, as DNS needs them.
 fn to_ascii(route: &str) -> String {
     let mut ascii = String::new();
     for part in route.split_inclusive([',', '=', ':']) {
@@ -20,7 +20,7 @@ fn to_ascii(route: &str) -> String {
     ascii
 }
 
-/// A route that does not lead back to the fleet.
+/// Parses a route, and refuses it if it leads back to the fleet.
 pub(super) fn route(us: FleetIdentity<'_>, text: &str) -> Answer<Route> {
     let route: Route =
         to_ascii(text).parse().map_err(|why: RouteError| ApiError::invalid(why.to_string()))?;
@@ -38,7 +38,7 @@ pub(super) fn route(us: FleetIdentity<'_>, text: &str) -> Answer<Route> {
     }
 }
 
-/// Why a server cannot be a customer's server.
+/// Returns why `server` cannot be a customer's server, or `None` if it can.
 fn objection(us: FleetIdentity<'_>, server: &Server) -> Option<&'static str> {
     const LOOP: &str = "it is this fleet itself, so mail would loop";
     if us.is_named(&server.host) || server.host == "localhost" && !us.own.allow_loopback {

@@ -1,4 +1,4 @@
-//! Plans the steps that give a domain the values that an operator wants. Pure.
+//! Plans the steps that give a domain the values that an operator wants. This module does no I/O.
 
 use mxfleet_cluster::{
     Claim, Domain, DomainChange, DomainCommand, RecipientsCommand, Route, SenderRule, State,
@@ -12,13 +12,15 @@ use super::super::steps::{Fault, Plan, ROW, Step};
 use super::super::{Answer, domain_name};
 use super::{DomainArgs, DomainValues, no_such_domain, parse, recipients};
 
-/// A domain while it gets its values, one after the other, so that all faults are found.
+/// A domain that receives its new values one at a time, so that all invalid values are reported
+/// together.
 struct Draft {
     domain: Domain,
     faults: Vec<Fault>,
 }
 
-/// The steps for a domain that is `old` now, or new.
+/// Plans the steps that change the domain `old` as `args` request, or that add the domain if `old`
+/// is `None`.
 pub(in super::super) fn plan(
     us: FleetIdentity<'_>,
     old: Option<&Domain>,
@@ -51,7 +53,8 @@ pub(in super::super) fn plan(
     if !faults.is_empty() {
         return Err(faults);
     }
-    // The other values of the row are valid by now.
+    // `suspect` is the field to blame if the state refuses the command. All other values have been
+    // validated by now.
     let suspect = match old {
         None if domain.alias_of().is_none() || state.domains().get(&domain.name).is_some() => {
             "name"
@@ -85,7 +88,7 @@ impl Draft {
         Ok(Self { domain, faults })
     }
 
-    /// Make a change, unless the domain would be invalid.
+    /// Applies `change`, or records a fault for `field` if the domain would be invalid.
     fn change(&mut self, field: &'static str, change: impl FnOnce(&mut Domain) -> Answer<()>) {
         let mut domain = self.domain.clone();
         match change(&mut domain).and_then(|()| Ok(domain.check()?)) {
@@ -94,7 +97,7 @@ impl Draft {
         }
     }
 
-    /// Assign a value if it is given; `None` stands for its default.
+    /// Calls `assign` if `value` is given, passing `None` to restore the default.
     fn set<T>(
         &mut self,
         field: &'static str,
@@ -106,7 +109,8 @@ impl Draft {
         }
     }
 
-    /// A domain has a route or is an alias. Giving one of the two ends the other.
+    /// Sets the route or the alias target. A domain has exactly one of the two, so each replaces
+    /// the other.
     fn set_route(&mut self, us: FleetIdentity<'_>, old: Option<&Domain>, values: &DomainValues) {
         let was_alias = old.is_some_and(|old| old.alias_of().is_some());
         let (field, present) =
@@ -117,7 +121,8 @@ impl Draft {
                 let error = ApiError::invalid("a domain needs either a route or alias_of");
                 self.faults.push(Fault::new(field, error));
             }
-            // A route that has become a loop must not stand in the way of other changes.
+            // An unchanged route is not validated again, so that a route that has become a loop
+            // does not block other changes.
             (Some(text), None) if old.is_some_and(|old| old.route.to_string() == *text) => {}
             (Some(text), None) => self.change("route", |domain| {
                 domain.route = parse::route(us, text)?;
@@ -169,7 +174,8 @@ fn set_rules(domain: &mut Domain, senders: &[String], rule: Option<SenderRule>) 
     Ok(())
 }
 
-/// The step for the recipient list.
+/// Returns the step that replaces or removes the recipient list, or `None` if the list stays as it
+/// is.
 fn list(
     state: &State,
     is_new_period: bool,
@@ -194,7 +200,8 @@ fn list(
                 ));
             }
         };
-    // The order of a list: addresses, then patterns.
+    // The entries are sorted like a stored list, addresses before patterns, so that the two can be
+    // compared.
     entries.sort_unstable_by(|a, b| (a.contains('*'), a).cmp(&(b.contains('*'), b)));
     entries.dedup();
     if old.is_some_and(|old| old.iter().eq(&entries)) {

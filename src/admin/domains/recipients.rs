@@ -11,22 +11,24 @@ use super::{RecipientFile, no_such_domain};
 /// The size of a recipient list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RecipientListRow {
-    /// Exact recipients.
+    /// The number of exact addresses in the list.
     pub addresses: usize,
-    /// Patterns.
+    /// The number of patterns in the list, such as `sales-*`.
     pub patterns: usize,
-    /// The log index of the upload.
+    /// The Raft log index at which the list was uploaded.
     pub version: u64,
 }
 
-/// Entries that are added and removed in one call, which is one entry of the log.
+/// The most recipients that one call may add and remove, since the call becomes one entry of the
+/// Raft log.
 const CHANGES_MAX: usize = 1000;
 
-/// The most wrong entries in one error.
+/// The most invalid entries that one error message lists.
 const ERRORS_MAX: usize = 20;
 
 impl RecipientFile {
-    /// Check a new list. One that is empty or has lost many recipients must be confirmed.
+    /// Checks a new recipient list. An empty list needs `allow_empty`, and a list that drops many
+    /// recipients needs `force`.
     pub(super) fn check(
         &self,
         before: Option<&State>,
@@ -50,7 +52,8 @@ impl RecipientFile {
     }
 }
 
-/// The entries in these lines, and a warning if anything was left out.
+/// Parses the lines of a recipient file. Returns the entries, and a warning if anything was
+/// skipped.
 pub(super) fn parse(
     domain: &str,
     lines: &[String],
@@ -60,7 +63,8 @@ pub(super) fn parse(
     Ok((entries, (!left_out.is_empty()).then(|| format!("recipient list of {domain}: {left_out}"))))
 }
 
-/// Entries as `show` returns them. Unlike the lines of a file, none is a comment or a heading.
+/// Validates entries in the form that `show` returns. Unlike in a file, no entry is taken for a
+/// comment or a heading.
 pub(super) fn exact(domain: &str, entries: &[String]) -> Result<Vec<String>, ApiError> {
     let read = entries.iter().map(|entry| list::exact(domain, entry));
     let errors: Vec<String> = read.clone().filter_map(Result::err).take(ERRORS_MAX).collect();
@@ -71,7 +75,7 @@ pub(super) fn exact(domain: &str, entries: &[String]) -> Result<Vec<String>, Api
     }
 }
 
-/// The recipient list of a domain.
+/// Returns the entries of a domain's recipient list.
 pub(super) fn listed(state: &State, domain: &str) -> Result<Vec<String>, ApiError> {
     match (state.recipients().list(domain), state.domains().get(domain)) {
         (Some(list), _) => Ok(list.iter().map(str::to_owned).collect()),
@@ -83,7 +87,8 @@ pub(super) fn listed(state: &State, domain: &str) -> Result<Vec<String>, ApiErro
     }
 }
 
-/// The command that adds and removes entries. Several at the same time do not disturb each other.
+/// Builds the command that adds and removes single recipients. Concurrent commands do not overwrite
+/// each other's changes.
 pub(super) fn change(
     domain: String,
     add: &[String],
@@ -102,7 +107,7 @@ pub(super) fn change(
     Ok(RecipientsCommand::Change { domain, add, remove })
 }
 
-/// The size of a recipient list.
+/// Returns the size and the version of a recipient list.
 pub(super) fn row(list: &RecipientList) -> RecipientListRow {
     RecipientListRow {
         addresses: list.exact_len(),

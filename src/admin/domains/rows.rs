@@ -1,4 +1,4 @@
-//! Domains as rows.
+//! The representation of domains in the answers of the admin API.
 
 use mxfleet_cluster::{AgreedTime, Domain, Incident, SourceRow, State};
 use mxfleet_service::mx::mta_sts::MtaStsRow;
@@ -9,52 +9,53 @@ use super::super::Answer;
 use super::recipients::{self, RecipientListRow};
 use super::{DomainFilter, DomainValues, IncidentRow, MaintenanceRow, OwnershipRow, UncountedRow};
 
-/// A domain. It can be sent back to `domain/set`.
+/// A domain, in a form that `domain/set` also accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRow {
-    /// Its name.
+    /// The domain name, or a wildcard such as `*.acme.test`.
     pub name: String,
-    /// What operators can change.
+    /// The values of the domain that operators can change.
     #[serde(flatten)]
     pub values: DomainValues,
-    /// What they cannot.
+    /// The read-only facts about the domain.
     #[serde(flatten)]
     pub observed: Observed,
 }
 
-/// What the fleet knows about a domain.
+/// The read-only facts that the fleet knows about a domain.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Observed {
-    /// The source with which `apply` has added it. Read-only.
+    /// The source under which `apply` added the domain. Read-only.
     pub source: Option<String>,
-    /// The size of its recipient list. Read-only.
+    /// The size of the domain's recipient list, if it has one. Read-only.
     pub recipient_list: Option<RecipientListRow>,
-    /// What this host has learned about the domain's servers. Read-only, and not in lists.
+    /// The workarounds that this host uses for the domain's servers. Read-only, and not in lists.
     pub workarounds: Vec<WorkaroundRow>,
-    /// The most frequent rejection of its recipients that does not count for the blacklist.
-    /// Read-only, and not in lists.
+    /// The most frequent rejection of the domain's recipients that does not count toward the
+    /// blacklist. Read-only, and not in lists.
     pub uncounted_rejection: Option<UncountedRow>,
-    /// Whether it is verified. Read-only, and not in lists.
+    /// Whether the domain is verified in DNS. Read-only, and not in lists.
     pub ownership: Option<OwnershipRow>,
-    /// The state of its MTA-STS policy, unless that is `off`. Read-only, and not in lists.
+    /// The state of the domain's MTA-STS policy, unless its mode is `off`. Read-only, and not in
+    /// lists.
     pub mta_sts_check: Option<MtaStsRow>,
-    /// The incident of its servers. Read-only.
+    /// The open incident of the domain's servers, if any. Read-only.
     pub incident: Option<IncidentRow>,
-    /// The current or next maintenance of its servers. Read-only.
+    /// The current or next maintenance of the domain's servers. Read-only.
     pub maintenance: Option<MaintenanceRow>,
-    /// The log index of the last change. Read-only.
+    /// The Raft log index of the last change to the domain. Read-only.
     pub version: u64,
 }
 
-/// What a server needs to accept mail, because it does not work as it announces.
+/// A workaround for a server that fails with a feature that it advertises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkaroundRow {
-    /// `name[ip]:port`.
+    /// The server that needs the workaround, as `name[ip]:port`.
     pub server: String,
-    /// Such as `without pipelining`.
+    /// A description of the workaround, such as `without pipelining`.
     pub workaround: String,
-    /// How long it will be used.
+    /// How much longer the workaround stays in use.
     pub expires_in_seconds: u64,
 }
 

@@ -12,21 +12,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::Admin;
 
-/// Hosts answer from memory, and `domain show` must not wait long for one that hangs.
+/// How long each host has to answer. Hosts answer from memory, and `domain show` must not wait long
+/// for a host that hangs.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A permanent reply to RCPT that is not taken for an unknown recipient.
+/// A permanent rejection at RCPT that is not recognized as "unknown recipient", and so does not
+/// count toward the blacklist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UncountedRow {
-    /// An example, without addresses.
+    /// An example of the server's reply, with addresses removed.
     pub reply: String,
-    /// How often the hosts have received it since their start. A day without it resets that.
+    /// How often the hosts have received this reply since they started. The count is reset after a
+    /// day without it.
     pub count: u64,
     /// The hosts that did not answer, and are missing from the count.
     pub silent_hosts: Vec<String>,
 }
 
-/// Answers with what the deliveries of this host have shown about a domain.
+/// The query handler that returns the uncounted rejections that this host has received for a
+/// domain.
 pub struct UncountedHandler(pub Client);
 
 impl QueryHandler for UncountedHandler {

@@ -23,15 +23,15 @@ macro_rules! values {
         )*}
 
         impl DomainValues {
-            /// The names of the fields, in the order in which people see them.
+            /// The names of the fields, in display order.
             pub const FIELDS: &[&str] = &[$(stringify!($field)),*];
 
-            /// These values, and where they are absent the other ones.
+            /// Returns these values, with absent fields filled in from `other`.
             pub(crate) fn or(self, other: Self) -> Self {
                 Self {$($field: self.$field.or(other.$field),)*}
             }
 
-            /// The values that differ from the other ones.
+            /// Returns only the values that differ from `other`.
             #[must_use]
             pub fn unlike(&self, other: &Self) -> Self {
                 Self {$(
@@ -51,7 +51,8 @@ impl DomainValues {
         Self { $($name: Some(Own(options.$name.plain())),)* ..Self::default() }
     }
 
-    /// The options that are given, as [`DomainOptions::set`] takes them.
+    /// Returns the options that are given, as the names and texts that [`DomainOptions::set`]
+    /// takes.
     pub(super) fn options(&self) -> impl Iterator<Item = (&'static str, String)> {
         [$(self.$name.as_ref().map(|value| (stringify!($name), text(value)))),*]
             .into_iter()
@@ -100,7 +101,7 @@ fn text(Own(value): &Own<impl ToString>) -> String {
     value.as_ref().map_or_else(|| DomainOptions::DEFAULT.to_owned(), ToString::to_string)
 }
 
-/// The values of a domain that has none of its own.
+/// The default values of a domain.
 pub static DEFAULTS: LazyLock<DomainValues> = LazyLock::new(|| DomainValues {
     customer: Own::given(None),
     route: Own::given(None),
@@ -108,7 +109,7 @@ pub static DEFAULTS: LazyLock<DomainValues> = LazyLock::new(|| DomainValues {
 });
 
 impl DomainValues {
-    /// All values of a domain.
+    /// Returns all values of a domain, including its recipient list and `allow_overlap`.
     pub(in super::super) fn with_list(state: &State, domain: &Domain) -> Self {
         let list = state.recipients().list(&domain.name);
         let entries = list.map(|list| list.iter().map(str::to_owned).collect());
@@ -117,7 +118,7 @@ impl DomainValues {
         Self { allow_overlap, recipients: Own::given(entries), ..Self::of(domain) }
     }
 
-    /// The values of its row.
+    /// Returns the values stored in a domain's own row, which excludes the recipient list.
     pub fn of(domain: &Domain) -> Self {
         let senders = |wanted: SenderRule| {
             let rules = domain.senders.iter().filter(|(_, rule)| **rule == wanted);

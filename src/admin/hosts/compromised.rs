@@ -1,4 +1,4 @@
-//! Removes a host that is in the hands of a thief, whether it still runs or not.
+//! Removes a host that was stolen or broken into, whether it still runs or not.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use super::super::protocol::{ApiError, CallOptions, Changed};
 use super::super::{Admin, Answer, changed, request};
 use super::moves_from;
 
-/// Time for a leader to step down, for an election, and for a change of the voters.
+/// The time limit for the removal, which allows for a leader to step down, an election, and a
+/// change of voters.
 const TIMEOUT: Duration = timers::round_trips(100);
 
-/// Move the MX names of a host away, remove it, and revoke all tokens, links and sessions.
+/// Moves the MX names of a host away, removes the host, and revokes all tokens, links and sessions.
 pub(crate) async fn remove_compromised(
     admin: &Admin,
     name: String,
@@ -34,7 +35,8 @@ pub(crate) async fn remove_compromised(
         let retire = HostCommand::Retire { name: name.clone(), force: true, moves };
         decide(admin, retire.into(), &options.next(), deadline).await?;
     }
-    // In a fleet of two, the other host cannot even take away the vote without it.
+    // The removal needs a quorum without the stolen host. In a fleet of two, the other host cannot
+    // even revoke its vote alone.
     while !has_quorum_without(&members(admin).await?, &name) {
         if Instant::now() >= deadline {
             return Err(with_way_out(ApiError::conflict(format!(
@@ -48,7 +50,8 @@ pub(crate) async fn remove_compromised(
     Ok(changed(1))
 }
 
-/// Repeat a change until it is decided. If the stolen host leads, it stops in the middle.
+/// Retries `command` until it is applied or refused, or `deadline` passes. If the stolen host is
+/// the leader, it steps down partway through.
 async fn decide(
     admin: &Admin,
     command: Command,
@@ -65,7 +68,7 @@ async fn decide(
     }
 }
 
-/// Whether the other voters that answer are a majority of all voters.
+/// Returns whether the running voters other than `name` are a majority of all voters.
 fn has_quorum_without(members: &[Member], name: &str) -> bool {
     let voters = || members.iter().filter(|member| member.role == MemberRole::Voter);
     let others = voters().filter(|member| member.name != name && member.state == MemberState::Up);

@@ -1,4 +1,4 @@
-//! Calls about hosts and their service.
+//! The admin calls that list, configure, drain and retire hosts.
 
 mod compromised;
 mod removal;
@@ -121,44 +121,45 @@ pub enum HostCall {
     },
 }
 
-/// A host.
+/// A host of the fleet, with its state, MX names and load.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HostRow {
-    /// Its name.
+    /// The name of the host, as in its configuration file.
     pub name: String,
-    /// Its ID.
+    /// The ID of the host within the fleet.
     pub id: HostId,
     pub state: ServiceState,
     pub answers: MemberState,
-    /// Whether it accepts and delivers mail; `null` if it does not answer.
+    /// Whether the host accepts and delivers mail; `null` if it does not answer.
     pub health: Option<HostHealth>,
-    /// Its failure zone.
+    /// The host's failure zone, such as a data center or a rack.
     pub zone: Option<String>,
-    /// The addresses that are published in DNS.
+    /// The addresses that are published in DNS for the host's MX names.
     pub addresses: Vec<IpAddr>,
-    /// The addresses that it delivers mail from.
+    /// The addresses that the host delivers mail from.
     pub delivery_addresses: Vec<IpAddr>,
-    /// MX names that point to it, or will.
+    /// The MX names that point to the host, or are moving to it.
     pub names: Vec<String>,
-    /// MX names that pointed to it and may still be cached.
+    /// The MX names that used to point to the host, and may still do so in DNS caches.
     pub former_names: Vec<String>,
-    /// Its estimated load in messages a day, see [`HostCall::List`].
+    /// The host's estimated load in messages per day; see [`HostCall::List`].
     pub load: u64,
-    /// The version of the program that it runs.
+    /// The version of mxfleet that the host runs.
     pub version: String,
-    /// When it was retired.
+    /// When the host was retired, if it is.
     pub retired: Option<String>,
-    /// Whether its queue was empty when it was retired.
+    /// Whether the host's queue was empty when it was retired.
     pub retired_empty: bool,
-    /// The progress of its drain.
+    /// The progress of the host's drain, if it is draining.
     pub drain: Option<DrainRow>,
-    /// Why a drained or retired host is still a voter. Until it is not, it must keep running.
+    /// Why a drained or retired host is still a voter. The host must keep running while this is
+    /// set.
     pub vote_waits_for: Option<String>,
-    /// The mail in its queue, if it answers. Only `host show` asks for it.
+    /// The mail in the host's queue, if the host answers. Set only by `host show`.
     pub queue: Option<HostQueue>,
-    /// Its disk and certificates, if it answers. Only `host show` asks for them.
+    /// The state of the host's disk and certificates, if the host answers. Set only by `host show`.
     pub machine: Option<Machine>,
-    /// Takeovers of the last day from or by this host. Only `host show` asks for them.
+    /// The takeovers of mail from or by this host in the last day. Set only by `host show`.
     pub takeovers: Vec<TakeoverRow>,
 }
 
@@ -168,24 +169,24 @@ pub struct HostRow {
 pub enum ServiceState {
     #[serde(rename = "in service")]
     InService,
-    /// It is in service, but others deliver its mail.
+    /// The host is in service but unreachable, so other hosts deliver their copies of its mail.
     Lost,
     Draining,
     Retired,
 }
 
-/// A host has begun to deliver another host's messages.
+/// A takeover, in which one host began to deliver its copies of another host's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TakeoverRow {
     /// The host that had accepted the messages.
     pub from: String,
-    /// The host that delivers them.
+    /// The host that now delivers the messages.
     pub by: String,
-    /// When it took them over.
+    /// When the takeover happened.
     pub at: String,
-    /// The number of messages.
+    /// The number of messages taken over.
     pub messages: u64,
-    /// The number of those that recipients may receive twice.
+    /// The number of messages that recipients may receive twice.
     pub possible_duplicates: u64,
 }
 
@@ -200,7 +201,7 @@ impl From<&Takeover> for TakeoverRow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrainRow {
     pub step: DrainStep,
-    /// What the step waits for.
+    /// What the current step of the drain is waiting for.
     pub waits_for: String,
     /// When the drain began.
     pub since: String,
@@ -208,13 +209,13 @@ pub struct DrainRow {
     pub deadline: Option<String>,
     /// Whether the deadline has passed.
     pub late: bool,
-    /// Messages in its queue at the first count.
+    /// The number of messages in the host's queue at the first count.
     pub mail_first: Option<u64>,
-    /// Messages in its queue at the latest count.
+    /// The number of messages in the host's queue at the latest count.
     pub mail_left: Option<u64>,
 }
 
-/// What a drained host gives up, in this order.
+/// The steps of a drain in order, each named after what the host hands over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DrainStep {
@@ -244,7 +245,8 @@ answers! {
         }
         let last = commands.pop().ok_or_else(|| ApiError::invalid("there is no new value"))?;
         for command in commands {
-            // The request ID belongs to the last change.
+            // Only the last command carries the caller's request ID, because an ID identifies one
+            // command.
             admin.propose(command, &CallOptions { request_id: None, ..options.clone() }).await?;
         }
         admin.change(last, options).await?
@@ -267,7 +269,7 @@ answers! {
     };
 }
 
-/// Take a host out of service, and warn of the redundancy that goes with it.
+/// Takes a host out of service, and warns if the fleet is left with too little redundancy.
 async fn leave(admin: &Admin, command: HostCommand, options: &CallOptions) -> Answer<Changed> {
     let changed = admin.change(command, options).await?;
     Ok(changed.warn(super::redundancy::problems(&admin.view()).map(|problem| problem.cause)))
@@ -290,7 +292,7 @@ fn parse_wait(text: &str) -> Result<u64, String> {
     parse_duration(text).map(millis).ok_or_else(|| "use a duration such as 90s or 10m".to_owned())
 }
 
-/// A retired host may be switched off, so it must not be a voter.
+/// Fails if the leaving host `name` is still a voter, because a retired host may be switched off.
 async fn require_no_vote(admin: &Admin, name: &str) -> Result<(), ApiError> {
     let (state, members) = (admin.view(), members(admin).await?);
     let is_down = Availability::of(&members).is_down(name);
@@ -311,8 +313,8 @@ fn check_addresses(admin: &Admin, addresses: &[IpAddr]) -> Result<(), ApiError> 
     }
 }
 
-/// New hosts for the MX names of a host that leaves; if there are none, the state refuses the
-/// change. It is an error if the fleet has no quorum without the host.
+/// Plans a new host for each MX name of the leaving `host`. If no plan exists, returns an empty
+/// list, which the state refuses. Fails if the fleet would have no quorum without the host.
 async fn moves_from(admin: &Admin, host: &str) -> Answer<Vec<(String, String)>> {
     let availability = current_availability(admin, |other| other != host).await?;
     let (state, members) = (admin.view(), members(admin).await?);

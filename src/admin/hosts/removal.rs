@@ -1,4 +1,4 @@
-//! Whether a host can be removed for good.
+//! Checks whether a host can be removed permanently.
 
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{HostCommand, HostState, Member, MemberRole, MemberState};
@@ -8,8 +8,8 @@ use super::super::Admin;
 use super::super::availability::{DETECTION, POLL_INTERVAL, members, no_leader};
 use super::super::protocol::{ApiError, CallOptions};
 
-/// Refuse to remove a host that could still transfer its mail or its trace, or whose vote may be
-/// needed. A host that was lost a moment ago is given the time to be detected as down.
+/// Refuses to remove a host that could still transfer its mail or its trace, or whose vote may be
+/// needed. Waits briefly, so that a host that has just been lost is detected as down.
 pub(crate) async fn check_removal(admin: &Admin, name: &str, force: bool) -> Result<(), ApiError> {
     let state = admin.view();
     let host = state.hosts().named(name);
@@ -36,7 +36,7 @@ pub(crate) async fn check_removal(admin: &Admin, name: &str, force: bool) -> Res
     }
 }
 
-/// Before a lost host is removed by force, move away the MX names that still lead to it.
+/// Moves away the MX names that still lead to a lost host, before its forced removal.
 pub(crate) async fn move_names_of_lost(
     admin: &Admin,
     name: &str,
@@ -55,7 +55,7 @@ pub(crate) async fn move_names_of_lost(
     Ok(())
 }
 
-/// A host that was retired by force has not handed over its trace.
+/// Returns an error if `member` has yet to hand over its trace, as after a forced retirement.
 async fn trace_objection(admin: &Admin, member: &Member) -> Option<ApiError> {
     let (trace_log, id) = (&admin.trace.local().trace_log, member.id);
     let is_drained =

@@ -1,4 +1,4 @@
-//! Hosts and their drains as rows.
+//! Builds the admin API's rows for hosts and their drains.
 
 use mxfleet_base::system::clock::{exact_moment, wall_time};
 use mxfleet_cluster::{
@@ -84,7 +84,8 @@ fn drain_row(
     let now = wall_time();
     let names = state.names().leading_to(host.id, now);
     let names = names.map(|row| (row, cache_expires_at(row, host.id, now)));
-    // A DNS update has no known end, so it is reported first.
+    // A name that still waits for its DNS update is reported first, because that wait has no known
+    // end.
     let name = names.max_by_key(|(_, until)| until.unwrap_or(UnixTime::MAX));
     let (step, waits_for) = match (name, drain.mail_left) {
         (Some((name, Some(until))), _) => {
@@ -135,7 +136,8 @@ fn drain_row(
     }
 }
 
-/// When DNS caches of a name that pointed to the host expire, if the name no longer points there.
+/// Returns when the cached DNS records that point an MX name to `host` expire, if the name no
+/// longer points there.
 fn cache_expires_at(row: &MxName, host: HostId, now: UnixTime) -> Option<UnixTime> {
     let known = row.cached_hosts(now).find(|former| former.host == host)?;
     let leads = row.possible_hosts(now).filter(|known| *known == host).count() > 1;

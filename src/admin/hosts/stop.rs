@@ -11,13 +11,13 @@ use super::super::protocol::ApiError;
 /// Whether a host can be stopped now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StopRow {
-    /// Its name.
+    /// The name of the host that was checked.
     pub name: String,
-    /// Whether there are no objections.
+    /// Whether the host can be stopped safely, which means that `objections` is empty.
     pub ok: bool,
-    /// The messages that no other running host has; `null` if the host does not answer.
+    /// The number of messages that no other running host has; `null` if the host does not answer.
     pub messages_only_here: Option<u64>,
-    /// Why it should keep running.
+    /// The reasons why the host should keep running.
     pub objections: Vec<String>,
 }
 
@@ -35,8 +35,8 @@ pub(super) async fn check(admin: &Admin, name: String) -> Result<StopRow, ApiErr
     Ok(StopRow { name, ok: objections.is_empty(), messages_only_here: exposure.ok(), objections })
 }
 
-/// Why the present voters have no quorum without a host. Unlike a drain, a stop gives no other host
-/// the time to become a voter.
+/// Returns why the current voters would have no quorum without `host`. Unlike a drain, a stop gives
+/// no other host the time to become a voter.
 fn quorum_objection(members: &[Member], host: HostId) -> Option<String> {
     if members.iter().any(|member| member.state == MemberState::Unknown) {
         return Some("the fleet has no leader".to_owned());

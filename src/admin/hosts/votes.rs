@@ -4,8 +4,8 @@ use mxfleet_cluster::{
     Host, HostId, HostState, Member, MemberRole, MemberState, State, settings, votes_missing,
 };
 
-/// Why a host cannot leave now: too few of the hosts in service would answer. Hosts that are being
-/// drained do not count, because they leave as well.
+/// Returns why `host` cannot leave now, if too few hosts in service would be up for a quorum.
+/// Draining hosts do not count, because they are leaving too.
 pub(super) fn quorum_objection(state: &State, members: &[Member], host: &str) -> Option<String> {
     let leaving = members.iter().find(|member| member.name == host)?;
     if leaving.state == MemberState::Down {
@@ -22,7 +22,7 @@ pub(super) fn quorum_objection(state: &State, members: &[Member], host: &str) ->
     ))
 }
 
-/// Why a drained or retired host is still a voter; `None` once it is not.
+/// Returns why a drained or retired host is still a voter, or `None` once it is not.
 pub(super) fn vote_waits_for(state: &State, members: &[Member], host: &Host) -> Option<String> {
     let is_voter = |member: &Member| member.id == host.id && member.role == MemberRole::Voter;
     if !host.state.gives_up_vote() || !members.iter().any(is_voter) {

@@ -1,8 +1,8 @@
 //! An HTTP server with a limited number of connections, in total and per client network.
 //!
-//! A new connection always finds a place: it replaces an idle one, of the same client if that has
-//! too many, otherwise of the network with the most. A connection is idle until a request has
-//! arrived in full, body included, and after its answer.
+//! A new connection always gets a slot by replacing an idle connection: one of the same client if
+//! that client has too many, or else one of the network with the most. A connection is idle until a
+//! request has arrived in full, body included, and again after the response.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -30,25 +30,27 @@ use tokio_util::sync::CancellationToken;
 use super::STOP_GRACE;
 use super::visitor::{Peer, Visitor};
 
-/// The header of a request, including data that was read ahead.
+/// The maximum size of a request's header, including data that was read ahead.
 const HEADER_BYTES_MAX: usize = 16 * 1024;
-/// One in this many places is never held by a request in progress.
+/// One in this many connection slots is reserved, and never held by a request in progress.
 const RESERVED_PART: usize = 8;
 
-/// The limits of connections; `exempt` networks have none of their own.
+/// Returns the connection limits of an HTTP listener. The per-network limit does not apply to
+/// `exempt` networks.
 pub(super) fn rules(limits: &Limits, exempt: Vec<IpNet>) -> Rules {
     Rules {
         places_max: limits.http_connections_max,
         per_client_max: limits.http_connections_per_network_max,
         reserved: limits.http_connections_max.div_ceil(RESERVED_PART),
-        // The limits of client networks always apply.
+        // The per-network limits apply even when the listener is not crowded.
         crowded_from: 0,
         exempt,
         replaces_idle: true,
     }
 }
 
-/// Serve until `stop`; then wait for running requests, with a limit. `tls`: serve HTTPS.
+/// Serves `router` until `stop` is canceled, and then waits a limited time for running requests.
+/// Uses HTTPS if `tls` is given.
 pub(super) async fn serve(
     listener: TcpListener,
     tls: Option<Arc<TlsIdentity>>,
@@ -64,7 +66,7 @@ pub(super) async fn serve(
     stop.run_until_cancelled(accepting).await;
     drop(listener);
     let ended = async { while connections.join_next().await.is_some() {} };
-    // Dropping the set aborts the others.
+    // Connections that outlast the grace period are aborted when `connections` is dropped.
     let _ = tokio::time::timeout(STOP_GRACE, ended).await;
 }
 
@@ -112,7 +114,7 @@ async fn accept(
     }
 }
 
-/// Serve one connection, until it ends or is replaced.
+/// Serves one connection, until it ends or a new connection replaces it.
 async fn attend(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
@@ -130,7 +132,8 @@ async fn attend(
         let answer = router.call(request);
         async move {
             let answer = answer.await?;
-            // A streamed page is in progress until its end.
+            // The response body holds the guard, so that a streamed page counts as in progress
+            // until its end.
             let kept = move |frame| {
                 let _ = &served;
                 frame
@@ -157,7 +160,7 @@ async fn attend(
     }
 }
 
-/// Marks a request in progress.
+/// A guard for a request in progress, which marks the connection as idle on drop.
 struct Served(Arc<Pass>);
 
 impl Drop for Served {
@@ -166,8 +169,8 @@ impl Drop for Served {
     }
 }
 
-/// A request's body. Only once all of it is here the connection is at work: otherwise a client
-/// could hold a place by announcing a body and sending none.
+/// A request body that marks its connection as busy only once it has arrived in full. A client
+/// therefore cannot hold a slot by announcing a body and sending none.
 struct RequestBody {
     body: Incoming,
     pass: Arc<Pass>,

@@ -26,22 +26,22 @@ use tokio_util::sync::CancellationToken;
 use super::listener;
 use super::public::Health;
 
-/// Incidents that get a series. If there are more, the cause is hardly the customers' servers, and
-/// other alerts fire.
+/// The most incidents that get a time series. With more, the cause is unlikely to be customers'
+/// servers, and other alerts fire.
 const PROBLEMS_MAX: usize = 50;
-/// Poison messages that get a series. The next ones appear when these are removed.
+/// The most poison messages that get a time series. Further ones appear when these are removed.
 const POISON_MAX: usize = 20;
 
-/// What a scrape reads.
+/// The components of the node that a metrics scrape reads its gauges from.
 pub struct Sources {
-    /// Whether mail is accepted.
+    /// The health checks, which show whether this host accepts mail.
     pub health: Health,
-    /// The fleet.
+    /// The source of the gauges about Raft and the replicated state.
     pub cluster: Cluster,
     pub deliveries: QueueManager,
-    /// Rejections.
+    /// The recipient policy, which monitors the rate of rejections.
     pub policy: Arc<Policy>,
-    /// Certificates.
+    /// The SMTP certificates, for the gauge of their expiry.
     pub tls: Arc<TlsIdentity>,
     /// The runtime of inbound SMTP sessions.
     pub inbound: Handle,
@@ -49,12 +49,13 @@ pub struct Sources {
 
 struct Scrapes {
     sources: Sources,
-    /// One scrape at a time, so that their values do not mix.
+    /// A lock that allows one scrape at a time, so that the values of concurrent scrapes do not
+    /// mix.
     one: Mutex<()>,
 }
 
-/// Serve `/metrics` and the health pages until `stop`; `exempt` networks have no limit of
-/// their own.
+/// Serves `/metrics` and the health checks until `stop` is canceled. The per-network connection
+/// limit does not apply to `exempt` networks.
 pub fn serve(
     listener: TcpListener,
     sources: Sources,
@@ -86,7 +87,7 @@ async fn answer(State(scrapes): State<Arc<Scrapes>>) -> Response {
 }
 
 impl Sources {
-    /// Set every gauge that is not kept by what it is about.
+    /// Refreshes every gauge that its own component does not keep up to date.
     fn look(&self) {
         METRICS.ready.set(self.health.is_ready().into());
         METRICS.spool_writable.set(self.deliveries.spool().is_writable().into());
@@ -205,7 +206,7 @@ fn look_at_fleet(gauges: &Gauges) {
     for (role, count) in [("voter", gauges.voters), ("learner", gauges.learners)] {
         METRICS.raft_members.with_label_values(&[role]).set(whole(count as u64));
     }
-    // Before a quorum ever agreed, the whole life of the process counts.
+    // If no quorum has confirmed the state since the start, the state counts as old as the process.
     let process = METRICS.process_age();
     METRICS.cluster_state_age_seconds.set(gauges.state_age.unwrap_or(process).as_secs_f64());
     if let Some(ends_at) = gauges.certificate_ends_at {
@@ -220,7 +221,7 @@ fn look_at_fleet(gauges: &Gauges) {
         };
         METRICS.cluster_state_differs.with_label_values(&[host.name.as_str(), status]).set(1);
     }
-    // Hosts that have left have no series.
+    // The series are reset, so that hosts that have left the fleet disappear.
     METRICS.raft_peer_lag_entries.reset();
     METRICS.raft_peer_round_trip_seconds.reset();
     for peer in &gauges.peers {

@@ -15,7 +15,7 @@ pub use self::visitor::{Peer, Visitor};
 /// How long an incomplete request may delay the stop of the node.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// Run a server until `stop`, with a limit on its graceful shutdown.
+/// Runs `server` until it ends, but for at most `STOP_GRACE` after `stop` is canceled.
 pub(crate) async fn until_stopped(
     server: impl IntoFuture<Output = std::io::Result<()>>,
     stop: CancellationToken,

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use super::listener;
 use super::visitor::Visitor;
 
-/// Headers of every response.
+/// The security headers that are added to every response.
 const SECURITY: &[(&str, &str)] = &[
     (
         "content-security-policy",
@@ -39,16 +39,16 @@ const SECURITY: &[(&str, &str)] = &[
     ("referrer-policy", "no-referrer"),
 ];
 
-/// What the health checks examine.
+/// The state that the `/healthz` and `/readyz` checks examine.
 #[derive(Clone)]
 pub struct Health {
-    /// The health of the host.
+    /// The monitor that knows this host's problems.
     pub monitor: Monitor,
-    /// Cancelled when the node begins to stop.
+    /// The token that is canceled when the node begins to stop.
     pub draining: CancellationToken,
     /// Whether this host is in service.
     pub serving: Serving,
-    /// Whether the replicated state is up to date.
+    /// The handle that shows whether this host's replicated state is up to date.
     pub cluster: Cluster,
 }
 
@@ -58,32 +58,31 @@ struct Ready {
     why: String,
 }
 
-/// Which clients the public listener treats differently.
+/// The trusted proxies and the exempt client networks of the public listener.
 #[derive(Debug, Clone)]
 pub struct Networks {
     /// Proxies whose `X-Forwarded-For` is trusted.
     pub proxies: Vec<IpNet>,
-    /// Networks without limits.
+    /// The client networks that the per-network limits do not apply to.
     pub exempt: Vec<IpNet>,
 }
 
-/// The proxies, and the limits for visitors behind them.
+/// The trusted proxies, and the limit on concurrent requests of the visitors behind them.
 struct Forwarded {
     proxies: Vec<IpNet>,
     requests: Arc<Gate>,
 }
 
-/// Where pages are served.
+/// The socket and the configuration of a listener that serves web pages.
 pub struct Endpoint {
-    /// The open socket.
     pub listener: TcpListener,
-    /// Clients that are treated differently.
+    /// The trusted proxies, and the networks that are exempt from limits.
     pub networks: Networks,
-    /// The certificates, if it uses HTTPS.
+    /// The certificates for HTTPS, or `None` for plain HTTP.
     pub tls: Option<Arc<TlsIdentity>>,
 }
 
-/// Serve pages until `stop`.
+/// Serves `pages` and the health checks until `stop` is canceled.
 pub fn serve_public(
     endpoint: Endpoint,
     pages: Router,
@@ -93,7 +92,8 @@ pub fn serve_public(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let Endpoint { listener, networks: Networks { proxies, exempt }, tls } = endpoint;
-        // The total is limited by connections; this limits the share of each client.
+        // The connection limit bounds the total load. This request limit bounds the share of each
+        // visitor behind a proxy.
         let requests = Rules { replaces_idle: false, ..listener::rules(&limits, exempt.clone()) };
         let rules = listener::rules(&limits, [exempt, proxies.clone()].concat());
         let forwarded = Forwarded { proxies, requests: Arc::new(Gate::new(requests, None)) };
@@ -136,17 +136,19 @@ async fn find_visitor(
 }
 
 impl Health {
-    /// The health checks; also on the metrics listener, which is not public.
+    /// Returns the routes `/healthz` and `/readyz`, which both the public and the metrics listener
+    /// serve.
     pub(super) fn router(self) -> Router {
         Router::new().route("/healthz", get(alive)).route("/readyz", get(ready)).with_state(self)
     }
 
-    /// Whether this node accepts mail.
+    /// Returns whether this node accepts mail.
     pub fn is_ready(&self) -> bool {
         self.state(true).0
     }
 
-    /// Whether it is ready, and why. Details name files and addresses.
+    /// Returns whether this node accepts mail, and an explanation. With `with_details`, the text
+    /// may name files and addresses.
     fn state(&self, with_details: bool) -> (bool, String) {
         let health = self.monitor.own();
         let (is_ready, why) = if self.draining.is_cancelled() {
@@ -156,7 +158,8 @@ impl Health {
         } else if let Some(problems) = describe(&health, with_details) {
             return (!health.is_failing(), problems);
         } else if !self.cluster.is_current() {
-            // Ready nevertheless: without a quorum this affects every host, and mail must flow.
+            // The node stays ready without a quorum, because that can affect every host at once,
+            // and mail must flow.
             (
                 true,
                 "the node accepts mail; it has no contact with most of its fleet, so it defers \
@@ -169,7 +172,7 @@ impl Health {
     }
 }
 
-/// The problems of a host in one line; `None` if it has none.
+/// Describes the problems of a host in one line, or returns `None` if it has none.
 fn describe(health: &HostHealth, with_details: bool) -> Option<String> {
     let effect = match health.severity()? {
         Severity::Failing => "the node accepts no mail",
@@ -187,15 +190,15 @@ fn describe(health: &HostHealth, with_details: bool) -> Option<String> {
     Some(format!("{effect}; {}", causes.join("; ")))
 }
 
-/// Only programs on this host get details. Anybody can ask the public listener, also through a
-/// proxy here.
+/// Returns whether `request` comes from a program on this host, and so may get details. A request
+/// through a local proxy does not count, because anybody can send one.
 fn is_local(request: &Request) -> bool {
     let visitor = request.extensions().get::<Visitor>();
     visitor.is_some_and(|visitor| visitor.0.is_loopback())
         && !request.headers().contains_key("x-forwarded-for")
 }
 
-/// It never fails, because a restart cures none of a host's problems.
+/// Handles `/healthz`. The check never fails, because a restart cures none of a host's problems.
 async fn alive(State(health): State<Health>, request: Request) -> String {
     let problems = describe(&health.monitor.own(), is_local(&request));
     format!("{}\n", problems.as_deref().unwrap_or("the process runs"))

@@ -1,4 +1,4 @@
-//! The address of a visitor, also behind proxies.
+//! Determines the IP address of a visitor, who may be behind proxies.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,17 +8,18 @@ use ipnet::IpNet;
 /// The header to which each proxy adds the address of its client.
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
-/// The address for a visitor's rate limits. Only our own proxies are trusted: read from the end, it
-/// is the first address that is not one of theirs.
+/// The IP address that a visitor's rate limits apply to. Behind our own proxies, it is the last
+/// address in `X-Forwarded-For` that is not a trusted proxy's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Visitor(pub IpAddr);
 
-/// The other end of the connection, which may be a proxy.
+/// The IP address at the other end of the TCP connection, which may be a proxy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer(pub IpAddr);
 
 impl Visitor {
-    /// The visitor behind this address, according to our `proxies`.
+    /// Returns the original visitor, following `X-Forwarded-For` back through the trusted
+    /// `proxies`.
     pub(crate) fn behind(self, proxies: &[IpNet], headers: &HeaderMap) -> Self {
         let is_proxy = |ip: &IpAddr| proxies.iter().any(|network| network.contains(ip));
         let forwarded: Vec<&str> = headers
@@ -38,7 +39,7 @@ impl Visitor {
     }
 }
 
-/// Some proxies add the port.
+/// Parses an entry of `X-Forwarded-For`, to which some proxies add a port.
 fn address(text: &str) -> Option<IpAddr> {
     let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());
     let ip = text.trim_matches(['[', ']']).parse().ok().or_else(with_port)?;

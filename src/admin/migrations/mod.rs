@@ -76,36 +76,38 @@ pub enum MigrationCall {
     Cancel,
 }
 
-/// A migration.
+/// The plan and the progress of a migration: a change of MX names that customers must follow in
+/// their DNS.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationRow {
-    /// Its number.
+    /// The number that identifies the migration.
     pub id: u64,
     pub state: MigrationState,
-    /// MX names to retire.
+    /// The MX names that the migration retires.
     pub retire: Vec<String>,
-    /// New MX names.
+    /// The MX names that the migration introduces.
     pub introduce: Vec<String>,
     /// When the old names are retired.
     pub ends: String,
-    /// The operator's reason.
+    /// The reason for the migration, as it appears in the emails to customers.
     pub text: String,
-    /// The number of its notice on the status page.
+    /// The number of the migration's notice on the status page.
     pub notice: Option<u64>,
     /// How many times customers were notified.
     pub rounds: u32,
-    /// What the notifications to customers wait for.
+    /// What the notifications to customers are waiting for, if they cannot be sent yet.
     pub waits_for: Option<String>,
     /// What keeps the old names in DNS besides customers, such as the service's own domain.
     pub holds: Vec<String>,
-    /// Whether the date has passed, and the old names are still in DNS.
+    /// Whether the planned end has passed while the old names are still in DNS.
     pub is_overdue: bool,
-    /// The load of each host.
+    /// The load of each host, now and after the migration.
     pub loads: Vec<LoadRow>,
-    /// For a plan: the moves with which `name rebalance` would then balance the load.
+    /// The moves with which `name rebalance` would balance the load afterwards. Set only for a
+    /// planned migration.
     pub rebalance: Vec<MoveRow>,
-    /// While names are being retired: the wildcard domains. Their subdomains may have MX records of
-    /// their own, which cannot be listed.
+    /// The wildcard domains, listed while names are being retired. Their subdomains may have MX
+    /// records of their own, which cannot be checked.
     pub wildcards: Vec<String>,
     /// The progress of each customer.
     pub customers: Vec<MigrationCustomerRow>,
@@ -124,25 +126,29 @@ pub enum MigrationState {
 /// The progress of a customer in a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationCustomerRow {
-    /// The customer.
+    /// The ID of the customer.
     pub customer: String,
-    /// Its MX names before the migration.
+    /// The customer's MX names before the migration.
     pub before: Vec<String>,
-    /// Its MX names after the migration.
+    /// The customer's MX names after the migration.
     pub after: Vec<String>,
-    /// Whether it has to change its MX records; `null` if they could not be looked up.
+    /// Whether the customer has to change its MX records; `null` if they could not be looked up.
     pub must_act: Option<bool>,
     pub notified: NotificationState,
-    /// The reply or error, if its last notification is deferred or has failed.
+    /// The server's reply or the error, if the customer's last notification was deferred or has
+    /// failed.
     pub reply: Option<String>,
     pub records: MxRecords,
-    /// Domains whose MTA-STS policy does not allow all of its names, or cannot be read.
+    /// The domains whose MTA-STS policy does not allow all of the customer's MX names, or cannot be
+    /// read.
     pub disallowed_by: Vec<String>,
-    /// Whether it would lose mail if the old names were retired now, which delays the end.
+    /// Whether the customer would lose mail if the old names were removed now. Such a customer
+    /// delays the end of the migration.
     pub would_break: bool,
-    /// Why it would lose mail, at once or, if it is suspended, when it is resumed.
+    /// Why the customer would lose mail, either at once or, if suspended, when it is resumed.
     pub why: Option<String>,
-    /// Whether it is suspended: it gets no notification and does not delay the end.
+    /// Whether the customer is suspended, and so gets no notification and does not delay the
+    /// migration.
     pub suspended: bool,
 }
 
@@ -156,13 +162,13 @@ pub enum NotificationState {
     NotYet,
     #[serde(rename = "no contact")]
     NoContact,
-    /// No attempt to deliver its last notification is known.
+    /// The last notification is queued, and no delivery attempt is known yet.
     Queued,
-    /// There will be another attempt.
+    /// The last notification was deferred, and will be retried.
     Deferred,
-    /// It has reached no contact.
+    /// The last notification has reached none of the customer's contacts.
     Failed,
-    /// A server has accepted it for a contact.
+    /// A server has accepted the last notification for at least one contact.
     Sent,
 }
 
@@ -170,23 +176,23 @@ pub enum NotificationState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MxRecords {
-    /// The old names.
+    /// The records still contain an MX name that is being retired.
     Old,
-    /// Our names, but no old one.
+    /// The records contain our MX names, but none that is being retired.
     Moved,
-    /// None of our names.
+    /// The records contain none of our MX names.
     Elsewhere,
     Unknown,
 }
 
-/// A migration has finished.
+/// The result of finishing a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FinishRow {
     /// Number of rows that changed.
     pub changed: u64,
     /// Suspended customers that will lose mail when they are resumed.
     pub left_out: Vec<String>,
-    /// Who else may lose mail, usually because of `force`.
+    /// Warnings about further customers and domains that may lose mail, usually because of `force`.
     pub warnings: Vec<String>,
 }
 
@@ -213,13 +219,15 @@ answers! {
     Cancel => Changed = admin.change(MigrationCommand::Cancel, options).await?;
 }
 
-/// Make a change that chooses customers' new names, starting from the names that they use.
+/// Surveys the MX names that customers use, and then applies `command`, which chooses their new
+/// names on that basis.
 async fn change_after_survey(
     admin: &Admin,
     command: MigrationCommand,
     options: &CallOptions,
 ) -> Answer<Changed> {
-    // A mistake in the request is reported without the wait for a survey.
+    // The command is tried on a copy of the state first, so that a mistake is reported without
+    // waiting for the survey.
     let state = admin.current().await?;
     let is_repeated = options.request_id.is_some_and(|id| state.knows_request(id));
     if !is_repeated {
@@ -272,7 +280,8 @@ async fn announcement(admin: &Admin) -> Result<MigrationCommand, ApiError> {
     Ok(MigrationCommand::Announce { title, text })
 }
 
-/// Customers that must act, but whose hosted MTA-STS policies allow that only after the end.
+/// Returns the customers that must act, but whose hosted MTA-STS policies allow the new names only
+/// after the migration's end.
 fn notified_too_late<'a>(state: &'a State, migration: &Migration, now: UnixTime) -> Vec<&'a str> {
     let max_age = state.settings().get(settings::mta_sts::MAX_AGE);
     let is_late = |domain: &str, name: &str| match state.mta_sts().wait(domain, name, now) {
@@ -289,7 +298,8 @@ fn notified_too_late<'a>(state: &'a State, migration: &Migration, now: UnixTime)
 }
 
 async fn finish(admin: &Admin, force: bool, options: &CallOptions) -> Answer<FinishRow> {
-    // Customers that have switched since the last survey do not prevent the end.
+    // A fresh survey ensures that customers that have just switched do not block the end of the
+    // migration.
     survey_if_announced(admin).await?;
     let state = admin.view();
     let blockers = state.migrations().blockers();
@@ -316,7 +326,7 @@ fn no_migration() -> ApiError {
     ApiError::not_found("there is no migration; create one with `mxfleet migration plan`")
 }
 
-/// The notice on the status page.
+/// Returns the title and the text of a migration's notice on the status page.
 fn notice(migration: &Migration) -> (String, String) {
     let (retire, introduce) = (migration.retire.join(", "), migration.introduce.join(", "));
     let ends = moment(migration.ends_at);

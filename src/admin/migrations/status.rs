@@ -1,4 +1,4 @@
-//! The progress of a migration as a row.
+//! Builds the progress report of a migration for the admin API.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,8 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
         rows.into_iter().filter(|_| is_shown).collect()
     };
     let breaks = by_customer(state.migrations().blockers(), migration.is_open());
-    // Suspended customers lose mail when they are resumed, which may be after the end.
+    // Suspended customers lose mail when they are resumed, which may be after the migration has
+    // ended.
     let left_out =
         by_customer(state.migrations().suspended_dependents(), migration.is_open() || is_finished);
     let step = |(customer, step): (&str, &MigrationStep)| {
@@ -44,7 +45,7 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
             ..row
         }
     };
-    // Customers that were added after the announcement and use an old name.
+    // Customers that were added after the announcement are listed too if they use an old name.
     let later = breaks.keys().filter(|customer| state.migrations().step(customer).is_none());
     let later = later.map(|customer| {
         let names = state.names().of_customer(customer).to_vec();
@@ -84,7 +85,8 @@ pub(super) fn row(state: &State, migration: &Migration) -> MigrationRow {
     }
 }
 
-/// Notifications are sent when the new names serve mail.
+/// Returns what delays the notifications of an announced migration, such as new names that do not
+/// serve mail yet.
 fn notifications_wait_for(state: &State, migration: &Migration, now: UnixTime) -> Option<String> {
     let has_begun = matches!(migration.stage, MigrationStage::Announced { .. });
     if !has_begun && migration.pending_notice.is_none() {
@@ -100,8 +102,8 @@ fn notifications_wait_for(state: &State, migration: &Migration, now: UnixTime) -
     Some(format!("{}, which waits for {what}", missing.name))
 }
 
-/// Notifications to customers with a hosted MTA-STS policy are sent when senders accept the new
-/// names.
+/// Returns what delays the notifications to customers with a hosted MTA-STS policy, which wait
+/// until senders accept the new names.
 fn policies_wait_for(state: &State, migration: &Migration, now: UnixTime) -> Option<String> {
     let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
     let steps = state

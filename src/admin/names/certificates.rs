@@ -64,7 +64,7 @@ pub enum CertificateCall {
     },
 }
 
-/// A private key. It is never printed.
+/// A private key in PEM format, which is never printed.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct KeyPem(pub String);
@@ -77,22 +77,23 @@ impl std::fmt::Debug for KeyPem {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateRow {
-    /// The names that it is valid for; the first one identifies it.
+    /// The DNS names that the certificate is valid for. The first name identifies it.
     pub names: Vec<String>,
-    /// Whether its key is RSA. A name can have such a certificate beside another one.
+    /// Whether the certificate has an RSA key. A name can have one RSA certificate and one of
+    /// another type.
     pub rsa: bool,
-    /// When it expires.
+    /// When the certificate expires.
     pub ends: String,
-    /// Why it is not served yet.
+    /// Why the certificate is not served yet; absent if it is in use.
     pub waits_for: Option<String>,
 }
 
-/// A certificate was stored.
+/// The result of adding a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateAdded {
     /// Number of rows that changed.
     pub changed: u64,
-    /// Why it is not served yet.
+    /// Why the new certificate is not served yet; absent if it is in use.
     pub waits_for: Option<String>,
 }
 
@@ -149,7 +150,8 @@ async fn add(
     Ok(CertificateAdded { changed, waits_for })
 }
 
-/// The ID of the certificate that an operator means.
+/// Returns the ID of the certificate with the first name `name`. Picks the RSA certificate if
+/// `is_rsa`, or if there is no other.
 fn id(state: &State, name: &str, is_rsa: bool) -> String {
     let waiting = state.certificates().waiting().map(|next| &next.certificate);
     let all = state.certificates().iter().chain(waiting);
@@ -176,7 +178,7 @@ async fn remove(
     admin.change(remove, options).await
 }
 
-/// Why a new certificate is not served yet.
+/// Describes what a new certificate is waiting for before it is served.
 pub(super) fn waits_for(state: &State, next: &NextCertificate, now: UnixTime) -> String {
     let Some(refusal) = state.certificates().why_waiting(next, now) else {
         return "its turn".to_owned();

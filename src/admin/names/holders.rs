@@ -1,20 +1,20 @@
-//! The number of customers of each MX name, and of those who have two names on one host, whose mail
-//! is delayed when it fails.
+//! Counts the customers of each MX name, and the customers with two names on one host, whose mail
+//! is delayed if that host fails.
 
 use std::collections::BTreeMap;
 
 use mxfleet_cluster::{MxName, State};
 
-/// The customers of an MX name.
+/// The numbers of customers that use one MX name.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Holders {
-    /// Customers that it is assigned to, or whose MX records still have it.
+    /// The number of customers that the name is assigned to, or whose MX records still contain it.
     pub(super) all: u64,
-    /// Those of them that have another name on the same host.
+    /// The number of the name's customers that have another MX name on the same host.
     pub(super) on_one_host: u64,
 }
 
-/// The customers of each name.
+/// Counts the customers of each MX name.
 pub(super) fn holders(state: &State) -> BTreeMap<&str, Holders> {
     let host = |name: &String| state.names().get(name).and_then(MxName::desired_host);
     let mut holders: BTreeMap<&str, Holders> = BTreeMap::new();

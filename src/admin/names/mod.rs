@@ -136,39 +136,39 @@ pub enum NameCall {
     },
 }
 
-/// An MX name.
+/// An MX name: a hostname that customers put in their MX records, and that points to one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NameRow {
-    /// The name.
+    /// The fully qualified name, such as `mx-a.relay.example`.
     pub name: String,
     pub state: NameStatus,
-    /// Its permanent host.
+    /// The host that the name normally points to.
     pub home: String,
-    /// The host in DNS.
+    /// The host that the name currently points to in DNS.
     pub points_at: Option<String>,
-    /// Whether that host is down.
+    /// Whether the host that the name points to is down.
     pub is_down: bool,
-    /// The host that it is moving to.
+    /// The host that the name is moving to.
     pub moves_to: Option<String>,
-    /// When the move begins, if it was scheduled.
+    /// When the name's move begins, if it is scheduled for later.
     pub moves_from: Option<String>,
-    /// What its next change waits for.
+    /// What the next change of the name is waiting for.
     pub waits_for: Option<String>,
-    /// Why DNS is out of sync.
+    /// Why the name's DNS records are out of sync, if they are.
     pub dns_fault: Option<String>,
-    /// When its certificate expires.
+    /// When the name's TLS certificate expires.
     pub certificate_ends: Option<String>,
-    /// Why the ACME server issues no certificate.
+    /// Why no certificate for the name could be obtained from the ACME server.
     pub certificate_fault: Option<String>,
-    /// What a new certificate waits for.
+    /// What a new certificate for the name is waiting for before it is served.
     pub certificate_waits_for: Option<String>,
-    /// When it is or was retired.
+    /// When the name is due to be removed, or was removed.
     pub ends: Option<String>,
-    /// The number of customers that use it or should use it.
+    /// The number of customers that use the name or should use it.
     pub customers: u64,
-    /// The number of them that have another of their names on the same host.
+    /// The number of the name's customers that have another of their MX names on the same host.
     pub customers_on_one_host: u64,
-    /// The TTL of its DNS record.
+    /// The TTL of the name's DNS records, in seconds.
     pub ttl_seconds: u32,
 }
 
@@ -231,7 +231,8 @@ answers! {
     ..Cert(call) => certificates(call, admin, options);
 }
 
-/// Change a name. If the operator has already `published` the record, record that DNS is in sync.
+/// Applies `command` to an MX name. If the operator has already `published` that name by hand, also
+/// records that DNS is in sync.
 async fn change(
     admin: &Admin,
     command: NameCommand,
@@ -242,7 +243,8 @@ async fn change(
     let state = admin.view();
     let Some(row) = published.and_then(|name| state.names().get(name)) else { return Ok(changed) };
     if row.observed_host.is_some() && row.is_moving(wall_time()) {
-        // The zone may have been published with the usual time to live since the last move.
+        // The normal TTL is assumed, because the zone may have been published with it since the
+        // last move.
         let ttls = vec![(row.name.clone(), state.names().ttl().normal_s)];
         admin.propose(NameCommand::AnnounceTtls { ttls }, &options.next()).await?;
     }
@@ -255,7 +257,7 @@ async fn change(
     Ok(changed)
 }
 
-/// A cancelled move must not return the name to a host that does not answer.
+/// Fails if canceling the move of `name` would return the name to a host that is down.
 async fn require_up_to_cancel(admin: &Admin, name: &str) -> Result<(), ApiError> {
     let (state, now) = (admin.view(), wall_time());
     let row = state.names().get(name).filter(|row| row.is_moving(now));
@@ -275,7 +277,7 @@ fn zone(admin: &Admin) -> Answer<String> {
     Ok(zone_file(zone, &records(&state, wall_time())))
 }
 
-/// An MX name in the form that tables use as their key: lowercase A-labels, no trailing dot.
+/// Normalizes an MX name to the key that tables use: lowercase A-labels, without a trailing dot.
 pub(super) fn canonical(text: &str) -> Result<String, ApiError> {
     let name = text.strip_suffix('.').unwrap_or(text);
     let (star, host) = name.strip_prefix("*.").map_or(("", name), |host| ("*.", host));
@@ -284,7 +286,7 @@ pub(super) fn canonical(text: &str) -> Result<String, ApiError> {
         .map_err(|_| ApiError::invalid(format!("{} is not a host name", text.escape_debug())))
 }
 
-/// The names; those that were removed only with `all`.
+/// Lists the MX names. Removed names are included only with `all`.
 pub(super) async fn list(admin: &Admin, all: bool) -> Answer<Vec<NameRow>> {
     let (state, availability) = (admin.view(), availability(admin).await?);
     let holders = holders(&state);

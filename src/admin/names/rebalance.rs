@@ -1,4 +1,4 @@
-//! Spreading the load over the hosts.
+//! Spreads the load over the hosts by moving MX names.
 
 use mxfleet_base::system::clock::{exact_moment, wall_time};
 use mxfleet_cluster::{Fleet, Host, HostState, Move, NameCommand, Plan, State};
@@ -9,40 +9,40 @@ use super::super::availability::{Availability, current_availability};
 use super::super::protocol::{ApiError, CallOptions};
 use super::super::{Admin, Answer};
 
-/// A rebalancing.
+/// The plan or the result of `name rebalance`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RebalanceRow {
-    /// Whether the moves have begun; if not, it was a dry run.
+    /// Whether the moves have begun; `false` for a dry run.
     pub done: bool,
-    /// MX names that move.
+    /// The moves of MX names that balance the load.
     pub moves: Vec<MoveRow>,
-    /// The load of each host.
+    /// The load of each host before and after the moves.
     pub loads: Vec<LoadRow>,
-    /// The number of customers that get more names.
+    /// The number of customers that get more MX names, because they have too few.
     pub customers: u64,
     /// Hosts in service that can get no names now, each with the reason.
     pub left_out: Vec<String>,
 }
 
-/// A move of an MX name.
+/// A move of an MX name from one host to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MoveRow {
-    /// The name.
+    /// The MX name that moves.
     pub name: String,
-    /// Its host.
+    /// The host that the name points to before the move, if any.
     pub from: Option<String>,
-    /// Its next host.
+    /// The host that the name points to after the move.
     pub to: String,
 }
 
 /// The load of a host before and after a change, in messages a day.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoadRow {
-    /// The host.
+    /// The name of the host.
     pub host: String,
-    /// Its load now.
+    /// The host's current load, in messages per day.
     pub before: u64,
-    /// Its load after the change.
+    /// The host's load after the change, in messages per day.
     pub after: u64,
 }
 
@@ -51,7 +51,8 @@ pub(super) async fn rebalance(
     dry_run: bool,
     options: &CallOptions,
 ) -> Answer<RebalanceRow> {
-    // The load of a name is that of the customers that really use it. A dry run needs no quorum.
+    // A survey comes first, because the load of a name depends on the customers that really use it.
+    // A dry run skips the survey, so that it needs no quorum.
     if !dry_run {
         admin.surveyor.record(&admin.survey().await?).await?;
     }
@@ -85,7 +86,7 @@ pub(super) async fn rebalance(
     Ok(RebalanceRow { done: !dry_run, moves, loads, customers, left_out })
 }
 
-/// Why a host gets no names; `None` if it is out of service.
+/// Explains why `host` can get no MX names now. Returns `None` if it is out of service.
 fn why_left_out(state: &State, host: &Host, availability: &Availability) -> Option<String> {
     let name = &host.name;
     let why = if availability.is_down(name) {

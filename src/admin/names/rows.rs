@@ -1,4 +1,4 @@
-//! MX names as rows.
+//! Builds the admin API's rows for MX names.
 
 use std::collections::BTreeMap;
 

@@ -10,11 +10,12 @@ use mxfleet_cluster::{
 
 use super::super::availability::host_name;
 
-/// A failover that is overdue by this time cannot be done: even a new leader is faster.
+/// A failover that is overdue by this time is reported as blocked, because even a newly elected
+/// leader acts sooner.
 const FAILOVER_STEP: Duration = Duration::from_secs(10);
 
-/// What a change waits for, with the fault of DNS, or with what the operator must do if DNS is
-/// managed by hand.
+/// Extends `what`, the description of a wait, with the current DNS error, or with the instruction
+/// `by_hand` if DNS is managed manually.
 pub(super) fn with_dns_fault(
     state: &State,
     row: Option<&MxName>,
@@ -34,7 +35,7 @@ pub(super) fn with_dns_fault(
     }
 }
 
-/// What the next change of a name waits for.
+/// Describes what the next change of an MX name is waiting for, if anything.
 pub(crate) fn waits_for(state: &State, row: &MxName, now: UnixTime) -> Option<String> {
     if state.names().lacks_host(row, now) {
         return Some(format!(
@@ -75,7 +76,7 @@ pub(crate) fn waits_for(state: &State, row: &MxName, now: UnixTime) -> Option<St
     }
 }
 
-/// The names that are to be removed, if only by a plan.
+/// Returns the MX names that are retiring, or that a planned or announced migration will retire.
 pub(crate) fn leaving(state: &State) -> Vec<String> {
     let open = state.migrations().newest().filter(|migration| migration.is_open());
     let rows = state.names().iter().filter(|row| {
@@ -85,12 +86,13 @@ pub(crate) fn leaving(state: &State) -> Vec<String> {
     rows.map(|row| row.name.clone()).collect()
 }
 
-/// What keeps these names in DNS, besides customers.
+/// Describes what keeps the MX names `names` in DNS, apart from customers.
 pub(crate) fn holds(state: &State, names: &[String]) -> Vec<String> {
     state.names().holds(names).into_iter().map(with_time).collect()
 }
 
-/// Everything that can lose mail without these names, which these `customers` may still use.
+/// Returns warnings about everything that may lose mail if `names` are removed, including the
+/// `customers` that still use them.
 pub(crate) fn removal_warnings(state: &State, names: &[String], customers: &[&str]) -> Vec<String> {
     let wildcards = state.domains().iter().filter(|row| row.is_wildcard() && !names.is_empty());
     let wildcards: Vec<&str> = wildcards.map(|row| row.name.as_str()).collect();
@@ -109,7 +111,7 @@ pub(crate) fn removal_warnings(state: &State, names: &[String], customers: &[&st
     users.into_iter().chain(holds(state, names)).chain(unseen).collect()
 }
 
-/// A hold in words, with its beginning or end.
+/// Describes a hold that keeps an MX name in DNS, with its start or end time.
 pub(crate) fn with_time(hold: NameHold<'_>) -> String {
     match hold {
         NameHold::Unknown { since: Some(since), .. } => {
@@ -141,7 +143,7 @@ fn failover_waits_for(state: &State, wait: FailoverWait, now: UnixTime) -> Strin
     }
 }
 
-/// What a move waits for.
+/// Describes what the pending move of an MX name is waiting for.
 fn pending_waits_for(state: &State, row: &MxName, pending: &PendingMove, now: UnixTime) -> String {
     let is_scheduled = pending.starts_at > now;
     if is_scheduled && pending.meanwhile.is_none() {
@@ -177,7 +179,7 @@ fn new_addresses(host: &Host) -> String {
     format!("the DNS update to the new addresses of {}: {}", host.name, addresses.join(" "))
 }
 
-/// The command that confirms a change of DNS made by hand.
+/// Returns the `mxfleet name` subcommand with which an operator confirms a manual DNS change.
 fn published_command(state: &State, row: &MxName, pending: &PendingMove) -> String {
     let name = &row.name;
     let Some(host) = pending.to.map(|host| host_name(state, host)) else {

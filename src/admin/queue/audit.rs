@@ -1,11 +1,11 @@
-//! Changes of queued mail, as the audit log describes them.
+//! Describes changes of queued mail for the audit log.
 
 use super::{QueueCall, Selection};
 
-/// Queue IDs in a record.
+/// The maximum number of queue IDs that one audit record lists.
 const IDS_MAX: usize = 10;
 
-/// A change as a command line; `None` if the call changes nothing.
+/// Formats `call` as the equivalent command line, or returns `None` if the call changes nothing.
 pub(super) fn command(call: &QueueCall, host: Option<&str>) -> Option<String> {
     let (verb, selection) = match call {
         QueueCall::Summary(_)

@@ -18,57 +18,62 @@ use super::{Conditions, QueueCall, QueueChanged, Scope, Selection, audit, kept, 
 use crate::audit::{Event, Recorder};
 use crate::trace::{self, TraceCall, TraceHandler};
 
-/// The time for a change of many messages. It goes on when nobody waits for it any more.
+/// How long a call waits for the hosts to change many messages. The hosts continue the change after
+/// this timeout.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(55);
-/// The time for a summary of kept mail, for which pages wait.
+/// How long a call waits for the hosts' summaries of kept mail. The timeout is short because web
+/// pages wait for the result.
 const KEPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The combined answer of several hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}FromHosts")]
 pub struct FromHosts<T> {
-    /// The answer.
+    /// The combined result of the hosts that answered.
     pub result: T,
-    /// What is missing from it, with the reason.
+    /// Descriptions of what is missing from the result, each with the reason.
     pub problems: Vec<String>,
 }
 
-/// The queues of several hosts at a glance.
+/// A summary of the mail queues of several hosts.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct QueuesSummary {
-    /// Messages.
+    /// The number of queued messages.
     pub messages: u64,
-    /// Recipients that are still to be delivered.
+    /// The number of recipients that still wait for delivery.
     pub recipients: u64,
-    /// Messages that an operator holds.
+    /// The number of messages that an operator has put on hold.
     pub held: u64,
-    /// Messages that failed without a bounce, and are kept. The other figures do not include them.
+    /// The number of messages that failed without a bounce and are kept. The other figures do not
+    /// include these messages.
     pub kept: u64,
-    /// Messages that would be lost with their host, if `spool.copies` is not off.
+    /// The number of messages that have no copy and would be lost with their host, if
+    /// `spool.copies` is not off.
     pub without_copy: u64,
-    /// Bytes of the texts.
+    /// The total size of the queued messages, in bytes.
     pub bytes: u64,
     /// Age of the oldest message.
     pub oldest_seconds: Option<u64>,
-    /// Connections to customers' servers.
+    /// The number of open connections to customers' servers.
     pub connections: usize,
-    /// The destinations of each host, those with the most messages first.
+    /// The destinations in each host's queue, in descending order of their number of messages.
     pub destinations: Vec<OnHost<DestinationView>>,
 }
 
-/// The mail in a host's queue.
+/// Counts of the messages in one host's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostQueue {
-    /// Messages.
+    /// The number of queued messages.
     pub messages: u64,
-    /// Messages that failed without a bounce, and are kept only on this host.
+    /// The number of messages that failed without a bounce, and are kept only on this host.
     pub kept: u64,
-    /// Messages that would be lost with the host, if `spool.copies` is not off.
+    /// The number of messages that have no copy and would be lost with the host, if `spool.copies`
+    /// is not off.
     pub without_copy: u64,
 }
 
 impl HostQueue {
-    /// A warning if a drain of this host leaves kept mail behind.
+    /// Returns a warning if `host` has kept mail, which a drain does not transfer to other hosts.
     pub(crate) fn left_behind(&self, host: &str) -> Option<String> {
         (self.kept > 0).then(|| {
             format!(
@@ -139,7 +144,7 @@ async fn change(hosts: &Hosts<'_>, mut call: QueueCall) -> Answer<FromHosts<Queu
     Ok(changes)
 }
 
-/// The mail in the queue of a host; `None` if it does not answer.
+/// Returns the message counts of the queue of `host`, or `None` if the host does not answer.
 pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue> {
     let hosts = Hosts::of(admin, Some(host), "");
     let QueuesSummary { messages, kept, without_copy, .. } =
@@ -147,17 +152,17 @@ pub(crate) async fn queue_of_host(admin: &Admin, host: &str) -> Option<HostQueue
     Some(HostQueue { messages, kept, without_copy })
 }
 
-/// The hosts that are asked.
+/// Sends calls about queued mail to all hosts, or to one, on behalf of one caller.
 pub struct Hosts<'a> {
-    /// Asks them about their queues.
+    /// Sends queries to the queue of each host.
     pub queues: &'a QueryAll<QueueHandler>,
-    /// Explains what became of a message that none of them has.
+    /// Searches the hosts' traces, to explain what happened to a message that no host has.
     pub traces: &'a QueryAll<TraceHandler>,
-    /// Records searches and changes.
+    /// Records searches and changes in the audit log.
     pub audit: &'a Recorder,
-    /// Only this one.
+    /// The only host to query, or `None` to query all hosts.
     pub host: Option<&'a str>,
-    /// Who asks.
+    /// The name of the caller, as the audit log records it.
     pub actor: &'a str,
 }
 
@@ -166,10 +171,13 @@ impl<'a> Hosts<'a> {
         Self { queues: &admin.queues, traces: &admin.trace, audit: &admin.audit, host, actor }
     }
 
-    /// The kept mail that matches, at a glance. The caller records the search in the audit log.
+    /// Returns a summary of the kept mail that matches `conditions`. The caller must record the
+    /// search in the audit log.
     ///
     /// # Errors
-    /// If the conditions are not valid.
+    ///
+    /// Fails if the conditions are invalid, or if a single host is selected and that host is
+    /// unknown or does not answer.
     pub async fn kept(&self, conditions: Conditions) -> Answer<FromHosts<KeptSummary>> {
         let (answers, problems) = self.values(&QueueCall::Kept(conditions), KEPT_TIMEOUT).await?;
         let mut result = KeptSummary::default();
@@ -177,10 +185,11 @@ impl<'a> Hosts<'a> {
         Ok(FromHosts { result, problems })
     }
 
-    /// Attempt the delivery of queued or kept mail now.
+    /// Starts an immediate delivery attempt for the selected queued or kept mail.
     ///
     /// # Errors
-    /// If the selection is not valid, or names one message that cannot be changed.
+    ///
+    /// Fails if the selection is invalid, or names a single message that cannot be changed.
     pub async fn retry(&self, selection: Selection) -> Answer<FromHosts<QueueChanged>> {
         change(self, QueueCall::Retry(selection)).await
     }
@@ -210,7 +219,8 @@ impl<'a> Hosts<'a> {
         Ok(found)
     }
 
-    /// The answers in order, and what went wrong. `true` marks the beginning of a longer list.
+    /// Sends `call` to the hosts. Returns their answers as `(host, value, is_truncated)`, sorted by
+    /// host, and descriptions of what is missing.
     async fn values<T: DeserializeOwned>(
         &self,
         call: &QueueCall,
@@ -248,7 +258,7 @@ impl<'a> Hosts<'a> {
         }
     }
 
-    /// The answer of the host that has this message.
+    /// Sends `call` to the hosts, and returns the answer of the host that has the message `id`.
     async fn find<T: DeserializeOwned>(
         &self,
         call: &QueueCall,
@@ -279,12 +289,14 @@ impl<'a> Hosts<'a> {
         }
     }
 
-    /// The error for a message that no host has found.
+    /// Builds the error for a message that no host has found, with an explanation from the trace if
+    /// the message was once kept.
     async fn not_found(&self, call: &QueueCall, id: &str) -> ApiError {
         let conditions = call.clone().selection().map(|selection| selection.conditions.clone());
         let owner = conditions.as_ref().and_then(|conditions| conditions.owner);
         let history = TraceCall { id: Some(id.to_owned()), ..TraceCall::default() };
-        // A change of queued mail has not searched the kept mail.
+        // A change of queued mail has not searched the kept mail, so its error must not claim that
+        // the message is no longer kept.
         if self.host.is_none()
             && conditions.as_ref().is_none_or(|conditions| conditions.failed)
             && let Ok(trace) = trace::search(self.traces, &history, owner).await
@@ -340,7 +352,8 @@ async fn list(
     limit: usize,
 ) -> Result<FromHosts<Vec<OnHost<EntryView>>>, ApiError> {
     let (answers, mut problems) = hosts.values::<Vec<EntryView>>(call, QUERY_TIMEOUT).await?;
-    // After the end of a shortened list, messages are missing. They are on the next page.
+    // If a host truncated its list, the merged list is incomplete after that host's last ID, so
+    // later messages are left for the next page.
     let ends = answers.iter().filter(|(_, _, is_cut)| *is_cut);
     let end = ends.filter_map(|(_, entries, _)| entries.last().map(|entry| entry.id)).min();
     let mut all = Vec::new();
@@ -368,7 +381,7 @@ async fn change_many(
     Ok(FromHosts { result: counts, problems })
 }
 
-/// Change messages wherever they are.
+/// Applies `call` to each message in `ids`, on whichever host has the message.
 async fn change_each(
     hosts: &Hosts<'_>,
     mut call: QueueCall,

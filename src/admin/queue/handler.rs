@@ -1,4 +1,4 @@
-//! Answers other hosts about the queue of this one.
+//! Answers queries from other hosts about this host's queue.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,26 +16,27 @@ use crate::Answer;
 use crate::answer::to_json;
 use crate::protocol::ApiError;
 
-/// Destinations of one host in a summary, those with the most messages.
+/// The maximum number of destinations in one host's summary. The destinations with the most
+/// messages are listed.
 const DESTINATIONS_MAX: usize = 1000;
-/// Size of a list from one host. What follows is on the next page.
+/// The maximum size of the list that one host returns. Further rows are left for the next page.
 const LIST_BYTES_MAX: usize = 1 << 20;
 
 const PAUSED: &str = "it delivers nothing while delivery.paused is set";
 
-/// Answers other hosts about the queue of this one.
+/// Answers queries from other hosts about this host's queue.
 pub struct QueueHandler {
     /// The name of this host.
     pub host: String,
     pub queue: QueueManager,
-    /// Notifies the holders of copies of changes.
+    /// Passes changes of messages on to the hosts that hold their copies.
     pub copies: Copies,
-    /// The option `delivery.paused`.
+    /// Whether the option `delivery.paused` is set on this host.
     pub is_paused: bool,
 }
 
 impl QueueHandler {
-    /// The summary with as many destinations as fit into an answer.
+    /// Returns the summary of this host's queue, with at most `DESTINATIONS_MAX` destinations.
     async fn summary(&self, scope: &Scope, caveat: Option<String>) -> Answer<QueueAnswer> {
         let (mut summary, omitted) = local::summary(&self.queue, scope, DESTINATIONS_MAX).await?;
         for row in summary.destinations.iter_mut().filter(|_| self.is_paused) {
@@ -52,7 +53,8 @@ impl QueueHandler {
         Ok(QueueAnswer::Value { value: to_json(&summary)?, is_cut: false, caveat })
     }
 
-    /// What the value of a call would conceal.
+    /// Returns a warning about what the result of `call` does not show: delivery is paused, or some
+    /// messages wait in isolation.
     fn caveat(&self, call: &QueueCall) -> Option<String> {
         let consequence = match call {
             QueueCall::Show { .. }
@@ -76,17 +78,19 @@ impl QueueHandler {
     }
 }
 
-/// A call from another host.
+/// A request from another host about this host's queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueQuery {
-    /// `actor` has made it on the host `at`, or has named that host.
+    /// An admin call was made by `actor`. `at` is the host that the call names, or else the host
+    /// that received the call.
     Call { call: QueueCall, actor: String, at: String },
-    /// A client has asked for the mail of a domain (RFC 1985).
+    /// An SMTP client has requested delivery of a domain's queued mail with ETRN (RFC 1985).
     Etrn { domain: String, client: IpAddr },
 }
 
-/// Passes ETRN on to all hosts. A host that misses it retries as usual.
+/// Returns the callback that forwards an ETRN command to all hosts. A host that misses the command
+/// retries on its usual schedule.
 pub fn retry_for_clients(queues: QueryAll<QueueHandler>) -> Retry {
     Arc::new(move |domain, client| {
         let query = QueueQuery::Etrn { domain, client };
@@ -95,16 +99,16 @@ pub fn retry_for_clients(queues: QueryAll<QueueHandler>) -> Retry {
     })
 }
 
-/// The answer to another host.
+/// A host's answer to a `QueueQuery`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueAnswer {
-    /// The value that the call returns.
+    /// The call succeeded and returned `value`.
     Value {
         value: Value,
-        /// It is the beginning of a list that was too long.
+        /// Whether `value` is a list that was truncated to fit into the answer.
         is_cut: bool,
-        /// What else is missing from it, for people.
+        /// A human-readable warning about what `value` omits, apart from truncated rows.
         caveat: Option<String>,
     },
     /// The call failed.
@@ -125,7 +129,8 @@ impl QueryHandler for QueueHandler {
                 return Ok(QueueAnswer::Value { value: Value::Null, is_cut: false, caveat: None });
             }
         };
-        // This may cause duplicates, so a retry for the whole fleet must not do it in passing.
+        // Ending the isolation of messages may cause duplicate deliveries, so a retry ends it only
+        // on the host that the operator addressed, not in the whole fleet.
         let ends_wait = is_here && matches!(call, QueueCall::Retry(_)) && !call.is_about_kept();
         let caveat = self.caveat(&call).filter(|_| !ends_wait || self.is_paused);
         if let QueueCall::Summary(scope) = &call {
@@ -147,7 +152,8 @@ impl QueryHandler for QueueHandler {
     }
 }
 
-/// Keep as many rows as fit into an answer, and at least one. Returns whether they did not all fit.
+/// Truncates `rows` to `LIST_BYTES_MAX` of JSON, but keeps at least one row. Returns whether the
+/// rows exceeded the limit.
 fn cut(rows: &mut Vec<Value>) -> bool {
     let mut bytes = 0;
     let fits = |row: &Value| {

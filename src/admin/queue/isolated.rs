@@ -1,4 +1,5 @@
-//! Messages that wait in isolation: another host may deliver them, so they are not in the schedule.
+//! Lists and releases isolated messages. Another host may have taken these messages over, so they
+//! are not in the delivery schedule.
 
 use mxfleet_delivery::matcher::Matcher;
 use mxfleet_delivery::queue::{EntryView, RecipientStatus};
@@ -11,7 +12,8 @@ use super::{Messages, Selection};
 
 const REASON: &str = "isolated: waits for other hosts, which may have delivered it";
 
-/// The first `limit` isolated messages after `after` that match, oldest first.
+/// Returns the first `limit` isolated messages that match and whose IDs follow `after`, oldest
+/// first.
 pub(super) async fn list(
     queue: &QueueManager,
     copies: &Copies,
@@ -29,7 +31,7 @@ pub(super) async fn list(
     Ok(entries)
 }
 
-/// Show why an isolated message waits.
+/// Returns `entry` with isolation shown as the reason why each pending recipient waits.
 pub(super) fn with_reason(mut entry: EntryView) -> EntryView {
     let state = if entry.held { RecipientStatus::Held } else { RecipientStatus::Waiting };
     for recipient in entry.recipients.iter_mut().filter(|recipient| recipient.is_waiting()) {
@@ -38,7 +40,7 @@ pub(super) fn with_reason(mut entry: EntryView) -> EntryView {
     entry
 }
 
-/// Return the selected messages to the schedule.
+/// Ends the isolation of the selected messages, which returns them to the delivery schedule.
 pub(super) async fn end_wait(
     queue: &QueueManager,
     copies: &Copies,

@@ -15,7 +15,8 @@ use crate::Answer;
 use crate::protocol::ApiError;
 use crate::trace::FleetTrace;
 
-/// Messages that are changed at the same time, so that they share syncs and round trips.
+/// The number of messages that are changed concurrently, so that they share disk syncs and network
+/// round trips.
 const PARALLEL_MAX: usize = 32;
 
 pub(super) async fn list(
@@ -30,7 +31,7 @@ pub(super) async fn list(
         && let Some(id) = ids.find(|id| Some(*id) > after)
     {
         match queue.show(id).await {
-            // The message was released in the meantime.
+            // The message has left the spool since its ID was listed.
             Err(OperateError::NotFound(_)) => {}
             entry => entries.push(entry?),
         }
@@ -54,7 +55,8 @@ pub(super) async fn delete(
     selection: &Selection,
     actor: &str,
 ) -> Answer<QueueChanged> {
-    // An empty variable in a script must not select everything.
+    // Deleting all kept mail requires `--all`, so that an empty variable in a script does not
+    // select everything.
     if selection.ids.is_empty() && selection.conditions == Conditions::kept() && !selection.all {
         return Err(ApiError::invalid("select messages by queue ID, by conditions, or with --all"));
     }
@@ -79,13 +81,14 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
             match result {
                 Ok(has_changed) => counts.count(has_changed),
                 Err(OperateError::Running(_)) => counts.busy += 1,
-                // Another request was faster.
+                // A concurrent request has already removed the message.
                 Err(OperateError::NotFound(_)) => {}
                 Err(error) => failure = Some(error),
             }
         }
     }
-    // A message that is still queued for other recipients has a copy, which must learn of this.
+    // A message that is still queued for other recipients has a copy on another host, which must
+    // receive the change too.
     ids.retain(|id| queue.spool().owns(*id));
     counts.unconfirmed = copies.confirm(&ids).await;
     failure.map_or(Ok(counts), |error| {
@@ -96,9 +99,11 @@ async fn change<F: Future<Output = Result<bool, OperateError>>>(
     })
 }
 
-/// Why no host keeps a message, according to its trace; `None` if it never failed without a bounce.
+/// Explains from the trace of a message why no host keeps it any more. Returns `None` if the
+/// message never failed without a bounce.
 ///
-/// Expiry and displacement have no records, because nearly all of them would be about junk.
+/// The trace does not record when kept mail expires or is displaced, because nearly all such
+/// records would be about junk.
 pub(super) fn why_gone(trace: &FleetTrace, state: &State) -> Option<String> {
     let recipients = trace.histories.iter().flat_map(|host| {
         host.row.history.recipients.iter().map(move |recipient| (&host.host, &recipient.attempts))

@@ -15,13 +15,13 @@ use super::{
     Messages, QueueCall, QueueChanged, Scope, Selection, destination, isolated, kept, queue_id,
 };
 
-/// The most messages in one answer.
+/// The maximum number of messages in one answer to `queue list`.
 pub(super) const LIST_MAX: usize = 10_000;
-/// The summary has the last reply of at most this many destinations, because each is read from
-/// disk.
+/// The maximum number of destinations for which a summary shows the server's last reply, because
+/// each reply is read from disk.
 const REPLIES_MAX: usize = 100;
 
-/// A change to one message.
+/// A change that an operator makes to one queued message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Retry,
@@ -68,7 +68,8 @@ answers! {
         operate(queue, copies, &selection, Operation::Bounce, actor).await?;
 }
 
-/// The summary, and the number of destinations with mail beyond `destinations_max`.
+/// Returns the summary of this node's queue, and the number of destinations that were omitted
+/// because of `destinations_max`.
 pub(super) async fn summary(
     queue: &QueueManager,
     scope: &Scope,
@@ -87,7 +88,8 @@ pub(super) async fn summary(
     Ok(queue.summary_with_replies(is_wanted, destinations_max, REPLIES_MAX).await?)
 }
 
-/// Change messages, and wait until their copies have the change.
+/// Applies `operation` to the selected messages, and waits until their copies on other hosts have
+/// the change.
 async fn operate(
     queue: &QueueManager,
     copies: &Copies,
@@ -118,8 +120,8 @@ async fn retry(
     Ok(QueueChanged { changed: due as u64, unchanged: held as u64, ..QueueChanged::default() })
 }
 
-/// Messages that are busy or gone are an error only if they were selected by their IDs. `done`
-/// receives the messages that are in the requested state.
+/// Applies `operation` to the selected messages, and adds those that are now in the requested state
+/// to `done`. A message that is busy or gone is an error only if it was selected by ID.
 async fn change(
     queue: &QueueManager,
     selection: &Selection,
@@ -142,7 +144,8 @@ async fn change(
         if matcher.needs_envelope() && queue.read_if(id, &matcher).await?.is_none() {
             continue;
         }
-        // An operator who held a message wants to decide about it.
+        // A bounce by conditions skips held messages, because the operator who held a message wants
+        // to decide about it.
         if operation == Operation::Bounce && queue.is_held(id) {
             counts.count(false);
             continue;
@@ -153,7 +156,7 @@ async fn change(
                 done.push(id);
             }
             Err(OperateError::Running(_) | OperateError::InTransfer(_)) => counts.busy += 1,
-            // It has left the queue in the meantime.
+            // The message has left the queue since its ID was listed.
             Err(OperateError::NotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }

@@ -1,7 +1,7 @@
-//! Calls about queued mail.
+//! Admin calls that list and change queued mail.
 //!
-//! The call `queue` is about the node that receives it, and `queues` about all hosts. The command
-//! line uses the second.
+//! The call `queue` covers the node that receives it, and the call `queues` covers all hosts. The
+//! command line uses `queues`.
 
 mod audit;
 pub(super) mod fleet;
@@ -30,10 +30,10 @@ pub(super) use fleet::queue_of_host;
 pub use fleet::{FromHosts, HostQueue, Hosts, QueuesSummary};
 pub use handler::{QueueAnswer, QueueHandler, QueueQuery, retry_for_clients};
 
-/// Messages in a list, if the call has no limit.
+/// The number of messages that a list returns if the call sets no limit.
 const LIMIT: usize = 100;
 
-/// The options that select messages without naming them.
+/// The command-line options that select messages by a condition instead of by queue ID.
 const CONDITIONS: [&str; 5] = ["domain", "from", "to", "client", "since"];
 
 fn limit() -> usize {
@@ -134,7 +134,8 @@ pub enum QueueCall {
     },
 }
 
-/// The options of which a change needs at least one.
+/// Returns the group of command-line options that select queued messages. A command that changes
+/// the queue needs at least one of them.
 fn queued_messages() -> ArgGroup {
     let options = ["ids", "domain", "from", "to", "client", "all"];
     ArgGroup::new("messages").required(true).multiple(true).args(options)
@@ -158,12 +159,12 @@ pub struct Scope {
 }
 
 impl QueueCall {
-    /// Whether it selects kept mail instead of queued mail.
+    /// Returns whether the call changes kept mail (`--failed`) instead of queued mail.
     fn is_about_kept(&self) -> bool {
         self.clone().selection().is_some_and(|selection| selection.conditions.failed)
     }
 
-    /// The messages that it changes.
+    /// Returns the selection of messages that the call changes, or `None` if the call only reads.
     fn selection(&mut self) -> Option<&mut Selection> {
         match self {
             Self::Summary(_)
@@ -210,17 +211,17 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Only messages to this domain.
+    /// Creates conditions that select the queued messages to `domain`.
     pub fn domain(domain: String) -> Self {
         Self { domain: Some(domain), ..Self::default() }
     }
 
-    /// All kept mail.
+    /// Creates conditions that select all kept mail: mail that failed without a bounce.
     pub fn kept() -> Self {
         Self { failed: true, ..Self::default() }
     }
 
-    /// As options of a command line, each with a space before it.
+    /// Formats the conditions as command-line options, each preceded by a space.
     pub fn options(&self) -> String {
         let Self { domain, from, to, client, failed, since, owner: _ } = self;
         let since = &since.map(time::render);
@@ -232,7 +233,8 @@ impl Conditions {
         failed.into_iter().chain(all.into_iter().filter_map(option)).collect()
     }
 
-    /// The conditions for queued mail.
+    /// Converts the conditions into a matcher for queued mail. Conditions that apply only to kept
+    /// mail are rejected.
     fn parse(&self) -> Result<Matcher, ApiError> {
         if self.failed || self.since.is_some() || self.owner.is_some() {
             return Err(ApiError::invalid(
@@ -289,7 +291,8 @@ pub struct Selection {
     pub all: bool,
 }
 
-/// `"id": "0dcS3dZg2R001"` is short for a list.
+/// Deserializes a list of queue IDs. A single string, as in `"id": "0dcS3dZg2R001"`, is read as a
+/// list of one.
 fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -304,7 +307,7 @@ fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Stri
     })
 }
 
-/// `"all": null` means the same as `"all": true`.
+/// Deserializes a flag for which `null` means `true`, as in `"all": null`.
 fn is_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     Ok(Option::<bool>::deserialize(deserializer)?.unwrap_or(true))
 }
@@ -312,15 +315,16 @@ fn is_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> 
 /// The result of a change to queued messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct QueueChanged {
-    /// Messages that changed.
+    /// The number of messages that changed.
     pub changed: u64,
-    /// Messages that already were in the requested state, or are held. For kept mail: those
-    /// whose domain has left their customer.
+    /// The number of messages that already were in the requested state, or are held. For kept mail,
+    /// the number of messages whose domain no longer belongs to the same customer.
     pub unchanged: u64,
-    /// Messages that cannot be changed during a delivery attempt or transfer.
+    /// The number of messages that could not be changed because a delivery attempt or transfer is
+    /// in progress.
     pub busy: u64,
-    /// Messages whose change is not on the disk of every host with a copy yet. If their host is
-    /// lost before that, the change is lost.
+    /// The number of messages whose change is not yet on the disk of every host with a copy. If the
+    /// host of such a message is lost before then, the change is lost.
     pub unconfirmed: u64,
 }
 
@@ -340,7 +344,7 @@ impl QueueChanged {
     }
 }
 
-/// A valid [`Selection`].
+/// A [`Selection`] of queued messages after validation: either conditions or queue IDs.
 enum Messages {
     Matching(Matcher),
     Ids(Vec<EntryId>),
@@ -370,7 +374,7 @@ fn queue_id(text: &str) -> Result<EntryId, ApiError> {
         .map_err(|_| ApiError::invalid(format!("{} is not a queue ID", text.escape_debug())))
 }
 
-/// A destination as the summary shows it.
+/// Parses a destination in the form in which `queue summary` shows it.
 fn destination(text: &str) -> Result<Destination, ApiError> {
     Ok(match Destination::from(text) {
         Destination::Relayed(domain, owner) => {

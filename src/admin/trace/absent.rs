@@ -1,5 +1,5 @@
-//! Completes an answer with the records of hosts that did not answer or were removed, from the
-//! hosts that keep them, and names what is still missing.
+//! Completes a trace search for hosts that did not answer or were removed: fetches their records
+//! from replicas, and reports what is still missing.
 
 use futures_util::future::join_all;
 use mxfleet_base::system::clock::wall_time;
@@ -13,16 +13,17 @@ use super::handler::{Subject, TraceAnswer, TraceHandler, TraceQuery};
 
 const REMOVED: &str = "was removed";
 
-/// What an answer lacks.
+/// The records that are missing from the result of a trace search.
 #[derive(Debug, Default)]
 pub(super) struct Missing {
-    /// Each with its description.
+    /// The periods without records, each with a description for people.
     pub(super) gaps: Vec<(Gap, String)>,
-    /// Other reasons, which may pass.
+    /// Reasons other than gaps why records may be missing. These reasons may be temporary.
     pub(super) problems: Vec<String>,
 }
 
-/// Replace the errors in `answers`. `only`: the name of the one host that was asked.
+/// Replaces the errors in `answers` with answers from the replicas of the absent hosts, and returns
+/// what is still missing. `only` names the host if just one was asked.
 pub(super) async fn complete(
     traces: &QueryAll<TraceHandler>,
     query: &TraceQuery,
@@ -33,7 +34,8 @@ pub(super) async fn complete(
     let first_us = first_kept_us(wall_time(), state.settings().get(settings::trace::RETENTION));
     let period_us = match &query.subject {
         Subject::Search(filter) => (filter.since_us, filter.until_us),
-        // Any host may have had the message since its arrival.
+        // Any host may have had the message at any time since its arrival, so the period has no
+        // end.
         Subject::History(id) => (traces.local().queue.clock().date_us(id.time()), None),
         Subject::Follow { .. } => return Missing::default(),
     };
@@ -68,14 +70,16 @@ pub(super) async fn complete(
     missing
 }
 
-/// The hosts without an answer. Members have an error, which is taken out of `answers`.
+/// Returns the hosts that have not answered. For a current member, its error is moved out of
+/// `answers` and returned too; a removed host has no error.
 fn take_absent(
     state: &State,
     answers: &mut Vec<NodeAnswer<TraceAnswer>>,
 ) -> Vec<(Tenure, Option<QueryError>)> {
     let absent = |host: Tenure| {
         if state.hosts().get(host.id).is_none() {
-            // A new host with its disk has its records.
+            // A removed host does not count as absent if a new host has taken over its disk, and so
+            // its records.
             return (state.losses().successor(host.id) == host.id).then_some((host, None));
         }
         let at = answers.iter().position(|one| one.node == host.name && one.answer.is_err())?;
@@ -84,7 +88,8 @@ fn take_absent(
     state.trace_log().tenures().filter_map(absent).collect()
 }
 
-/// Ask the host that keeps the records; `None` if there is none. An error begins with its name.
+/// Sends `query` to the replica that keeps an absent host's records, or returns `None` if there is
+/// no replica. An error text begins with the replica's name.
 async fn ask(
     traces: &QueryAll<TraceHandler>,
     state: &State,

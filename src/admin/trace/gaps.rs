@@ -1,4 +1,5 @@
-//! Which records an answer lacks because their host is absent. Pure.
+//! Computes the periods for which a trace search lacks the records of an absent host. This module
+//! does no I/O.
 
 use mxfleet_base::system::clock::exact_moment;
 use mxfleet_cluster::json_time::{self, Rfc3339};
@@ -7,14 +8,14 @@ use mxfleet_reports::trace::Coverage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A drained host confirms its records every few seconds, so the last time may be this much before
-/// its retirement.
+/// How long before a drained host's retirement its replicated records may end and still count as
+/// complete. The host confirms its records only every few seconds.
 const RETIREMENT_US: u64 = 60_000_000;
 
-/// A period of which the records of a host are missing.
+/// A period for which the trace records of a host are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gap {
-    /// The name of the host.
+    /// The name of the host whose records are missing.
     pub host: String,
     /// The start of the period without records.
     #[serde(rename = "since", with = "json_time::us")]
@@ -24,14 +25,16 @@ pub struct Gap {
     #[serde(rename = "until", with = "json_time::optional_us")]
     #[schemars(with = "Option<Rfc3339>")]
     pub until_us: Option<u64>,
-    /// Whether the host was removed. Otherwise it did not answer.
+    /// `true` if the host was removed from the fleet, and `false` if it did not answer.
     pub is_removed: bool,
-    /// Whether the outcomes of its messages that had a copy are known nevertheless.
+    /// Whether the outcomes are still known for those of the host's messages that had a copy on
+    /// another host.
     pub has_outcomes: bool,
 }
 
 impl Gap {
-    /// The periods since `first_us` of which no other host has all records of an absent host.
+    /// Returns the periods since `first_us` for which no replica has all records of the absent
+    /// `host`.
     pub(super) fn of(
         host: &Tenure,
         is_removed: bool,
@@ -59,17 +62,19 @@ impl Gap {
         gaps
     }
 
-    /// Whether it overlaps this period.
+    /// Returns whether the gap overlaps the given period, which has no end if `until_us` is `None`.
     pub(super) fn touches(&self, since_us: u64, until_us: Option<u64>) -> bool {
         self.until_us.is_none_or(|end_us| end_us >= since_us)
             && until_us.is_none_or(|until_us| until_us >= self.since_us)
     }
 
-    /// A sentence for people. `why`: what is the matter with the host, such as `did not answer`.
+    /// Describes the gap in a sentence. `why` states why the host is absent, such as
+    /// `did not answer`.
     pub(super) fn describe(&self, why: &str) -> String {
         let since = time(self.since_us);
         let period = match self.until_us {
-            // To the next second, so that the period includes all of the missing records.
+            // Round the end up to the next second, so that the period includes all of the missing
+            // records.
             Some(until_us) => format!("from {since} to {}", time(until_us + 999_999)),
             None => format!("since {since}"),
         };
@@ -82,7 +87,7 @@ impl Gap {
     }
 }
 
-/// A time to the second, such as `2010-05-31 14:00:00 UTC`.
+/// Formats a time to the second, such as `2010-05-31 14:00:00 UTC`.
 pub fn time(at_us: u64) -> String {
     exact_moment(UnixTime::from_us(at_us))
 }

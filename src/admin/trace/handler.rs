@@ -1,4 +1,4 @@
-//! Answers queries about the mail of this host.
+//! Answers trace queries about the mail that this host has handled.
 
 use std::collections::BTreeMap;
 
@@ -17,88 +17,89 @@ use serde::{Deserialize, Serialize};
 
 use crate::turns::Turns;
 
-/// Size of an answer. Other hosts refuse more than 2 MiB.
+/// The size to which a search result is trimmed. Other hosts refuse answers of more than 2 MiB.
 const ANSWER_BYTES: usize = 3 << 19;
 
 /// Searches the trace and the queue of this host.
 pub struct TraceHandler {
-    /// Has the domains of customers.
+    /// Provides the replicated state, for the names of hosts and the trace's retention.
     pub cluster: Cluster,
     /// The name of this host.
     pub node: String,
-    /// What happened so far.
+    /// This host's records of what has happened to each message.
     pub trace: Trace,
-    /// What happens next.
+    /// This host's queue, which shows whether a message still waits and when its next attempt is.
     pub queue: QueueManager,
-    /// Which queued messages have a copy.
+    /// Shows which queued messages have a copy on another host.
     pub copies: Copies,
-    /// Who has the records of other hosts.
+    /// Finds the replicas that keep the trace records of other hosts.
     pub trace_log: TraceReplicator,
-    /// Limits searches, so that they do not slow down mail.
+    /// Limits concurrent searches, so that they do not slow down mail.
     pub turns: Turns,
 }
 
-/// A query to every host.
+/// A query about the trace, as it is sent to each host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceQuery {
-    /// Only the mail of this customer.
+    /// If set, restricts the query to the mail of this customer.
     pub customer: Option<OwnerId>,
-    /// Not this host's records, but those that it keeps of another one.
+    /// If set, the receiver searches its replica of this host's records instead of its own records.
     pub origin: Option<HostId>,
-    /// What is wanted.
+    /// The kind of query, with its parameters.
     pub subject: Subject,
 }
 
-/// What a query is about.
+/// What a trace query asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
-    /// Find mail.
+    /// Searches for messages and rejections that match the filter.
     Search(Filter),
-    /// All about one message.
+    /// Requests the full history of one message.
     History(EntryId),
-    /// New events.
+    /// Requests the events that are new since the previous query, for `trace --follow`.
     Follow {
-        /// Which events.
+        /// The conditions that the events must match.
         filter: Filter,
-        /// Where each host continues.
+        /// The cursor after which each host continues, by host name.
         after: BTreeMap<String, u64>,
     },
 }
 
-/// The answer of a host.
+/// A host's answer to a `TraceQuery`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TraceAnswer {
-    /// To a search.
+    /// Answers a search with the matching rows.
     SearchResult(SearchResult),
-    /// The message, if this host knows it.
+    /// Holds the history of the message, or `None` if the host has no record of it.
     History(Option<KnownMessage>),
-    /// New events.
+    /// Answers a `Follow` query with the new events.
     Events(Events),
 }
 
 /// All that a host knows about a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KnownMessage {
-    /// What happened.
+    /// The recorded events of the message on this host.
     pub history: MessageHistory,
-    /// The host that accepted it.
+    /// The name of the host that accepted the message.
     pub accepted_by: Option<String>,
-    /// Recipients that are still in the queue of this host.
+    /// The next step for each recipient that is still in the queue of this host.
     pub next: Vec<NextAttempt>,
 }
 
-/// What happens next for a recipient.
+/// What happens next for a recipient that is still queued.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NextAttempt {
     /// The recipient's address.
     pub address: String,
-    /// It is on hold until an operator releases it.
+    /// Whether the message is on hold until an operator releases it.
     pub is_held: bool,
-    /// It is held because a node has ended three times while processing it.
+    /// Whether the message is held because a node has crashed three times while processing it.
     pub is_poison: bool,
-    /// The message would be lost with its host, although there are others.
+    /// Whether the message has no copy although the fleet has other hosts, so that it would be lost
+    /// with its host.
     pub lacks_copy: bool,
     /// Seconds until the next attempt; `None` if it is due, or the server does not answer.
     pub seconds: Option<u64>,
@@ -116,7 +117,8 @@ impl QueryHandler for TraceHandler {
             Subject::Search(filter) => {
                 let filter = Filter { owner: customer, ..filter };
                 let mut found = self.search(origin, customer, filter.clone()).await?;
-                // A message may have been finished between the search and the look at the queue.
+                // Search again if a message is neither finished nor queued: its delivery may have
+                // ended between the search and the check of the queue.
                 if origin.is_none() && found.rows.iter().any(is_unknown) {
                     found = self.search(origin, customer, filter).await?;
                 }
@@ -138,28 +140,29 @@ impl QueryHandler for TraceHandler {
 }
 
 impl KnownMessage {
-    /// Whether it is finished here without a result.
+    /// Returns whether the message has left this host's queue without a final outcome for some
+    /// recipient.
     fn is_unknown(&self) -> bool {
         self.next.is_empty()
             && self.history.recipients.iter().any(|recipient| !recipient.status.is_final())
     }
 }
 
-/// Customers do not see which operator removed a message.
+/// Hides from customers which operator removed a message, by replacing `reply`.
 fn redact(status: Outcome, reply: &mut String) {
     if status == Outcome::Removed {
         "removed by an operator".clone_into(reply);
     }
 }
 
-/// Whether it is finished here without a result.
+/// Returns whether the row's message has left this host's queue without a final outcome.
 fn is_unknown(row: &TraceRow) -> bool {
     !row.status.is_final() && !row.is_queued
 }
 
 impl TraceHandler {
-    /// Read the trace in turn. A turn lasts until the search has ended, also if nobody waits for
-    /// the answer any more.
+    /// Waits for a search slot, and then runs `work` on the trace in a blocking thread. The slot
+    /// stays taken until `work` ends, even if the caller stops waiting.
     async fn read<T: Send + 'static>(
         &self,
         customer: Option<OwnerId>,
@@ -225,7 +228,8 @@ impl TraceHandler {
         Ok(Some(KnownMessage { history, accepted_by: Some(self.accepted_by(id)), next }))
     }
 
-    /// The host that accepted a message. Its queue ID has the ID of that host.
+    /// Returns the name of the host that accepted a message. The queue ID contains the ID of that
+    /// host.
     fn accepted_by(&self, id: EntryId) -> String {
         let view = self.cluster.view();
         let host = view.losses().successor(id.node());

@@ -1,4 +1,4 @@
-//! Combines the answers of all hosts.
+//! Combines the hosts' answers to a trace query into one result.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -10,7 +10,7 @@ use super::super::protocol::OnHost;
 use super::absent::Missing;
 use super::{FleetTrace, TraceAnswer, TraceCall};
 
-/// One answer for the fleet with at most `limit` rows.
+/// Merges the hosts' `replies` into one result with at most `limit` rows.
 pub(super) fn merge(
     replies: Vec<NodeAnswer<TraceAnswer>>,
     missing: Missing,
@@ -28,7 +28,8 @@ pub(super) fn merge(
                 fleet.may_be_counted_only = fleet.counted_only.is_some();
                 let problems = found.problems.iter().map(|problem| format!("{host}: {problem}"));
                 fleet.problems.extend(problems);
-                // A removed host may have the name of a member.
+                // A removed host may have the same name as a current member, so keep the earlier of
+                // their first days.
                 let first = fleet.first_days.entry(host).or_default();
                 *first = first.take().into_iter().chain(found.first_day).min();
             }
@@ -57,7 +58,8 @@ pub(super) fn merge(
     fleet.is_complete = call.host.is_none() && fleet.problems.is_empty();
     let is_lost = |found: &OnHost<TraceRow>| !found.row.status.is_final() && !found.row.is_queued;
     if !call.status.is_empty() {
-        // The message is finished on another host, whose row has another status.
+        // Drop rows that are neither final nor queued: the message was finished on another host,
+        // with a status that the search excludes.
         fleet.rows.retain(|found| !is_lost(found));
     } else if call.host.is_none() && !fleet.may_change() {
         let lost = fleet.rows.iter_mut().filter(|found| is_lost(found));
@@ -85,7 +87,8 @@ fn add_missing(fleet: &mut FleetTrace, missing: Missing) {
     let recipients = || fleet.histories.iter().flat_map(|host| &host.row.history.recipients);
     let is_final =
         |address: &String| recipients().any(|to| to.address == *address && to.status.is_final());
-    // A removed host cannot have changed the outcome of a message that has one.
+    // If every recipient has a final outcome, the missing records of a removed host cannot change
+    // it, so their gaps are not reported.
     let is_decided = !fleet.histories.is_empty() && recipients().all(|to| is_final(&to.address));
     for (gap, text) in missing.gaps.into_iter().filter(|(gap, _)| !(gap.is_removed && is_decided)) {
         fleet.gaps.push(gap);
@@ -94,8 +97,8 @@ fn add_missing(fleet: &mut FleetTrace, missing: Missing) {
     fleet.problems.extend(missing.problems);
 }
 
-/// The rows, newest first. A message that was transferred between hosts has one row: that of the
-/// host with the last result.
+/// Sorts the rows, newest first, and merges duplicates. For a message that was transferred between
+/// hosts, the row with the latest result is kept.
 fn newest(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRow>> {
     let version =
         |row: &TraceRow| (row.status.is_final(), row.updated_us, row.status != Outcome::Queued);
@@ -111,7 +114,8 @@ fn newest(rows: Vec<OnHost<TraceRow>>, from: Option<&str>) -> Vec<OnHost<TraceRo
         };
         match merged.get_mut(position) {
             Some(known) => {
-                // Only one host has it in its queue.
+                // Only one host has the message in its queue, so the queue flags are taken from
+                // either row.
                 let is_queued = known.row.is_queued || found.row.is_queued;
                 let is_held = known.row.is_held || found.row.is_held;
                 let duplicate = known.row.possible_duplicate.or(found.row.possible_duplicate);

@@ -23,16 +23,18 @@ use super::time;
 pub use gaps::Gap;
 pub use handler::{KnownMessage, NextAttempt, Subject, TraceAnswer, TraceHandler, TraceQuery};
 
-/// Searches of operators at the same time, and as many of customers.
+/// The maximum number of concurrent trace searches by operators. Customers have a separate pool of
+/// the same size.
 pub const SEARCHES_MAX: usize = 2;
 
-/// Length of an address (RFC 5321 section 4.5.3.1).
+/// The maximum length of a mail address in a search (RFC 5321 section 4.5.3.1).
 const ADDRESS_BYTES_MAX: usize = 320;
-/// Length of a line in a header (RFC 5322 section 2.1.1).
+/// The maximum length of a Message-ID in a search, which is the limit for a header line (RFC 5322
+/// section 2.1.1).
 const MESSAGE_ID_BYTES_MAX: usize = 998;
-/// More than any fleet has.
+/// The maximum number of hosts in the `after` cursor of a call. No fleet has this many hosts.
 const HOSTS_MAX: usize = 1000;
-/// The most results in one answer.
+/// The maximum number of results in one answer.
 const LIMIT_MAX: usize = 5000;
 
 /// What to search for. All conditions must hold.
@@ -93,40 +95,44 @@ fn default_limit() -> usize {
     50
 }
 
-/// What all hosts have found.
+/// The combined result of a trace search on all hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FleetTrace {
-    /// Messages and rejections, newest first. If a sender's whole address was searched for,
-    /// rejections of several senders in its domain are the last.
+    /// The matching messages and rejections, newest first. In a search for a full sender address,
+    /// rows that combine the rejections of several senders in that domain come last.
     pub rows: Vec<OnHost<TraceRow>>,
-    /// Whether there are other rows than such rejections, or rejections were asked for.
+    /// Whether the search has a match. A row that combines the rejections of several senders counts
+    /// only if the search asked for rejections.
     pub is_found: bool,
-    /// Whether the address may be among rejections that were only counted: a client or a domain
-    /// with many is recorded without most of its recipients.
+    /// Whether the searched address may be among rejections that were counted but not recorded. For
+    /// a client or a domain with many rejections, most recipients are not recorded.
     pub may_be_counted_only: bool,
-    /// When those were.
+    /// The period in which rejections were counted but not recorded.
     pub counted_only: Option<CountedOnly>,
-    /// The history of the message that was named, from each host that had it.
+    /// The history of the message whose queue ID was given, from each host that had the message.
     pub histories: Vec<OnHost<KnownMessage>>,
     /// Known addresses that are similar to the ones searched for, if nothing was found.
     pub similar: Vec<String>,
-    /// The first day with records.
+    /// The earliest day for which any host has trace records.
     pub first_day: Option<String>,
-    /// The same for each host that answered; `null` if it has no records.
+    /// The earliest day with trace records on each host that answered; `null` for a host without
+    /// records.
     pub first_days: BTreeMap<String, Option<String>>,
     /// Whether all hosts were asked, and no records are missing.
     pub is_complete: bool,
-    /// Where each host continues with new events.
+    /// The cursor of each host for following new events. Pass it as `after` in the next call.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub next: BTreeMap<String, u64>,
     /// Hosts and days that are missing from the results, with the reason.
     pub problems: Vec<String>,
-    /// The periods of which the records of absent hosts are missing. `problems` describes them.
+    /// The periods for which the records of unreachable or removed hosts are missing. `problems`
+    /// describes them in words.
     pub gaps: Vec<Gap>,
 }
 
 impl FleetTrace {
-    /// Since when there are records; `None` if no host answered.
+    /// Returns a phrase that states on which day the trace records begin, or `None` if no host
+    /// answered.
     pub fn records(&self) -> Option<String> {
         let Some(first) = &self.first_day else {
             return (!self.first_days.is_empty()).then(|| "there are no records yet".to_owned());
@@ -141,12 +147,14 @@ impl FleetTrace {
         Some(text)
     }
 
-    /// Whether asking again may find more: not only the records of removed hosts are missing.
+    /// Returns whether repeating the search may find more, because something other than the records
+    /// of removed hosts is missing.
     pub fn may_change(&self) -> bool {
         self.problems.len() > self.gaps.iter().filter(|gap| gap.is_removed).count()
     }
 
-    /// Where was searched, as the end of a sentence; empty if nothing is missing.
+    /// Returns a phrase such as " on the hosts that answered" to append to a sentence about an
+    /// incomplete result. The phrase is empty if nothing is missing.
     pub fn scope(&self) -> &'static str {
         match (self.problems.is_empty(), self.may_change()) {
             (true, _) => "",
@@ -155,7 +163,7 @@ impl FleetTrace {
         }
     }
 
-    /// Why there is no history of a message.
+    /// Returns the error that explains why no history of the message `id` was found.
     pub fn no_history(&self, id: &str) -> ApiError {
         let (id, problems) = (id.escape_debug(), self.problems.join("; "));
         match (self.problems.is_empty(), self.may_change()) {
@@ -171,7 +179,14 @@ impl FleetTrace {
     }
 }
 
-/// Ask all hosts, or the one of the call. `customer`: only its mail.
+/// Searches the trace of all hosts, or of the host that `call` names. With `customer`, only that
+/// customer's mail is found.
+///
+/// # Errors
+///
+/// Returns `Invalid` if a queue ID or time is malformed or a condition is too long, and `NotFound`
+/// if the named host is unknown. Hosts that do not answer are reported in the result's `problems`
+/// instead.
 pub async fn search(
     traces: &QueryAll<TraceHandler>,
     call: &TraceCall,
@@ -200,12 +215,12 @@ pub async fn search(
     Ok(merge::merge(answers, missing, call, limit))
 }
 
-/// Whether a text is the queue ID of a message, on any host.
+/// Returns whether `text` has the syntax of a queue ID.
 pub fn is_queue_id(text: &str) -> bool {
     text.parse::<EntryId>().is_ok()
 }
 
-/// An address without the angle brackets of a header or log line.
+/// Returns an address without the angle brackets that it has in a header or log line.
 fn address(text: &str) -> String {
     let text = text.trim();
     let inner = text.strip_prefix('<').and_then(|text| text.strip_suffix('>'));
@@ -240,13 +255,14 @@ fn subject(call: &TraceCall, limit: usize) -> Result<Subject, ApiError> {
         };
         text.as_ref().map(parse).transpose()
     };
-    // Each entry would be compared with each row.
+    // Remove duplicate outcomes, because every entry of the list is compared with every row.
     let mut status = call.status.clone();
     status.sort_unstable_by_key(|outcome| outcome.as_str());
     status.dedup();
     let filter = Filter {
         from: call.from.as_deref().map(address),
-        // The subdomains of a wildcard are the addresses that contain the rest of its name.
+        // A wildcard such as `*.acme.test` becomes a search for addresses that contain
+        // `.acme.test`.
         to: call
             .to
             .as_deref()

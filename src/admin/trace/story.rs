@@ -1,4 +1,5 @@
-//! The history of a message in sentences that can be read to a caller.
+//! Describes the history of a message in plain sentences, which support staff can read to a
+//! customer.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,32 +14,32 @@ use mxfleet_reports::trace::{MessageHistory, Notification, Outcome, PastAttempt}
 
 use super::{FleetTrace, KnownMessage, NextAttempt};
 
-/// The sentences about a message.
+/// The history of a message in plain sentences.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Story {
-    /// How it was accepted.
+    /// The sentences that describe how the message was accepted.
     pub message: Vec<String>,
-    /// What happened to it for each recipient, and what happens next.
+    /// Each recipient's address, with what has happened for that recipient and what happens next.
     pub recipients: Vec<(String, Vec<Event>)>,
 }
 
 /// Something that happened to a message for one recipient, or that happens next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The result, if this was an attempt.
+    /// The outcome, if the event is a delivery attempt.
     pub outcome: Option<Outcome>,
-    /// `None` if it has no time.
+    /// When the event happened, or `None` for a remark or a future step.
     pub times: Option<Times>,
-    /// The sentence without its time.
+    /// The sentence that describes the event, without the time.
     pub what: String,
 }
 
-/// When an event happened: microseconds since 1970, UTC.
+/// The first and last time of a possibly repeated event, in microseconds since 1970, UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Times {
     pub first_us: u64,
     pub last_us: u64,
-    /// How often; at least 1.
+    /// How many times the event happened; at least 1.
     pub count: u64,
 }
 
@@ -62,7 +63,7 @@ impl fmt::Display for Event {
 }
 
 impl Story {
-    /// Combine what all hosts know about the message that was named.
+    /// Builds the description of a message from the histories that the hosts returned in `found`.
     pub fn new(found: &FleetTrace) -> Self {
         let hosts = found.histories.as_slice();
         let Some(first) = hosts.first() else { return Self::default() };
@@ -94,7 +95,8 @@ impl Story {
             });
             let mut states = hosts.iter().flat_map(|host| &host.row.history.recipients);
             let is_final = states.any(|one| one.address == address && one.status.is_final());
-            // A host that did not answer may have it in its queue.
+            // Report an unrecorded result only if all hosts answered, because a silent host may
+            // still have the message in its queue.
             if !is_final && next.is_none() && found.is_complete {
                 events.push(Event::remark(
                     "It has left the queue, but the result was not recorded: the host stopped at \
@@ -114,7 +116,8 @@ impl Story {
     }
 }
 
-/// Whether this is the result of another host that reports it as well.
+/// Returns whether `result` was learned from another host whose own record of the attempt is also
+/// in `hosts`.
 fn is_reported(hosts: &[OnHost<KnownMessage>], address: &str, result: &PastAttempt) -> bool {
     let recipients = hosts.iter().flat_map(|host| &host.row.history.recipients);
     let mut attempts =
@@ -168,7 +171,8 @@ fn attempted(host: &str, attempt: &PastAttempt) -> Event {
             let server = server.unwrap_or(own);
             format!("{host} delivered it to {server}, which replied: {reply}")
         }
-        // No server was involved in a takeover, a mark as a possible duplicate, or a failed lookup.
+        // An entry without a server is a takeover, a mark as a possible duplicate, or a failed
+        // lookup.
         Outcome::Deferred | Outcome::Queued if server.is_none() => {
             format!("{host} kept it in the queue: {reply}")
         }
@@ -188,7 +192,8 @@ fn attempted(host: &str, attempt: &PastAttempt) -> Event {
     Event { outcome: Some(*status), times: Some(times), what }
 }
 
-/// What a server has replied to. Other failures name their stage themselves.
+/// Returns a suffix that names the SMTP command to which the server replied. The suffix is empty
+/// for failures other than replies, whose text already names the stage.
 fn in_reply_to(failure: FailureKind) -> &'static str {
     match failure.stage {
         _ if failure.cause != Cause::Reply => "",
@@ -203,7 +208,8 @@ fn in_reply_to(failure: FailureKind) -> &'static str {
     }
 }
 
-/// `None` if the sender was not notified: the last reply has the reason.
+/// Describes a DSN to the sender. Returns `None` if no DSN was sent, because the last reply already
+/// gives the reason.
 fn notified(notification: &Notification) -> Option<Event> {
     let Notification { at_us, kind, dsn, .. } = notification;
     let what = match kind {

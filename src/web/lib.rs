@@ -1,4 +1,4 @@
-//! The pages: the web console with the HTTP API, and the public site.
+//! The web interfaces: the operators' console with the HTTP API, and the public site.
 
 mod components;
 pub mod console;

@@ -1,4 +1,4 @@
-//! The files that pages load. They are part of the program.
+//! The style sheet, script and icon that pages load. These files are compiled into the program.
 
 use std::sync::LazyLock;
 
@@ -16,11 +16,12 @@ const ICON: &str = "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 16 1
     <rect width=\"16\" height=\"16\" rx=\"3\" fill=\"#1f5fae\"/>\
     <path d=\"M3 5h10v7H3zl5 4 5-4\" fill=\"none\" stroke=\"#fff\"/></svg>";
 
-/// Part of the URLs, so that browsers do not use outdated files from their caches.
+/// A checksum of the style sheet and script. It is part of their URLs, so that browsers do not use
+/// outdated cached files.
 pub(super) static VERSION: LazyLock<u32> =
     LazyLock::new(|| crc32fast::hash([STYLE, SCRIPT].concat().as_bytes()));
 
-/// The routes of the files.
+/// Returns the routes that serve the style sheet, the script and the icon.
 pub(crate) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/style.css", file("text/css; charset=utf-8", STYLE))

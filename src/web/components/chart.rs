@@ -7,38 +7,39 @@ use maud::{Markup, html};
 
 use super::parts::number;
 
-/// The height of the bars and the space above and below them, in pixels.
+/// The height of the plot area, followed by the margins above and below it, in pixels.
 const PLOT: u64 = 150;
 const ABOVE: u64 = 10;
 const BELOW: u64 = 24;
-/// Labels on the horizontal axis, as many as fit on a phone.
+/// The maximum number of labels on the horizontal axis, chosen to fit a phone screen.
 const LABELS_MAX: usize = 5;
 
-/// One kind of counts.
+/// One data series of a chart, such as the delivered recipients of each hour.
 pub(crate) struct Series<'a> {
     pub(crate) label: &'a str,
-    /// Its color: 1 to 8. 1 is blue, 2 green, 3 amber, 4 red.
+    /// The color of the series, from 1 to 8: 1 is blue, 2 green, 3 amber and 4 red.
     pub(crate) color: u8,
-    /// One for each bar.
+    /// The value of the series for each bar, from left to right.
     pub(crate) values: Vec<u64>,
 }
 
-/// The period of a bar.
+/// The labels for the time interval that one bar covers.
 pub(crate) struct Bar {
-    /// On the axis: `14:00`.
+    /// The short label on the horizontal axis, such as `14:00`.
     pub(crate) tick: String,
-    /// In the table and the tooltip.
+    /// The full label in the table of numbers and in the tooltip.
     pub(crate) label: String,
 }
 
-/// A graph whose bars are stacks of its series.
+/// A stacked bar chart, with one segment per series in each bar.
 pub(crate) struct Chart<'a> {
     pub(crate) title: &'a str,
-    /// What is counted: `Recipients per hour`.
+    /// The unit of the values, such as `Recipients per hour`.
     pub(crate) unit: &'a str,
     pub(crate) bars: &'a [Bar],
     pub(crate) series: Vec<Series<'a>>,
-    /// Whether the sum of a series means anything. That of a queue's length does not.
+    /// Whether the legend shows the sum of each series. A sum is meaningless for values such as the
+    /// length of a queue.
     pub(crate) has_totals: bool,
 }
 
@@ -73,7 +74,8 @@ impl Chart<'_> {
         let top = scale(highest);
         let y = |value: u64| ABOVE + PLOT - (value.saturating_mul(PLOT)).div_ceil(top);
         let every = self.bars.len().div_ceil(LABELS_MAX).max(1);
-        // In tenths of the width of a bar.
+        // `x` converts a position in tenths of a bar's width into a percentage of the chart's
+        // width.
         let x = |tenths: usize| {
             let hundredths = tenths * 1000 / self.bars.len().max(1);
             format!("{}.{:02}%", hundredths / 100, hundredths % 100)
@@ -104,7 +106,8 @@ impl Chart<'_> {
         }
     }
 
-    /// The parts of a bar, each with the values at its lower and its upper end.
+    /// Returns the stacked segments of a bar, each with its series and the values at its lower and
+    /// upper ends.
     fn segments(&self, bar: usize) -> impl Iterator<Item = (&Series<'_>, u64, u64)> {
         self.series.iter().filter(move |one| one.at(bar) > 0).scan(0, move |sum, one| {
             let from = std::mem::replace(sum, *sum + one.at(bar));
@@ -141,14 +144,15 @@ impl Chart<'_> {
     }
 }
 
-/// The end of the vertical axis: at least `highest`, and round, like its half.
+/// Returns the top of the vertical axis: a round number that is at least `highest`, and whose half
+/// is round too.
 fn scale(highest: u64) -> u64 {
     let power = 10u64.pow(highest.max(1).ilog10());
     let mut tops = [1, 2, 4, 6, 8, 10].into_iter().map(|factor| power.saturating_mul(factor));
     tops.find(|top| *top >= highest.max(2)).unwrap_or(u64::MAX)
 }
 
-/// A round number in few characters: `500`, `20k`, `3M`.
+/// Abbreviates a round number for an axis label: `500`, `20k`, `3M`.
 fn short(value: u64) -> String {
     match value {
         0..1000 => value.to_string(),

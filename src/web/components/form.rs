@@ -1,4 +1,4 @@
-//! Forms: their fields, and reading what was submitted.
+//! Renders the fields of HTML forms, and parses submitted forms.
 
 use std::time::Duration;
 
@@ -9,23 +9,25 @@ use maud::{Markup, html};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-/// The size of a form that anybody can send.
+/// The maximum size of a form that anyone can submit.
 const FORM_BYTES_MAX: usize = 4096;
-/// That of an operator's form: the longest notice or list of contacts fits, also when encoded.
+/// The maximum size of an operator's form. The longest notice or list of contacts fits, even when
+/// URL-encoded.
 const LONG_FORM_BYTES_MAX: usize = 64 * 1024;
-/// How long it may take to arrive.
+/// The time limit for receiving the body of a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
-/// The header in which browsers report the origin of a form.
+/// The header in which browsers report whether a request comes from another site.
 const FETCH_SITE: &str = "sec-fetch-site";
 
+/// The HTTP status and the message for a form that could not be read.
 pub(crate) type Refused = (StatusCode, &'static str);
 
-/// Read the fields of a form. An `Err` has the error message.
+/// Parses a submitted form of at most `FORM_BYTES_MAX`. Forms from other sites are rejected.
 pub(crate) async fn fields<T: DeserializeOwned>(request: Request) -> Result<T, Refused> {
     read(request, FORM_BYTES_MAX).await
 }
 
-/// The same for an operator who is logged in.
+/// Parses a form from a logged-in operator, which may be as large as `LONG_FORM_BYTES_MAX`.
 pub(crate) async fn long_fields<T: DeserializeOwned>(request: Request) -> Result<T, Refused> {
     read(request, LONG_FORM_BYTES_MAX).await
 }
@@ -54,7 +56,7 @@ fn is_from_elsewhere(headers: &HeaderMap) -> bool {
     headers.get(FETCH_SITE).is_some_and(|site| site.as_bytes() == b"cross-site")
 }
 
-/// A field of a form, with what was typed into it and what is wrong with that.
+/// A form field to render, with its current value and any validation error.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Field<'a> {
     name: &'a str,
@@ -65,27 +67,27 @@ pub(crate) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// `name` is its ID as well, so it must be unique on the page.
+    /// Creates a field. `name` is also the HTML `id`, so it must be unique on the page.
     pub(crate) fn new(name: &'a str, label: &'a str, value: &'a str) -> Self {
         Self { name, label, value, ..Self::default() }
     }
 
-    /// With an explanation below it.
+    /// Adds an explanation that is shown below the field.
     pub(crate) fn hint(self, hint: &'a str) -> Self {
         Self { hint: Some(hint), ..self }
     }
 
-    /// With the reason why its value was refused, if it was.
+    /// Sets the validation error to show with the field, if there is one.
     pub(crate) fn error(self, error: Option<&'a str>) -> Self {
         Self { error, ..self }
     }
 
-    /// For one line of text.
+    /// Renders the field as a single-line text input.
     pub(crate) fn input(self) -> Markup {
         self.input_of("text")
     }
 
-    /// For another `type`, such as `datetime-local`.
+    /// Renders the field as an `<input>` whose `type` is `kind`, such as `datetime-local`.
     pub(crate) fn input_of(self, kind: &str) -> Markup {
         self.around(&html! {
             input id=(self.name) name=(self.name) type=(kind) value=(self.value)
@@ -94,7 +96,7 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// For several lines.
+    /// Renders the field as a multiline text area.
     pub(crate) fn textarea(self) -> Markup {
         self.around(&html! {
             textarea id=(self.name) name=(self.name) rows="4" aria-invalid=[self.invalid()]
@@ -102,7 +104,7 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// For one of some options: value and label.
+    /// Renders the field as a drop-down list. Each option is a pair of value and label.
     pub(crate) fn select(self, options: &[(&str, &str)]) -> Markup {
         self.around(&html! {
             select id=(self.name) name=(self.name) aria-invalid=[self.invalid()]

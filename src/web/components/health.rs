@@ -1,4 +1,5 @@
-//! The one status of a domain, on all pages. Pure.
+//! Computes the status of a domain, so that all pages show the same status. This module does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,26 +9,27 @@ use mxfleet_cluster::{AgreedTime, CustomerStatus, Domain, Incident, MxStatus, Pr
 use super::layout::Level;
 use super::parts::status;
 
-/// How mail to a domain fares, the worst first. That of a customer is the worst of its domains.
+/// The status of mail to a domain, ordered from worst to best. A customer has the worst status of
+/// its domains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
-    /// Its server has an incident.
+    /// The domain's server has an open incident.
     Failing(ProblemKind),
-    /// None of its MX records leads to a server.
+    /// None of the domain's MX records leads to a server.
     DeadMx,
-    /// All its mail is deferred, but there is no incident, or not yet.
+    /// All mail to the domain is deferred, but no incident has been opened so far.
     Deferred,
-    /// Its customer is suspended.
+    /// The domain's customer is suspended.
     Suspended,
-    /// Mail waits until announced work on its server has ended.
+    /// Mail waits until announced maintenance of the domain's server has ended.
     Maintenance,
-    /// Its MX records need a change.
+    /// The domain's MX records need a change.
     WrongMx,
-    /// Its MX records lead only to other servers.
+    /// The domain's MX records lead only to servers outside the fleet.
     OtherMx,
-    /// Its MX records could not be looked up.
+    /// The domain's MX records could not be looked up.
     UnknownMx,
-    /// No problem is known.
+    /// The domain has no known problem.
     Ok,
 }
 
@@ -76,7 +78,7 @@ impl Health {
     }
 }
 
-/// Finds the health of many domains, each with a few lookups.
+/// An index of incidents and deferred mail, which gives the health of any domain in a few lookups.
 pub(crate) struct Healths<'a> {
     state: &'a State,
     now: AgreedTime,
@@ -85,8 +87,9 @@ pub(crate) struct Healths<'a> {
 }
 
 impl<'a> Healths<'a> {
-    /// `deferred`: the domains to which a host gets no mail through. An incident begins only after
-    /// `incident.after`, and until then such a domain must not look healthy.
+    /// Builds the index. `deferred` names the domains to which some host can deliver no mail. An
+    /// incident opens only after `incident.after`, and until then such a domain must not look
+    /// healthy.
     pub(crate) fn new(
         state: &'a State,
         now: AgreedTime,
@@ -101,12 +104,14 @@ impl<'a> Healths<'a> {
         }
     }
 
-    /// The health of a domain, with the MX records that the last survey found.
+    /// Returns the health of `domain`, considering both delivery and the MX records that the last
+    /// survey found.
     pub(crate) fn of(&self, domain: &Domain) -> Health {
         self.of_delivery(domain).min(Health::of_records(self.state.names().mx_status(&domain.name)))
     }
 
-    /// How mail fares once it has reached the fleet. An alias has the health of its target.
+    /// Returns the health of delivery to `domain`, ignoring its MX records. An alias domain has the
+    /// health of its target.
     pub(crate) fn of_delivery(&self, domain: &Domain) -> Health {
         let name = domain.alias_of().unwrap_or(&domain.name);
         let customer = self.state.customers().get(&domain.customer);
@@ -123,7 +128,8 @@ impl<'a> Healths<'a> {
         }
     }
 
-    /// The domains whose mail waits unexpectedly, without their aliases.
+    /// Returns the domains whose mail is delayed unexpectedly. Their alias domains are not
+    /// included.
     pub(crate) fn with_problems(&self) -> impl Iterator<Item = &'a Domain> {
         let deferred = self.deferred.iter().filter(|name| !self.incidents.contains_key(*name));
         let names = self.incidents.keys().chain(deferred);
@@ -131,7 +137,8 @@ impl<'a> Healths<'a> {
         rows.filter(|domain| self.of_delivery(domain) <= Health::Deferred)
     }
 
-    /// The incident behind [`Health::Failing`].
+    /// Returns the open incident that gives `domain` the status [`Health::Failing`], if there is
+    /// one.
     pub(crate) fn incident(&self, domain: &Domain) -> Option<&Incident<'a>> {
         self.incidents.get(domain.alias_of().unwrap_or(&domain.name))
     }

@@ -1,4 +1,5 @@
-//! Kept mail: the list, and the forms that deliver it again.
+//! Renders the list of kept mail (mail that failed without a bounce), and the forms that queue it
+//! again.
 
 use maud::{Markup, html};
 use mxfleet_admin::protocol::ApiError;
@@ -25,23 +26,25 @@ pub(crate) struct KeptForm {
     since: String,
     /// The queue ID, if the button of one message was pressed.
     id: String,
-    /// After a form: the number of messages that it has queued.
+    /// The number of messages that were queued again. The redirect after a submitted form sets this
+    /// field.
     queued: Option<u64>,
-    /// After a form: whether some of the selected mail may not be queued.
+    /// Whether the submitted form may have failed to queue some of the selected mail.
     partly: bool,
 }
 
-/// Where a list of kept mail is shown.
+/// The context of the page that shows a list of kept mail.
 pub(crate) struct Place<'a> {
-    /// The path of the search for mail. The list is at `failures` below it.
+    /// The URL path of the mail search. The list of kept mail is at `{mail}/failures`.
     pub(crate) mail: &'a str,
-    /// Whether the reader may deliver mail again.
+    /// Whether the visitor may queue kept mail again.
     pub(crate) may_deliver: bool,
     pub(crate) state: &'a State,
 }
 
 impl KeptForm {
-    /// The mail that the fields select among that of `owner`, or of all customers.
+    /// Converts the form into a selection of the kept mail of `owner`, or of all customers if
+    /// `owner` is `None`.
     pub(crate) fn selection(&self, owner: Option<OwnerId>) -> Answer<Selection> {
         let filled = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let since = filled(&self.since).map(|text| time::parse_past(&text)).transpose();
@@ -50,7 +53,7 @@ impl KeptForm {
         Ok(Selection { ids: Vec::from_iter(filled(&self.id)), conditions, all: false })
     }
 
-    /// The URL that shows the result of this form.
+    /// Returns the URL to redirect to after the form was submitted, which shows the result `done`.
     pub(crate) fn after(&self, mail: &str, done: &FromHosts<QueueChanged>) -> String {
         let QueueChanged { changed, unchanged, busy, .. } = done.result;
         let partly = unchanged + busy > 0 || !done.problems.is_empty();
@@ -58,7 +61,7 @@ impl KeptForm {
         format!("{mail}/failures?to={to}&since={since}&queued={changed}&partly={partly}")
     }
 
-    /// The search, and what it has `found`.
+    /// Renders the search form, followed by the kept mail in `found` or by its error.
     pub(crate) fn render(
         &self,
         place: &Place<'_>,
@@ -148,7 +151,7 @@ impl KeptForm {
     }
 }
 
-/// A link to the kept mail of a recipient; nothing if it has none.
+/// Renders a link to the kept mail of the recipient `address`, or nothing if there is no such mail.
 pub(crate) fn offer(mail: &str, address: &str, kept: &KeptSummary) -> Markup {
     html! {
         @if kept.messages > 0 {
@@ -159,8 +162,8 @@ pub(crate) fn offer(mail: &str, address: &str, kept: &KeptSummary) -> Markup {
     }
 }
 
-/// The button on the page of a message that has failed without a bounce. If the message is no
-/// longer kept, the answer explains why.
+/// Renders the "Deliver again" button for a message that has failed without a bounce. If the
+/// message is no longer kept, pressing the button shows why.
 pub(crate) fn deliver_again(mail: &str, found: &FleetTrace) -> Markup {
     let mut histories = found.histories.iter().map(|host| &host.row.history);
     let failed = histories.find(|it| it.recipients.iter().any(|to| to.status == Outcome::Failed));

@@ -1,4 +1,4 @@
-//! The common parts of all pages. The templates escape all text.
+//! The page frame and the formatting helpers that all pages share. The templates escape all text.
 
 use maud::{DOCTYPE, Markup, html};
 use mxfleet_base::system::clock::unix_time;
@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::assets::VERSION;
 use super::when::{exact_moment, moment, rfc3339};
 
-/// The level of the service or a server.
+/// The severity of a status, which determines its color and icon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
@@ -17,42 +17,41 @@ pub(crate) enum Level {
     Planned,
     /// Something is degraded, but mail is delivered.
     Reduced,
-    /// There is an issue.
+    /// Something has failed and needs attention.
     Issue,
 }
 
 /// How wide the content of a page may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Width {
-    /// Lines that are easy to read.
+    /// The content is narrow enough for running text to be easy to read.
     Text,
-    /// Tables and graphs of a customer.
+    /// The content is wide enough for the tables and graphs of a customer page.
     Medium,
-    /// The whole screen.
+    /// The content fills the width of the screen.
     Full,
 }
 
-/// What surrounds the content of a page.
+/// The frame around the content of a page: HTML head, navigation and footer.
 pub(crate) struct Shell<'a> {
-    /// The name of the service.
+    /// The name of the service, which appears in the page header and the window title.
     pub(crate) service: &'a str,
-    /// The title of the page.
+    /// The title of the page, which precedes the service's name in `<title>`.
     pub(crate) title: &'a str,
-    /// The path of its entry in the navigation.
+    /// The path of the navigation entry to mark as the current page.
     pub(crate) place: &'a str,
-    /// The entries of the navigation: path and label.
+    /// The navigation entries, as pairs of path and label.
     pub(crate) navigation: &'a [(&'a str, &'a str)],
     pub(crate) width: Width,
-    /// At the end of the navigation: who is logged in.
+    /// The markup after the navigation that shows who is logged in.
     pub(crate) account: Markup,
-    /// Further elements of the head.
+    /// Additional elements for the HTML `<head>`.
     pub(crate) head: Markup,
-    /// The content of the footer.
     pub(crate) footer: Markup,
 }
 
 impl Shell<'_> {
-    /// The whole page around `content`.
+    /// Renders the complete HTML document, with `content` as its main part.
     pub(crate) fn around(&self, content: &Markup) -> Markup {
         let width = match self.width {
             Width::Text => "text",
@@ -97,7 +96,7 @@ impl Shell<'_> {
     }
 }
 
-/// A text as a value in the query of a URL.
+/// Percent-encodes `text` for use as a value in the query string of a URL.
 pub(crate) fn query_value(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~@".contains(&byte);
     let encode = |byte: u8| match is_plain(byte) {
@@ -107,23 +106,24 @@ pub(crate) fn query_value(text: &str) -> String {
     text.bytes().map(encode).collect()
 }
 
-/// A point in time.
+/// Renders `at` as a `<time>` element, to the minute.
 pub(crate) fn time(at: UnixTime) -> Markup {
     html! { time datetime=(rfc3339(at)) { (moment(at)) } }
 }
 
-/// A point in time where seconds matter.
+/// Renders `at` as a `<time>` element, to the second.
 pub(crate) fn exact_time(at: UnixTime) -> Markup {
     html! { time datetime=(rfc3339(at)) { (exact_moment(at)) } }
 }
 
-/// A point in time from a row of the admin API, which has RFC 3339.
+/// Renders an RFC 3339 time from the admin API as a `<time>` element. Text that cannot be parsed is
+/// shown unchanged.
 pub(crate) fn time_of(text: &str) -> Markup {
     let at = text.parse::<jiff::Timestamp>().ok();
     at.and_then(unix_time).map_or_else(|| html! { (text) }, time)
 }
 
-/// Plain text in paragraphs, which are separated by empty lines.
+/// Renders plain text as HTML paragraphs, splitting it at empty lines.
 pub(crate) fn paragraphs(text: &str) -> Markup {
     html! {
         @for paragraph in text.split("\n\n").filter(|paragraph| !paragraph.trim().is_empty()) {
@@ -132,7 +132,8 @@ pub(crate) fn paragraphs(text: &str) -> Markup {
     }
 }
 
-/// A symbol for a level. Its shape differs, too, and the text beside it has the same meaning.
+/// Renders the icon for `level`. Icons differ in shape as well as color, and are hidden from screen
+/// readers because the adjacent text has the same meaning.
 pub(crate) fn mark(level: Level) -> Markup {
     html! {
         svg .mark .(class(level)) viewBox="0 0 16 16" aria-hidden="true" focusable="false" {

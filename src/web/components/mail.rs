@@ -1,4 +1,4 @@
-//! The search for mail: its form and its results.
+//! Renders the form and the results of the mail search.
 
 use maud::{Markup, html};
 use mxfleet_admin::protocol::OnHost;
@@ -14,10 +14,11 @@ use super::parts::{alert, empty, incomplete, number, status};
 use super::table::{Listing, Table};
 use super::when::rfc3339;
 
-/// Results of one search, the newest. They are sorted and cut into pages; a link finds older ones.
+/// The maximum number of results of one search, which returns the newest. The results are sorted
+/// and paginated, and a link searches for older mail.
 const LIMIT: usize = 250;
 
-/// The periods of the form: value and label.
+/// The choices of the "Received" field, as pairs of value and label.
 const PERIODS: &[(&str, &str)] = &[
     ("", "any time"),
     ("today", "today"),
@@ -25,7 +26,8 @@ const PERIODS: &[(&str, &str)] = &[
     ("7d", "last 7 days"),
 ];
 
-/// The results of the form: value, label and outcomes.
+/// The choices of the "Status" field, each with its value, its label and the outcomes that it
+/// selects.
 const RESULTS: &[(&str, &str, &[Outcome])] = &[
     ("", "any", &[]),
     ("delivered", "delivered", &[Outcome::Delivered]),
@@ -35,11 +37,12 @@ const RESULTS: &[(&str, &str, &[Outcome])] = &[
     ("rejected", "rejected", &[Outcome::Rejected]),
 ];
 
-/// The views of the mail: the path after that of the search, and the label.
+/// The tab that shows all mail, as a path below the mail search and a label.
 pub(crate) const ALL: (&str, &str) = ("", "All mail");
 pub(crate) const FAILURES: (&str, &str) = ("/failures", "Failed without a bounce");
 
-/// The links to the views. `mail` is the path of the search.
+/// Renders the tabs of the mail pages, with `chosen` marked as current. `mail` is the URL path of
+/// the search.
 pub(crate) fn tabs(mail: &str, chosen: (&str, &str)) -> Markup {
     html! {
         nav .tabs aria-label="Mail" {
@@ -50,7 +53,7 @@ pub(crate) fn tabs(mail: &str, chosen: (&str, &str)) -> Markup {
     }
 }
 
-/// The fields of a search.
+/// The fields of the mail search form, from the query string of the URL.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct MailForm {
@@ -59,14 +62,14 @@ pub(crate) struct MailForm {
     message_id: String,
     since: String,
     result: String,
-    /// Set by the link to older mail.
+    /// The time before which mail is searched. Only the "Older mail" link sets this field.
     until: String,
     sort: String,
     page: String,
 }
 
 impl MailForm {
-    /// Whether no field has a value.
+    /// Returns whether all search fields are empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.fields().iter().all(|(_, value)| value.is_empty())
     }
@@ -81,7 +84,7 @@ impl MailForm {
         ]
     }
 
-    /// The URL of this search, for mail before `until`.
+    /// Returns the URL of this search, restricted to mail before `until` unless `until` is empty.
     pub(crate) fn href(&self, action: &str, until: &str) -> String {
         let fields = self.fields().into_iter().chain([("until", until)]);
         let filled = fields.filter(|(_, value)| !value.is_empty());
@@ -89,12 +92,13 @@ impl MailForm {
         if query.is_empty() { action.to_owned() } else { format!("{action}?{}", query.join("&")) }
     }
 
-    /// The ID of a message, whose page is better than a search.
+    /// Returns the Message-ID field if it holds a queue ID, so that the caller can show that
+    /// message instead of searching.
     pub(crate) fn queue_id(&self) -> Option<&str> {
         Some(self.message_id.trim()).filter(|text| is_queue_id(text))
     }
 
-    /// The search that it stands for.
+    /// Converts the form into the admin call that searches the trace.
     pub(crate) fn call(&self) -> TraceCall {
         let filled = |text: &String| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let result = RESULTS.iter().find(|(value, _, _)| *value == self.result);
@@ -110,7 +114,7 @@ impl MailForm {
         }
     }
 
-    /// The form with these values.
+    /// Renders the search form with its current values.
     pub(crate) fn render(&self, action: &str) -> Markup {
         let results: Vec<_> = RESULTS.iter().map(|(value, label, _)| (*value, *label)).collect();
         html! {
@@ -125,7 +129,8 @@ impl MailForm {
         }
     }
 
-    /// What this search has `found`. `link`: the page about a result.
+    /// Renders the search results in `found`. `link` returns the path of a row's detail page, if
+    /// the row has one.
     pub(crate) fn results(
         &self,
         action: &str,
@@ -135,7 +140,8 @@ impl MailForm {
         let rows: Vec<&TraceRow> = found.rows.iter().map(|OnHost { row, .. }| row).collect();
         let listing =
             Listing { find: String::new(), sort: self.sort.clone(), page: self.page.clone() };
-        // The search takes whole seconds, so the oldest one is repeated.
+        // The search accepts only whole seconds, so the "Older mail" link includes the oldest
+        // second of these results again.
         let oldest = rows
             .iter()
             .map(|row| UnixTime::from_us(row.at_us))
@@ -201,7 +207,7 @@ fn table<'a>(link: &'a impl Fn(&TraceRow) -> Option<String>) -> Table<'a, &'a Tr
         .text("Last reply", |row| html! { (row.reply.as_deref().unwrap_or_default()) })
 }
 
-/// The envelope sender for people.
+/// Returns the envelope sender for display, with words in place of the null sender and of `*`.
 pub(crate) fn sender(from: &str) -> &str {
     match from {
         "" => "null sender",

@@ -1,4 +1,4 @@
-//! What happened to a message: its properties, and a timeline for each recipient.
+//! Renders the history of a message: its properties, and a timeline for each recipient.
 
 use maud::{Markup, html};
 use mxfleet_admin::trace::story::{Event, Story};
@@ -10,7 +10,8 @@ use super::layout::{Level, exact_time, mark};
 use super::mail::{level, sender};
 use super::parts::{card, incomplete, number, properties};
 
-/// `None` if there is no record of it.
+/// Renders the timelines and details of the message in `found`, or returns `None` if no host has a
+/// record of it.
 pub(crate) fn history(found: &FleetTrace) -> Option<Markup> {
     let first = found.histories.first()?;
     let (host, message) =
@@ -62,7 +63,8 @@ fn step(event: &Event) -> Markup {
     }
 }
 
-/// A sentence that ends with the other ID of a requeued message links to the page of that ID.
+/// Renders `sentence`. If it ends with "as message ID", as it does for a requeued message, the ID
+/// becomes a link to that message.
 fn linked(sentence: &str) -> Markup {
     match sentence.trim_end_matches('.').rsplit_once(" as message ") {
         Some((start, id)) if is_queue_id(id) => {

@@ -1,4 +1,4 @@
-//! What the console, the customer pages and the status page are made of.
+//! The HTML components that the console, the customer pages and the status page share.
 //!
 //! Pages load nothing from other sites, and work without JavaScript. The only script adds buttons
 //! that copy a text.

@@ -1,4 +1,5 @@
-//! The MX records that a domain has, and those that it should have, on all pages. Pure.
+//! Renders the MX records that a domain has, and those that it should have. This module does no
+//! I/O.
 
 use maud::{Markup, html};
 use mxfleet_cluster::{MxStatus, NameStage, State, UnixTime};
@@ -11,7 +12,7 @@ use super::parts::{alert, copyable};
 const BACKUP: &str = "We are the backup MX of this domain. Keep the records of your own mail \
     servers: we deliver to those with a lower preference number than ours.";
 
-/// The content of a card.
+/// Renders the result of an MX check: the verdict, the current records and the recommended records.
 pub(crate) fn render(state: &State, check: &MxCheck) -> Markup {
     let level = check.status.map_or(Level::Planned, |it| Health::of_records(Some(it)).level());
     let is_correct = check.advice.wanted.as_ref() == Ok(&check.advice.now);
@@ -38,13 +39,14 @@ pub(crate) fn render(state: &State, check: &MxCheck) -> Markup {
     }
 }
 
-/// A box for the top of a page if all mail to the domain is returned.
+/// Renders an alert for the top of a page if no MX record of the domain works, so that all its mail
+/// bounces.
 pub(crate) fn warning(check: &MxCheck) -> Markup {
     let text = html! { strong { (check.verdict()) } " " a href="#dns" { "See its records" } "." };
     html! { @if check.status == Some(MxStatus::Dead) { (alert(Level::Issue, &text)) } }
 }
 
-/// Only what must be changed; empty if there is nothing.
+/// Renders only the MX records that must be added or removed, or nothing if no change is needed.
 pub(crate) fn changes(check: &MxCheck) -> Markup {
     let group = |words: &str, these: &[MxRecord], without: &[MxRecord]| {
         let records: Vec<_> = these.iter().filter(|record| !without.contains(record)).collect();
@@ -67,7 +69,8 @@ pub(crate) fn changes(check: &MxCheck) -> Markup {
     }
 }
 
-/// How long a retiring name works. It stays after its date while it is in use.
+/// Renders how long a retiring MX name keeps working. A name that is still in use stays in DNS
+/// after its date `at`.
 pub(crate) fn works_until(at: UnixTime, now: UnixTime) -> Markup {
     html! { @if at > now { "works until " (time(at)) } @else { "will be removed soon" } }
 }
@@ -91,7 +94,8 @@ fn present(state: &State, check: &MxCheck, record: &MxRecord) -> Markup {
     html! { li { (mark(level)) code { (preference) " " (name) "." } span { (remark) } } }
 }
 
-/// Records of other servers stay, but the customer should know what they do.
+/// Renders a note for each MX record of another server. Such records may stay, but the customer
+/// should know that their mail bypasses the fleet.
 fn bypass(check: &MxCheck) -> Markup {
     html! {
         @for name in check.advice.others.iter().filter(|_| !check.is_backup) {
@@ -127,7 +131,8 @@ fn lines(check: &MxCheck, records: &[MxRecord]) -> Markup {
     html! { ul .records { @for record in records { li { (copyable(&line(check, record))) } } } }
 }
 
-/// A line of a zone file. The null MX (RFC 7505) is the root.
+/// Formats an MX record as a line of a zone file. A null MX (RFC 7505) has the root, `.`, as its
+/// target.
 fn line(check: &MxCheck, (preference, name): &MxRecord) -> String {
     format!("{}. IN MX {preference} {}.", check.domain, name.escape_debug())
 }

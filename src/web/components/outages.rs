@@ -1,4 +1,4 @@
-//! The outages of a domain's server. Pure.
+//! Renders the outage history of a domain's server. This module does no I/O.
 
 use maud::{Markup, html};
 use mxfleet_cluster::{OUTAGE_DAYS, Outage, State, UnixTime};
@@ -9,7 +9,8 @@ use super::parts::{counted, status};
 use super::table::Table;
 use super::when::age;
 
-/// A table of them, the newest first, with the mail that waited. An alias has those of its target.
+/// Renders the outages of `domain` as a table, newest first, with the number of delayed messages.
+/// An alias domain shows the outages of its target.
 pub(crate) fn outages(state: &State, domain: &str, now: UnixTime) -> Markup {
     let target = state.domains().get(domain).and_then(|row| row.alias_of()).unwrap_or(domain);
     let rows: Vec<&Outage> = state.outages().of_domain(target).collect();

@@ -1,22 +1,24 @@
-//! Small components. Each has one look on all pages.
+//! Small HTML components that look the same on all pages.
 
 use maud::{Markup, html};
 
 use super::layout::{Level, class, mark};
 
-/// `1,234,567`
+/// Formats a number with thousands separators, such as `1,234,567`.
 pub(crate) fn number(value: u64) -> String {
     let digits = value.to_string();
     let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
     groups.collect::<Vec<_>>().join(",")
 }
 
-/// `1 message`, `1,200 messages`
+/// Formats a count with its noun in the singular or plural, such as `1 message` or
+/// `1,200 messages`.
 pub(crate) fn counted(value: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(value), if value == 1 { "" } else { "s" })
 }
 
-/// The top of a page: the way to it (path and label), its title, and a status or buttons.
+/// Renders the top of a page: the breadcrumbs in `trail` (path and label), the title, and a status
+/// or buttons `beside` the title.
 pub(crate) fn heading(trail: &[(&str, &str)], title: &str, beside: &Markup) -> Markup {
     html! {
         @if !trail.is_empty() {
@@ -28,22 +30,22 @@ pub(crate) fn heading(trail: &[(&str, &str)], title: &str, beside: &Markup) -> M
     }
 }
 
-/// A part of a page, with its title.
+/// Renders a section of a page as a card with a title.
 pub(crate) fn card(title: &str, content: &Markup) -> Markup {
     html! { section .card { h2 { (title) } (content) } }
 }
 
-/// A state in a few words. Shape and color repeat its level.
+/// Renders a short status text with the icon and color of `level`.
 pub(crate) fn status(level: Level, words: &str) -> Markup {
     html! { span .status .(class(level)) { (mark(level)) (words) } }
 }
 
-/// Something that the reader must not miss, such as the result of a form.
+/// Renders a box for something that the reader must not miss, such as the result of a form.
 pub(crate) fn alert(level: Level, content: &Markup) -> Markup {
     html! { div .alert .(class(level)) role="status" { (mark(level)) div { (content) } } }
 }
 
-/// Show that figures lack the part of some hosts. Nothing if there are no `problems`.
+/// Renders a warning that data from some hosts is missing, or nothing if `problems` is empty.
 pub(crate) fn incomplete(problems: &[String]) -> Markup {
     let text = html! { strong { "Incomplete: " } (problems.join("; ")) "." };
     if problems.is_empty() {
@@ -53,12 +55,12 @@ pub(crate) fn incomplete(problems: &[String]) -> Markup {
     }
 }
 
-/// What stands in the place of a list without entries.
+/// Renders the placeholder text for a list without entries.
 pub(crate) fn empty(words: &str) -> Markup {
     html! { p .empty { (words) } }
 }
 
-/// Labels with their values. Those without a value are left out.
+/// Renders labels and their values as a description list. Rows with an empty value are omitted.
 pub(crate) fn properties(rows: &[(&str, Markup)]) -> Markup {
     html! {
         dl .properties {
@@ -69,7 +71,7 @@ pub(crate) fn properties(rows: &[(&str, Markup)]) -> Markup {
     }
 }
 
-/// A few large numbers side by side, each with its label.
+/// Renders a few key figures side by side in large type, each with its label.
 pub(crate) fn tiles(figures: &[(&str, u64)]) -> Markup {
     html! {
         dl .tiles {
@@ -78,7 +80,8 @@ pub(crate) fn tiles(figures: &[(&str, u64)]) -> Markup {
     }
 }
 
-/// A bar for `done` of `total` things, which are called `things`.
+/// Renders a progress bar with a caption such as "3 of 10 domains". `things` is the noun of the
+/// caption.
 pub(crate) fn progress(done: u64, total: u64, things: &str) -> Markup {
     html! {
         progress value=(done) max=(total.max(1)) aria-hidden="true" {}
@@ -86,7 +89,8 @@ pub(crate) fn progress(done: u64, total: u64, things: &str) -> Markup {
     }
 }
 
-/// A text to paste elsewhere. One click selects it; a script adds a button that copies it.
+/// Renders a text for pasting elsewhere. One click selects the text, and a script adds a button
+/// that copies it.
 pub(crate) fn copyable(text: &str) -> Markup {
     html! {
         span .copyable {

@@ -1,4 +1,5 @@
-//! The results of all nodes for a customer's servers, side by side, with a summary.
+//! Renders the results of testing a customer's servers, with one column for each node and a
+//! summary.
 
 use maud::{Markup, html};
 use mxfleet_delivery::client::{DialogStep, Grade, Speaker};
@@ -9,13 +10,15 @@ use mxfleet_service::probe::{Details, Finding, Report, ServerReport, SideBySide,
 use super::health::Health;
 use super::layout::{Level, class, mark};
 
-/// Begins the columns; a `</div>` ends them.
+/// The opening tag of the element that contains the nodes' columns. The caller closes it with
+/// `</div>`.
 pub(crate) const OPENING: &str = "<div class=\"nodes\">";
 
-/// Columns with a fixed position in the style; others follow in the order of their arrival.
+/// The number of columns to which the style sheet gives a fixed position. Further columns appear in
+/// the order in which their results arrive.
 const PLACES_MAX: usize = 10;
 
-/// The column of one node; `nodes` are all nodes in order.
+/// Renders the column with one node's test results. `nodes` lists all nodes in display order.
 pub(crate) fn section(nodes: &[String], reply: &NodeAnswer<Report>) -> Markup {
     let place = nodes.iter().take_while(|node| **node != reply.node).count() + 1;
     let id = format!("node-{place}");
@@ -53,8 +56,8 @@ fn row(finding: &Finding) -> Markup {
     }
 }
 
-/// A summary of all replies, the differences, and a table of nodes and servers. It is no better
-/// than the domain's MX `records`, if they were checked.
+/// Renders the overall verdict, the differences between nodes, and a table of servers by node. If
+/// the domain's MX `records` were checked, a problem with them overrides a passing verdict.
 pub(crate) fn conclusion(
     tool: Tool,
     records: Option<&MxCheck>,
@@ -147,7 +150,7 @@ fn level(grade: Grade) -> Level {
     }
 }
 
-/// The CSS classes of a finding.
+/// Returns the CSS classes for the list item of a finding.
 fn kind(details: &Details) -> &'static str {
     match details {
         Details::Line { by: Speaker::Node } => "line ours",

@@ -1,4 +1,5 @@
-//! Tables that the server searches, sorts and cuts into pages. The state is in the URL.
+//! HTML tables that are searched, sorted and paginated on the server. The search text, order and
+//! page number are kept in the URL.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -9,33 +10,35 @@ use serde::Deserialize;
 use super::layout::query_value;
 use super::parts::{empty, number};
 
-/// Rows on a page: a few screens.
+/// The number of table rows on one page, which fill a few screens.
 pub(crate) const PAGE_ROWS: usize = 50;
 
-/// The part of a table that a visitor has asked for, from the query of the URL.
+/// The search text, sort order and page number of a table, from the query string of the URL.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Listing {
-    /// What was typed into the search field.
+    /// The text in the search field.
     pub(crate) find: String,
-    /// The key of a column, after `-` for descending order.
+    /// The key of the column to sort by, prefixed with `-` for descending order.
     pub(crate) sort: String,
-    /// The number of the page, from 1. An edited URL may have anything.
+    /// The page number, starting at 1. It is a string because a hand-edited URL may contain
+    /// anything.
     pub(crate) page: String,
 }
 
 impl Listing {
-    /// The text to search for, in lower case.
+    /// Returns the text to search for, trimmed and in lowercase.
     pub(crate) fn needle(&self) -> String {
         self.find.trim().to_lowercase()
     }
 
-    /// With this order, unless the visitor has chosen one.
+    /// Sets the sort order to `sort`, unless the visitor has chosen an order.
     pub(crate) fn or_sorted(self, sort: &str) -> Self {
         if self.sort.is_empty() { Self { sort: sort.to_owned(), ..self } } else { self }
     }
 
-    /// The search field above a table, with further `filters`. It keeps the order.
+    /// Renders the search form above a table, with additional `filters`. Submitting the form keeps
+    /// the sort order.
     pub(crate) fn search(&self, action: &str, label: &str, filters: &Markup) -> Markup {
         html! {
             form .toolbar role="search" action=(action) method="get" {
@@ -51,7 +54,8 @@ impl Listing {
         }
     }
 
-    /// `path` may have a query already.
+    /// Returns the URL of the table with the current search and the given order and page. `path`
+    /// may already have a query string.
     fn href(&self, path: &str, sort: &str, page: usize) -> String {
         let page = if page > 1 { page.to_string() } else { String::new() };
         let mut href = path.to_owned();
@@ -89,35 +93,36 @@ pub(crate) struct Table<'a, T> {
 }
 
 impl<'a, T> Table<'a, T> {
-    /// `name` is for screen readers; `if_empty` is shown instead of a table without rows.
+    /// Creates a table without columns. `name` labels the table for screen readers, and `if_empty`
+    /// is shown if there are no rows.
     pub(crate) fn new(name: &'a str, if_empty: &'a str) -> Self {
         Self { name, if_empty, columns: Vec::new() }
     }
 
-    /// Add a column of short values.
+    /// Adds a column of short values, which `cell` renders from each row.
     pub(crate) fn column(mut self, label: &'a str, cell: impl Fn(&T) -> Markup + 'a) -> Self {
         self.columns.push(Column { label, class: None, cell: Box::new(cell), order: None });
         self
     }
 
-    /// Add a column of long texts, such as replies.
+    /// Adds a column of long texts, such as SMTP replies.
     pub(crate) fn text(self, label: &'a str, cell: impl Fn(&T) -> Markup + 'a) -> Self {
         self.column(label, cell).with(|column| column.class = Some("text"))
     }
 
-    /// Add a column of buttons.
+    /// Adds an "Actions" column with buttons.
     pub(crate) fn actions(self, cell: impl Fn(&T) -> Markup + 'a) -> Self {
         self.column("Actions", cell).with(|column| column.class = Some("buttons"))
     }
 
-    /// Add a column of counts, by which the table can be sorted.
+    /// Adds a sortable column of counts.
     pub(crate) fn count(self, label: &'a str, value: impl Fn(&T) -> u64 + Copy + 'a) -> Self {
         let table = self.column(label, move |row| html! { (number(value(row))) });
         let table = table.with(|column| column.class = Some("number"));
         table.sorted(move |one, other| value(one).cmp(&value(other)))
     }
 
-    /// Let visitors sort by the last column.
+    /// Makes the most recently added column sortable, with `order` as its comparison.
     pub(crate) fn sorted(self, order: impl Fn(&T, &T) -> Ordering + 'a) -> Self {
         self.with(|column| column.order = Some(Box::new(order)))
     }
@@ -129,13 +134,13 @@ impl<'a, T> Table<'a, T> {
         self
     }
 
-    /// All of a few rows, in their order.
+    /// Renders all `rows` in the given order, without pagination. This is meant for short tables.
     pub(crate) fn all(&self, rows: &[T]) -> Markup {
         self.render(rows, |column| html! { th scope="col" class=[column.class] { (column.label) } })
     }
 
-    /// The page that `listing` asks for, of rows that match its search. Without a chosen column,
-    /// they keep their order. Links lead to `path`.
+    /// Renders the page of `rows` that `listing` requests, with links to `path`. The caller has
+    /// already applied the search. Rows keep their order unless a sort column is chosen.
     pub(crate) fn page(&self, rows: Vec<T>, path: &str, listing: &Listing) -> Markup {
         let key = listing.sort.trim_start_matches('-');
         let is_descending = listing.sort.starts_with('-');
@@ -151,7 +156,8 @@ impl<'a, T> Table<'a, T> {
         });
         let header = |column: &Column<'_, T>| {
             let is_chosen = column.order.is_some() && column.key() == key;
-            // People look for the largest numbers, and for the first names.
+            // The first click on a column sorts numbers in descending order and names in ascending
+            // order, because people look for the largest numbers.
             let descends = if is_chosen { !is_descending } else { column.class == Some("number") };
             let sort = format!("{}{}", if descends { "-" } else { "" }, column.key());
             let state = is_chosen.then_some(if is_descending { "descending" } else { "ascending" });
@@ -182,7 +188,7 @@ impl<'a, T> Table<'a, T> {
     fn render(&self, rows: &[T], header: impl Fn(&Column<'a, T>) -> Markup) -> Markup {
         let cells = |column: &Column<'a, T>| rows.iter().map(&column.cell).collect::<Vec<_>>();
         let mut columns: Vec<_> = self.columns.iter().map(|one| (one, cells(one))).collect();
-        // A column without any value only takes space.
+        // Omit columns in which every cell is empty, because they only take up space.
         columns.retain(|(_, cells)| cells.iter().any(|cell| !cell.0.is_empty()));
         if columns.is_empty() {
             return empty(self.if_empty);
@@ -210,8 +216,8 @@ impl<'a, T> Table<'a, T> {
     }
 }
 
-/// The rows at these positions after a stable sort. Only they are sorted, because a blacklist may
-/// have millions.
+/// Returns the rows that a stable sort would put at the positions `wanted`. Only those rows are
+/// fully sorted, because a blacklist may have millions.
 fn cut<T>(rows: Vec<T>, wanted: Range<usize>, order: impl Fn(&T, &T) -> Ordering) -> Vec<T> {
     let order = |a: &(usize, T), b: &(usize, T)| order(&a.1, &b.1).then(a.0.cmp(&b.0));
     let mut rows: Vec<(usize, T)> = rows.into_iter().enumerate().collect();

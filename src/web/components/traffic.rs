@@ -1,4 +1,4 @@
-//! The graphs of the statistics.
+//! Renders the mail statistics as graphs.
 
 use maud::{Markup, html};
 use mxfleet_admin::protocol::word;
@@ -10,7 +10,8 @@ use super::parts::{empty, incomplete};
 use super::when::{day, moment};
 use super::{Bar, Chart, Series};
 
-/// Accepted, rejected, delivered and queued mail, and what the figures lack.
+/// Renders the graphs of accepted, rejected, delivered and queued mail, with notes about missing
+/// counts.
 pub(crate) fn traffic(stats: &FleetStats) -> Markup {
     let (total, gaps) = (stats.total(), stats_gaps(stats));
     let is_idle = total == Default::default() && stats.rows.iter().all(|row| row.queued == 0);
@@ -79,7 +80,7 @@ fn color(reason: Reason) -> u8 {
     }
 }
 
-/// The name of the minute, hour or day that begins at a time.
+/// Returns the label of the minute, hour or day that begins at `start`.
 pub fn interval(period: Period, start: UnixTime) -> String {
     match period {
         Period::Hour | Period::Day => moment(start),
@@ -87,13 +88,14 @@ pub fn interval(period: Period, start: UnixTime) -> String {
     }
 }
 
-/// What the figures lack for good.
+/// Returns descriptions of the counts that are permanently missing from `stats`.
 pub fn stats_gaps(stats: &FleetStats) -> Vec<String> {
     let earlier = |at| format!("mail before {} is not counted, or only in part", moment(at));
     stats.counted_since.map(earlier).into_iter().chain(stats.gaps.iter().cloned()).collect()
 }
 
-/// Links to the page at `path` with each period.
+/// Renders a tab for each statistics period, linking to the page at `path`, with `period` marked as
+/// current.
 pub(crate) fn period_tabs(path: &str, period: Period) -> Markup {
     html! {
         nav .tabs aria-label="Period" {

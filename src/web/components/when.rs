@@ -1,4 +1,4 @@
-//! Times and durations for people, always in UTC.
+//! Formats times and durations for display, always in UTC.
 
 use std::time::Duration;
 
@@ -7,29 +7,30 @@ pub(crate) use mxfleet_base::system::clock::{exact_moment, moment};
 use mxfleet_cluster::UnixTime;
 use mxfleet_cluster::duration::round_duration;
 
-/// For programs: RFC 3339, in whole seconds.
+/// Formats a time for programs: RFC 3339, in whole seconds.
 pub(crate) fn rfc3339(at: UnixTime) -> String {
     timestamp(at).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// `2010-04-28`
+/// Formats the date of `at`, such as `2010-04-28`.
 pub(crate) fn day(at: UnixTime) -> String {
     timestamp(at).strftime("%Y-%m-%d").to_string()
 }
 
-/// `April 2010`
+/// Formats the month of `at`, such as `April 2010`.
 pub(crate) fn month(at: UnixTime) -> String {
     timestamp(at).strftime("%B %Y").to_string()
 }
 
-/// `2010-04-28 14:00 to 16:30 UTC`, or with both days.
+/// Formats a time range, such as `2010-04-28 14:00 to 16:30 UTC`. The second date is shown only if
+/// it differs from the first.
 pub(crate) fn span(starts_at: UnixTime, ends_at: UnixTime) -> String {
     let (starts, ends) = (moment(starts_at), moment(ends_at));
     let day = starts.split_inclusive(' ').next().unwrap_or_default();
     format!("{} to {}", starts.trim_end_matches(" UTC"), ends.trim_start_matches(day))
 }
 
-/// `3 minutes ago`
+/// Formats the time since a past event, such as `3 minutes ago`.
 pub(crate) fn ago(duration: Duration) -> String {
     match round_duration(duration) {
         Some(length) => format!("{length} ago"),
@@ -37,13 +38,13 @@ pub(crate) fn ago(duration: Duration) -> String {
     }
 }
 
-/// `in 2 days`
+/// Formats the time until a future event, such as `in 2 days`.
 pub(crate) fn ahead(duration: Duration) -> String {
     round_duration(duration)
         .map_or_else(|| "any moment".to_owned(), |length| format!("in {length}"))
 }
 
-/// `3 minutes`, of a message that waits
+/// Formats an age in rounded units, such as `3 minutes` for a queued message.
 pub(crate) fn age(seconds: u64) -> String {
     round_duration(Duration::from_secs(seconds)).unwrap_or_else(|| "less than a minute".to_owned())
 }

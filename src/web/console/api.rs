@@ -1,4 +1,4 @@
-//! The HTTP API: the calls of the admin API with a token.
+//! The HTTP API, which offers the calls of the admin API to clients with a bearer token.
 //!
 //! ```text
 //! POST /api/v1/customer/add
@@ -29,9 +29,10 @@ use tokio::time::timeout;
 
 use super::{Console, openapi};
 
-/// Size of a body, except from those who provision domains, whose recipient lists may be long.
+/// The maximum size of a request body. Operators who may provision domains have a higher limit,
+/// because recipient lists can be long.
 const BYTES_MAX: usize = 1 << 20;
-/// How long it may take to arrive.
+/// The time limit for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn router() -> Router<Console> {
@@ -65,7 +66,8 @@ async fn full(
     respond(answer(&console, &subject, Some(verb), request).await)
 }
 
-/// The token is checked before the body is read, so that strangers cannot use memory.
+/// Authenticates an API request and runs its call. The token is checked before the body is read, so
+/// that unauthenticated clients cannot use up memory.
 async fn answer(
     console: &Console,
     subject: &str,
@@ -75,7 +77,7 @@ async fn answer(
     let (parts, body) = request.into_parts();
     let authorization = parts.headers.get(header::AUTHORIZATION);
     let token = authorization.and_then(|value| value.to_str().ok()?.split_once(' '));
-    // RFC 9110 section 11.1.
+    // The authentication scheme is case-insensitive (RFC 9110 section 11.1).
     let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let (Some((_, token)), Some(&Visitor(client))) = (token, parts.extensions.get::<Visitor>())
     else {
@@ -100,7 +102,9 @@ async fn answer(
     options.numbered(actor, answer).await
 }
 
-/// The request ID from an error stands for itself. Other keys of two operators never collide.
+/// Derives a request ID from an idempotency key. A key of 32 hex digits, as an error returns it, is
+/// the ID itself. Other keys are hashed with the operator's name, so that the keys of two operators
+/// never collide.
 fn request_id(operator: &str, key: &[u8]) -> u128 {
     let id = str::from_utf8(key).ok().filter(|text| text.len() == 32);
     id.and_then(|text| u128::from_str_radix(text, 16).ok()).unwrap_or_else(|| {
@@ -109,7 +113,7 @@ fn request_id(operator: &str, key: &[u8]) -> u128 {
     })
 }
 
-/// Put the path into the body.
+/// Builds an admin call from the `subject` and `verb` of the URL path and the JSON `body`.
 pub(super) fn call(subject: &str, verb: Option<String>, body: &[u8]) -> Result<Call, ApiError> {
     let mut fields: Map<String, Value> = match body.trim_ascii() {
         [] => Map::new(),

@@ -1,4 +1,4 @@
-//! What needs attention now, the worst first. Pure.
+//! Lists the problems that need an operator's attention now, worst first. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use super::problem::{FleetSignals, Problem, Side};
 use super::{causes, hosts};
 use crate::components::{Level, counted, query_value, time};
 
-/// Domains under attack that get a row each.
+/// The maximum number of domains under a dictionary attack that get a row of their own. The
+/// remaining domains share one row.
 const DOMAINS_MAX: usize = 8;
 
 impl FleetSignals<'_> {
@@ -91,7 +92,8 @@ impl FleetSignals<'_> {
         Some(Problem { level: Level::Reduced, side: Side::Ours, title, href, detail })
     }
 
-    /// The status page warns customers for as long as somebody forgets to resolve one.
+    /// Returns a problem for each open, unplanned notice, because the status page keeps warning
+    /// customers until someone resolves the notice.
     fn notices(&self) -> impl Iterator<Item = Problem> {
         let is_open = |row: &&Notice| row.status(self.now.time()) == NoticeStatus::Open;
         self.state.notices().iter().filter(is_open).filter(|row| !row.is_planned()).map(|row| {
@@ -100,7 +102,8 @@ impl FleetSignals<'_> {
         })
     }
 
-    /// Tokens that a program still uses, and that expire soon or have expired.
+    /// Returns a problem for each API token that is still in use, and that expires soon or has
+    /// expired.
     fn tokens(&self) -> impl Iterator<Item = Problem> {
         let now = self.now.time();
         self.state.operators().expiring_tokens(now).filter_map(move |token| {
@@ -138,7 +141,7 @@ impl FleetSignals<'_> {
     }
 }
 
-/// Hosts whose health has the same problem share a row.
+/// Returns the problems of the hosts. Hosts that are unhealthy for the same cause share one row.
 fn hosts_by_cause(rows: &[HostRow]) -> Vec<Problem> {
     let (mut causes, mut all) = (BTreeMap::<_, (_, Vec<&str>)>::new(), Vec::new());
     for row in rows {
@@ -156,14 +159,15 @@ fn hosts_by_cause(rows: &[HostRow]) -> Vec<Problem> {
             [name] => format!("Host {name} is {words}"),
             names => format!("Hosts {} are {words}", names.join(", ")),
         };
-        // The page of any of them has the remedy.
+        // Link to the first host of the group, because the page of any of these hosts shows the
+        // remedy.
         let href = format!("/hosts/{}", query_value(names[0]));
         Problem::new(level, title, &href, &format!("The cause: {cause}."))
     }));
     all
 }
 
-/// A host that does not answer, or whose drain is late.
+/// Returns a problem if the host does not answer, or if its drain has missed the deadline.
 fn host(row: &HostRow) -> Option<Problem> {
     let href = format!("/hosts/{}", query_value(&row.name));
     let (level, words) = hosts::condition(row);

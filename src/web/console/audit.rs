@@ -1,4 +1,4 @@
-//! The audit log as a table, and as a file.
+//! Shows the audit log as a table, and offers it as a CSV download.
 
 use axum::Router;
 use axum::extract::Query;
@@ -28,13 +28,13 @@ struct Of {
     kind: String,
 }
 
-/// `GET /audit`
+/// Handles `GET /audit`: shows a searchable table of audit records.
 async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
     let content = read(&session, move |state| render(state, listing, &of)).await?;
     Ok(page(&session, "Audit log", PATH, &content))
 }
 
-/// `GET /audit.csv`: all records that match.
+/// Handles `GET /audit.csv`: returns all matching audit records as a CSV file.
 async fn download(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
     let file = read(&session, move |state| {
         let entries = call(&listing, &of).find(state)?;
@@ -47,7 +47,8 @@ async fn download(session: Session, Query(listing): Query<Listing>, Query(of): Q
     Ok((headers, file.await?).into_response())
 }
 
-/// A session at these paths has the permission to read the log.
+/// Waits for pending audit records, and then runs `work` on the replicated state in a blocking
+/// thread. The `Session` extractor has already checked the permission to read the log.
 async fn read<T: Send + 'static>(
     session: &Session,
     work: impl FnOnce(&State) -> Answer<T> + Send + 'static,
@@ -60,7 +61,8 @@ async fn read<T: Send + 'static>(
         .map_err(|error| Failure::new(session, &error))
 }
 
-/// An unknown kind in an edited URL stands for all.
+/// Builds the audit search from the URL parameters. An unknown kind in a hand-edited URL selects
+/// all kinds.
 fn call(listing: &Listing, of: &Of) -> AuditCall {
     let kind = parse_kind(&of.kind).into_iter().collect();
     AuditCall { kind, contains: Some(listing.needle()), ..AuditCall::default() }
@@ -124,7 +126,8 @@ fn to_csv(entries: &[&AuditEntry]) -> std::io::Result<Vec<u8>> {
     file.into_inner().map_err(csv::IntoInnerError::into_error)
 }
 
-/// Spreadsheets run a cell that looks like a formula, and many split cells at a semicolon, too.
+/// Escapes `cell` so that a spreadsheet does not run it as a formula. Text after a semicolon is
+/// escaped too, because many spreadsheets split cells there.
 fn inert(cell: &str) -> String {
     let mut text = String::with_capacity(cell.len());
     let mut is_start = true;

@@ -24,7 +24,7 @@ struct Of {
     customer: String,
 }
 
-/// `GET /blacklist`
+/// Handles `GET /blacklist`: shows a searchable table of blacklisted recipients.
 async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query<Of>) -> Shown {
     let state = session.admin.cluster.view();
     let content = run_blocking(move || render(&state, listing, &of.customer)).await;
@@ -32,7 +32,8 @@ async fn show(session: Session, Query(listing): Query<Listing>, Query(of): Query
     Ok(page(&session, "Blacklist", "/blacklist", &content))
 }
 
-/// Reads the whole blacklist. `customer`: only its recipients, unless it is empty.
+/// Renders the blacklist page, which scans the whole blacklist. If `customer` is not empty, only
+/// that customer's recipients are shown.
 fn render(state: &State, listing: Listing, customer: &str) -> Markup {
     let (needle, listing, now) = (listing.needle(), listing.or_sorted("-until"), wall_time());
     let customer_of = |key: &str| state.domains().get(domain_of(key)).map(|row| &*row.customer);

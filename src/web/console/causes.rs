@@ -1,4 +1,5 @@
-//! Groups the domains whose mail waits by the cause that they share. Pure.
+//! Groups the domains with delayed mail by their common cause, for the overview page. This module
+//! does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,22 +13,25 @@ use super::standing::domain_path;
 use crate::components::health::{Health, Healths};
 use crate::components::{counted, query_value, time};
 
-/// Causes that are listed, those with the most mail. The list of domains has all.
+/// The maximum number of causes that get a row; the most serious and those with the most mail come
+/// first. The list of domains shows every problem.
 const CAUSES_MAX: usize = 8;
-/// Domains that the row of a cause names.
+/// The maximum number of domains that the row of one cause lists by name.
 const NAMED_MAX: usize = 3;
 const ALL: &str = "/domains?status=problem";
 
-/// What the domains of one row have in common.
+/// The cause that the delayed domains of one row have in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Shared<'a> {
-    /// These hosts of ours fail with many servers.
+    /// These hosts of the fleet cannot deliver to many different servers.
     Hosts(Vec<&'a str>),
-    /// A route, or the name of a domain that is routed by its own MX records, and its problem.
+    /// One server has this problem. The server is identified by its route, or by the domain's name
+    /// if the domain is routed by its own MX records.
     Server(String, Health),
 }
 
-/// One row for each cause.
+/// Returns one problem for each cause of delayed mail, and one more that sums up the causes beyond
+/// `CAUSES_MAX`.
 pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
     let FleetSignals { state, now, queues, .. } = *signals;
     let healths = Healths::new(state, now, queues.deferred());
@@ -36,7 +40,8 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
         let health = healths.of_delivery(domain);
         let shared = match (healths.incident(domain), &domain.route) {
             (Some(one), _) if one.cause == Cause::Host => Shared::Hosts(one.failing.clone()),
-            // What the server lacks depends on the options of the domain.
+            // Whether a server is incompatible depends on the options of each domain, so such
+            // domains are not grouped by route.
             (Some(one), _) if one.kind == ProblemKind::Incompatible => {
                 Shared::Server(domain.name.clone(), health)
             }
@@ -51,7 +56,7 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<Problem> {
             (healths.of_delivery(one), Reverse(queues.messages(&one.name)))
         });
     }
-    // No group is empty, and its first domain is its worst.
+    // `domains[0]` is the worst domain of its group: no group is empty, and each was sorted above.
     groups.sort_by_cached_key(|(shared, domains)| {
         let is_minor = healths.of_delivery(domains[0]) == Health::Deferred;
         (matches!(shared, Shared::Server(..)), is_minor, Reverse(messages(signals, domains)))
@@ -115,7 +120,8 @@ fn row(
     Problem { level: health.level(), side, title, href, detail }
 }
 
-/// What finds the domains with this route in their list.
+/// Returns the first server of `route`, as a search text that finds the domains with this route in
+/// the list of domains.
 fn first_server(route: &Route) -> String {
     match route {
         Route::Servers(servers) => servers.first().map(ToString::to_string).unwrap_or_default(),

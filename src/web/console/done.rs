@@ -1,7 +1,7 @@
-//! The result of a form, which the page after it shows once.
+//! Flash messages: the result of a submitted form, which the next page shows once.
 //!
-//! A cookie carries it across the redirect. In the URL, it would stay in bookmarks, and any link
-//! could make the console display a text.
+//! A cookie carries the message across the redirect. A message in the URL would stay in bookmarks,
+//! and would let any link make the console display arbitrary text.
 
 use std::convert::Infallible;
 
@@ -17,10 +17,12 @@ use mxfleet_admin::protocol::Changed;
 use crate::components::{Level, alert};
 
 const COOKIE: &str = "mxfleet_done";
-/// Browsers drop a cookie of more than 4096 bytes.
+/// The maximum size of a flash message before Base64 encoding. Browsers drop a cookie of more than
+/// 4096 bytes.
 const TEXT_BYTES_MAX: usize = 2500;
 
-/// What was done, and in a second line what the operator should know.
+/// The flash message from the request's cookie. Its first line states what was done, and its second
+/// line holds any warning.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Done(Option<String>);
 
@@ -47,7 +49,7 @@ impl Done {
     }
 }
 
-/// Go to `path`, which shows `what` was done and the warning of the call.
+/// Redirects to `path`, with `what` and the warning in `changed` as the flash message.
 pub(super) fn redirect(path: &str, what: &str, changed: &Changed) -> Response {
     let text = format!("{what}\n{}", without_commands(changed.warning.as_deref().unwrap_or("")));
     let text = text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default();
@@ -56,13 +58,15 @@ pub(super) fn redirect(path: &str, what: &str, changed: &Changed) -> Response {
     ([(header::SET_COOKIE, cookie)], Redirect::to(path)).into_response()
 }
 
-/// The same after a form that edits a row.
+/// Redirects to `path` after an edit form, with a flash message that states whether anything
+/// changed.
 pub(super) fn saved(path: &str, changed: &Changed) -> Response {
     let what = if changed.changed > 0 { "The changes were saved." } else { "Nothing has changed." };
     redirect(path, what, changed)
 }
 
-/// Delete the cookie with the page that shows it.
+/// Deletes the flash cookie in the response to the GET request that displays it, so that the
+/// message appears once.
 pub(super) async fn once(request: Request, next: Next) -> Response {
     let is_shown = request.method() == Method::GET && cookie(request.headers()).is_some();
     let mut response = next.run(request).await;
@@ -78,8 +82,8 @@ fn cookie(headers: &HeaderMap) -> Option<&[u8]> {
     cookies.find_map(|one| one.trim().strip_prefix(COOKIE)?.strip_prefix('=')).map(str::as_bytes)
 }
 
-/// A message of an admin call without its advice for the command line. Messages state what
-/// happened, and after a semicolon what helps.
+/// Removes command-line advice from an error or warning of an admin call. Such messages state what
+/// happened, and give the advice after a semicolon.
 pub(super) fn without_commands(message: &str) -> String {
     let sentence = |sentence: &str| {
         let is_command = |clause: &str| clause.contains("`mxfleet ") || clause.contains(" --");

@@ -1,7 +1,8 @@
-//! Forms that change something: what is saved, what was typed, and what is wrong with that.
+//! The state of the console's edit forms: the saved values, the submitted values, and validation
+//! errors.
 //!
-//! A form also submits the values that it was opened with. So only what the operator changed is
-//! sent, and a change that somebody else made in the meantime is noticed.
+//! A form also submits the values that it was opened with. That lets the console apply only what
+//! the operator changed, and detect a change that someone else made in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +20,17 @@ use super::{Failure, page};
 use crate::components::when::rfc3339;
 use crate::components::{Field, Level, alert, heading};
 
-/// The fields that a browser has submitted.
+/// The form fields that a browser has submitted, by name.
 pub(super) type Typed = BTreeMap<String, String>;
 
-/// Fail unless the operator's role allows a call, before its page is shown.
+/// Returns an error page unless the operator's role allows `call`. Handlers check this before they
+/// show the form for the call.
 pub(super) fn require(session: &Session, call: &Call) -> Result<(), Failure> {
     let refuse = || Failure::new(session, &ApiError::forbidden("Your role does not allow this."));
     if session.may(call) { Ok(()) } else { Err(refuse()) }
 }
 
-/// The value of a `datetime-local` field for a time.
+/// Formats `at` as the value of a `datetime-local` input, such as `2010-05-31T12:00`.
 pub(super) fn minute(at: UnixTime) -> String {
     rfc3339(at).chars().take("2010-05-31T12:00".len()).collect()
 }
@@ -40,50 +42,52 @@ struct Entry {
     error: Option<String>,
 }
 
-/// The state of a form. Its fields have the names that they have in the admin call.
+/// The values and validation errors of a form. Its fields have the same names as in the admin call
+/// that it makes.
 #[derive(Debug)]
 pub(super) struct Form {
     entries: BTreeMap<&'static str, Entry>,
-    /// Why it was refused, if it was, and the status of that page.
+    /// The error message and HTTP status to respond with, if the form was refused.
     refusal: Option<(String, StatusCode)>,
 }
 
-/// What surrounds the fields of a form.
+/// The parts of a form's page other than the fields: breadcrumbs, title, target URL and buttons.
 pub(super) struct Frame<'a> {
-    /// The way to its page: path and label. "Cancel" leads to the last one.
+    /// The breadcrumbs, as pairs of path and label. The "Cancel" link leads to the last entry.
     pub(super) trail: &'a [(&'a str, &'a str)],
     pub(super) title: &'a str,
     pub(super) action: &'a str,
-    /// Without any, the page only explains why.
+    /// The submit buttons. A page that only explains why the action is impossible has none.
     pub(super) buttons: Markup,
 }
 
-/// Browsers send line breaks as CRLF.
+/// Trims `text`, and converts the CRLF line breaks that browsers send into LF.
 fn normal(text: &str) -> String {
     text.trim().replace("\r\n", "\n")
 }
 
 impl Form {
-    /// A form with these fields, and the values that they have now.
+    /// Creates a form from the names of its fields and their currently saved values.
     pub(super) fn new(saved: impl IntoIterator<Item = (&'static str, String)>) -> Self {
         let entry = |saved: String| Entry { value: saved.clone(), saved, error: None };
         let entries = saved.into_iter().map(|(name, saved)| (name, entry(normal(&saved))));
         Self { entries: entries.collect(), refusal: None }
     }
 
-    /// A form whose fields are empty.
+    /// Creates a form in which the fields `names` are all empty.
     pub(super) fn blank(names: &[&'static str]) -> Self {
         Self::new(names.iter().map(|name| (*name, String::new())))
     }
 
-    /// A form without fields whose call has failed.
+    /// Creates a form without fields that shows the `error` of a failed call.
     pub(super) fn refused(error: &ApiError) -> Self {
         let mut form = Self::blank(&[]);
         form.refuse(error);
         form
     }
 
-    /// With the operator's changes. It is refused if the saved values have changed as well.
+    /// Applies the submitted values to the form. The form is refused if someone else has saved
+    /// different values since it was opened.
     pub(super) fn filled(mut self, typed: &Typed) -> Self {
         let mut is_outdated = false;
         for (name, entry) in &mut self.entries {
@@ -111,25 +115,26 @@ impl Form {
         self.entries.get(name).map_or("", |entry| &entry.value)
     }
 
-    /// The value, unless it is empty.
+    /// Returns the value of the field `name`, or `None` if it is empty.
     pub(super) fn given(&self, name: &str) -> Option<String> {
         Some(self.value(name).to_owned()).filter(|value| !value.is_empty())
     }
 
-    /// The value, if it is not the saved one.
+    /// Returns the value of the field `name` if it differs from the saved value.
     pub(super) fn changed(&self, name: &str) -> Option<&str> {
         let entry = self.entries.get(name).filter(|entry| entry.value != entry.saved);
         entry.map(|entry| entry.value.as_str())
     }
 
-    /// The new value of a field for a time in UTC. An invalid one is marked.
+    /// Parses the field `name` as a time in UTC, if the field was changed. An invalid time is
+    /// recorded as an error of the field.
     pub(super) fn time(&mut self, name: &str) -> Option<UnixTime> {
         let text = self.changed(name).filter(|text| !text.is_empty())?;
         let parsed = time::parse(text).or_else(|_| time::parse(&format!("{text}Z")));
         parsed.map_err(|why| self.mark(name, &why)).ok()
     }
 
-    /// Mark those of these fields that are empty.
+    /// Records an error for each of the fields `names` that is empty.
     pub(super) fn demand(&mut self, names: &[&str]) {
         for name in names {
             if self.value(name).is_empty() {
@@ -138,7 +143,8 @@ impl Form {
         }
     }
 
-    /// Refuse the value of a field. The first reason stays.
+    /// Records `why` as the error of the field `name`, and refuses the form. An earlier error of
+    /// the field is kept.
     pub(super) fn mark(&mut self, name: &str, why: &str) {
         let why = without_commands(why);
         let text = match self.entries.get_mut(name) {
@@ -151,7 +157,8 @@ impl Form {
         self.refusal.get_or_insert((text, StatusCode::UNPROCESSABLE_ENTITY));
     }
 
-    /// Show the error of a call: beside the fields that it names, or else above the form.
+    /// Records the `error` of an admin call, to be shown beside the fields that it names, or else
+    /// above the form.
     pub(super) fn refuse(&mut self, error: &ApiError) {
         for (name, why) in &error.fields {
             self.mark(name, why);
@@ -161,7 +168,7 @@ impl Form {
         self.refusal = Some((text, error.kind.status()));
     }
 
-    /// Whether nothing was refused so far.
+    /// Returns whether the form has no errors so far.
     pub(super) fn is_valid(&self) -> bool {
         self.refusal.is_none()
     }
@@ -171,7 +178,8 @@ impl Form {
         Field::new(name, label, self.value(name)).error(error)
     }
 
-    /// The hidden fields with the saved values, for a form that changes a row.
+    /// Renders the saved values as hidden inputs, so that a concurrent change can be detected when
+    /// the form is submitted.
     pub(super) fn saved(&self) -> Markup {
         html! {
             @for (name, entry) in &self.entries {
@@ -180,19 +188,19 @@ impl Form {
         }
     }
 
-    /// Why it was refused, if it was.
+    /// Renders the reason why the form was refused, or nothing if the form is valid.
     pub(super) fn alert(&self) -> Markup {
         html! {
             @if let Some((text, _)) = &self.refusal { (alert(Level::Issue, &html! { (text) })) }
         }
     }
 
-    /// The status of a page with this form.
+    /// Returns the HTTP status for a page with this form: 200, or the status of the form's error.
     pub(super) fn status(&self) -> StatusCode {
         self.refusal.as_ref().map_or(StatusCode::OK, |(_, status)| *status)
     }
 
-    /// A page that has only this form.
+    /// Builds the response for a page that contains only this form.
     pub(super) fn page(&self, session: &Session, frame: &Frame<'_>, fields: &Markup) -> Response {
         let Frame { trail, title, action, buttons } = frame;
         let path = |step: Option<&(&str, &str)>| step.map_or("/", |step| step.0).to_owned();

@@ -1,4 +1,4 @@
-//! The page of one host.
+//! The console page with the details of one host.
 
 use axum::Router;
 use axum::extract::{Path, Query};
@@ -28,11 +28,12 @@ pub(super) fn router() -> Router<Console> {
 
 #[derive(Deserialize)]
 struct Wanted {
-    /// Run all checks of `doctor`. They take seconds, so a visit alone does not.
+    /// If present, the page runs all checks of `mxfleet doctor`. The checks take seconds, so an
+    /// ordinary visit skips them.
     doctor: Option<String>,
 }
 
-/// `GET /hosts/NAME`
+/// Handles `GET /hosts/NAME`: shows the host's health, traffic, details and MX names.
 async fn show(
     session: Session,
     Path(name): Path<String>,
@@ -111,7 +112,7 @@ fn health(host: &HostRow, diagnosis: Option<&Diagnosis>) -> Markup {
     }
 }
 
-/// A text in which backticks enclose code.
+/// Renders `text` with the parts between backticks as `<code>` elements.
 fn with_code(text: &str) -> Markup {
     html! {
         @for (at, part) in text.split('`').enumerate() {

@@ -1,4 +1,4 @@
-//! Hosts and their MX names.
+//! The console page that lists the hosts and their MX names.
 
 use axum::Router;
 use axum::routing::get;
@@ -24,7 +24,7 @@ pub(super) async fn names(session: &Session) -> Result<Vec<NameRow>, Failure> {
     session.call(Call::Name(NameCall::List { all: false })).await
 }
 
-/// `GET /hosts`
+/// Handles `GET /hosts`: shows the tables of hosts and MX names.
 async fn list(session: Session) -> Shown {
     let hosts: Vec<HostRow> = session.call(Call::Host(HostCall::List)).await?;
     let names = names(&session).await?;
@@ -40,7 +40,8 @@ async fn list(session: Session) -> Shown {
     Ok(page(&session, "Hosts", "/hosts", &content))
 }
 
-/// One word for the state of a host, its health, and whether it answers.
+/// Returns the severity and the short label that sum up a host's state, its health, and whether it
+/// answers.
 pub(super) fn condition(host: &HostRow) -> (Level, &'static str) {
     let severity = host.health.as_ref().and_then(HostHealth::severity);
     match (host.state, host.answers) {
@@ -67,7 +68,7 @@ pub(super) fn link(name: &str) -> Markup {
     html! { a href={ "/hosts/" (query_value(name)) } { (name) } }
 }
 
-/// Each host with its state and its MX names.
+/// Creates a table with columns for each host's name, status and MX names.
 pub(super) fn table<'a>() -> Table<'a, HostRow> {
     Table::<HostRow>::new("Hosts", "There are no hosts.")
         .column("Host", |host| link(&host.name))
@@ -108,7 +109,7 @@ pub(super) fn names_table<'a>() -> Table<'a, NameRow> {
         })
 }
 
-/// The progress of a drain.
+/// Renders the progress of a host's drain.
 pub(super) fn drain(row: &DrainRow) -> Markup {
     let step = match row.step {
         DrainStep::Names => "1 of 4: move its MX names",

@@ -1,4 +1,4 @@
-//! Logging in and out, and what a browser presents afterward.
+//! Logging in to and out of the console, and authenticating a browser's requests.
 //!
 //! A login link is exchanged for a session in the replicated state, so the session is valid on all
 //! hosts and the link works once in the whole fleet. With single sign-on, a proxy names the
@@ -27,7 +27,8 @@ use super::Console;
 use crate::components::{Shell, Width, heading};
 
 const COOKIE: &str = "mxfleet_console";
-/// Parts of the `User-Agent` of programs that fetch the links in chats and mail.
+/// Substrings of the `User-Agent` header that identify programs that fetch the links in chats and
+/// mail.
 const ROBOTS: [&str; 8] =
     ["bot", "crawl", "spider", "preview", "externalhit", "whatsapp", "slack", "microsoft office"];
 
@@ -38,14 +39,15 @@ pub(super) fn router() -> Router<Console> {
         .fallback(nothing)
 }
 
-/// Any other path, with or without a session.
+/// Answers a request for an unknown path with a 404 page, whether or not the visitor is logged in.
 async fn nothing(State(console): State<Console>) -> Response {
     let text = html! { p { a href="/" { "Go to the overview" } } };
     console.outside(StatusCode::NOT_FOUND, "There is no such page", &text)
 }
 
 impl Console {
-    /// The operator at a browser. An `Err` has the page for everybody else.
+    /// Identifies the operator from the single sign-on header or the session cookie. `Err` holds
+    /// the page to show if that fails.
     pub(super) async fn authenticate(
         &self,
         headers: &HeaderMap,
@@ -84,8 +86,9 @@ impl Console {
         }
     }
 
-    /// The name that a trusted proxy sends. Several values make a name that no operator has: a
-    /// proxy that appends its own would otherwise let the client choose.
+    /// Returns the identity that a trusted single sign-on proxy sends in its header. Repeated
+    /// headers are joined into a name that no operator has; a proxy that only appends its header
+    /// would otherwise let the client choose the name.
     fn identity(&self, headers: &HeaderMap, peer: IpAddr) -> Option<Credential> {
         let name = self.config.identity_header.as_deref()?;
         self.config.proxies.iter().find(|network| network.contains(&peer.to_canonical()))?;
@@ -95,9 +98,10 @@ impl Console {
         Some(values.join(", ")).filter(|name| !name.is_empty()).map(Credential::Identity)
     }
 
-    /// Exchange a link for a session. Returns the secret of the session.
+    /// Exchanges a login link for a session, and returns the secret of the session.
     async fn begin_session(&self, operator: &Operator, link: [u8; 32]) -> Answer<String> {
-        // A command that is applied only when the quorum returns would use up the link.
+        // Check for a quorum first: a login command that is applied later, when the quorum returns,
+        // would use up the link for nothing.
         await_quorum(&self.admin.cluster).await?;
         let secret = new_secret()?;
         let (actor, session) = (self.actor(operator), secret.hash());
@@ -107,14 +111,16 @@ impl Console {
         Ok(secret.reveal())
     }
 
-    /// The name of an operator in the audit log.
+    /// Returns the name under which the audit log records this operator's actions in the console.
     pub(super) fn actor(&self, operator: &Operator) -> String {
         format!("{} at {} (console)", operator.name, self.admin.node)
     }
 
-    /// `Lax`: other sites can link to the console, but cannot send its forms.
+    /// Returns the header that sets the session cookie. With `SameSite=Lax`, other sites can link
+    /// to the console, but cannot submit its forms.
     fn set_cookie(&self, secret: &str, seconds: u64) -> [(HeaderName, String); 1] {
-        // A reverse proxy may use HTTPS in its place.
+        // The cookie is also marked `Secure` if `console.url` is an HTTPS URL, because a reverse
+        // proxy may terminate TLS for the console.
         let view = self.admin.cluster.view();
         let url = view.settings().get(settings::console::URL).unwrap_or_default();
         let is_secure = self.config.https || url.starts_with("https://");
@@ -145,7 +151,7 @@ impl Console {
         error.with_retry_after(self.outside(error.kind.status(), title, &html! { p { (text) } }))
     }
 
-    /// A page for somebody who is not logged in.
+    /// Builds a page without navigation, for a visitor who is not logged in.
     fn outside(&self, status: StatusCode, title: &str, text: &Markup) -> Response {
         let view = self.admin.cluster.view();
         let shell = Shell {
@@ -171,8 +177,8 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
     secret.filter(|secret| !secret.is_empty())
 }
 
-/// Whether a request for a link may have been sent without a person who wants to log in: by a chat
-/// program for a preview, by a browser in advance, or by another site.
+/// Returns whether a login link may have been requested without a person who wants to log in: for a
+/// chat preview, by a browser's prefetch, or by another site.
 fn needs_confirmation(method: &Method, headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let agent = text("user-agent").unwrap_or_default().to_ascii_lowercase();
@@ -183,7 +189,8 @@ fn needs_confirmation(method: &Method, headers: &HeaderMap) -> bool {
             || text("sec-fetch-site").is_some_and(|site| site != "none"))
 }
 
-/// `GET /login/SECRET`, and `POST` from the page that asks for confirmation.
+/// Handles `GET /login/SECRET`, and the `POST` from its confirmation page: exchanges the login link
+/// for a session.
 async fn login(
     State(console): State<Console>,
     Path(secret): Path<String>,
@@ -218,7 +225,8 @@ async fn login(
     }
 }
 
-/// `POST /logout`. The browser forgets the cookie even if the session cannot be ended.
+/// Handles `POST /logout`. The session cookie is deleted even if the session cannot be ended in the
+/// replicated state.
 async fn logout(
     State(console): State<Console>,
     Extension(Visitor(client)): Extension<Visitor>,

@@ -1,4 +1,4 @@
-//! Finds mail, and shows what happened to a message.
+//! The console pages that search for mail and show what happened to a message.
 
 use axum::Router;
 use axum::extract::{Path, Query, Request};
@@ -25,7 +25,7 @@ pub(super) fn router() -> Router<Console> {
         .route("/mail/{id}/{action}", post(operate).get(back))
 }
 
-/// `GET /mail`: without a search, the newest mail.
+/// Handles `GET /mail`: shows the search results, or the newest mail if the search is empty.
 async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
     if let Some(id) = form.queue_id() {
         return Ok(Redirect::to(&format!("/mail/{id}")).into_response());
@@ -46,7 +46,7 @@ async fn search(session: Session, Query(form): Query<MailForm>) -> Shown {
     Ok(response)
 }
 
-/// `GET /mail/failures`
+/// Handles `GET /mail/failures`: lists the mail that failed without a bounce and is kept.
 async fn kept(session: Session, Query(form): Query<KeptForm>) -> Shown {
     let find = async {
         session.try_call(on_all_hosts(QueueCall::Kept(form.selection(None)?.conditions))).await
@@ -60,7 +60,7 @@ async fn kept(session: Session, Query(form): Query<KeptForm>) -> Shown {
     Ok(page(&session, FAILURES.1, "/mail", &content))
 }
 
-/// `POST /mail/failures`
+/// Handles `POST /mail/failures`: queues the selected kept mail again.
 async fn requeue(session: Session, request: Request) -> Shown {
     let form: KeptForm = session.fields(request).await?;
     let selection = form.selection(None).map_err(|error| Failure::new(&session, &error))?;
@@ -72,7 +72,8 @@ pub(super) fn on_all_hosts(call: QueueCall) -> Call {
     Call::Queues(QueuesCall { host: None, call })
 }
 
-/// A rejected recipient has a page that explains it.
+/// Returns the path that a search result links to: the message's page, or for a rejection the page
+/// that checks the recipient.
 fn link(row: &TraceRow) -> Option<String> {
     match (&row.id, &row.to) {
         (Some(id), _) => Some(format!("/mail/{id}")),
@@ -81,7 +82,7 @@ fn link(row: &TraceRow) -> Option<String> {
     }
 }
 
-/// `GET /mail/ID`
+/// Handles `GET /mail/ID`: shows the history of one message.
 async fn message(session: Session, Path(id): Path<String>) -> Shown {
     if !is_queue_id(&id) {
         let error = ApiError::not_found(format!("{} is not a queue ID", id.escape_debug()));
@@ -117,7 +118,7 @@ fn action(id: &str, action: &str, label: &str) -> Markup {
     }
 }
 
-/// `POST /mail/ID/ACTION`
+/// Handles `POST /mail/ID/ACTION`: retries, holds or releases the message.
 async fn operate(session: Session, Path((id, action)): Path<(String, String)>) -> Shown {
     let selection = Selection { ids: vec![id.clone()], ..Selection::default() };
     let call = match action.as_str() {
@@ -130,7 +131,8 @@ async fn operate(session: Session, Path((id, action)): Path<(String, String)>) -
     Ok(back(Path((id, action))).await.into_response())
 }
 
-/// A restarted browser repeats a submitted form as GET.
+/// Redirects a GET of the form's URL to the message's page, because a restarted browser repeats a
+/// submitted form as a GET.
 async fn back(Path((id, _)): Path<(String, String)>) -> Redirect {
     Redirect::to(&format!("/mail/{}", query_value(&id)))
 }

@@ -1,7 +1,8 @@
-//! The web console for support desks, and the HTTP API. They have a listener of their own.
+//! The web console for support desks, and the HTTP API. The two share a listener that is separate
+//! from the public site's.
 //!
-//! Each page and each request is a call of the admin API in the name of an operator, whose role
-//! limits it ([`mxfleet_admin::access`]). Pages work without JavaScript.
+//! Each page and each API request calls the admin API on behalf of an operator, whose role limits
+//! what is allowed ([`mxfleet_admin::access`]). Pages work without JavaScript.
 
 mod api;
 mod attention;
@@ -44,7 +45,7 @@ use mxfleet_cluster::settings;
 use crate::components::{Level, Shell, Width, alert, assets, heading};
 use session::Session;
 
-/// The pages: path and label.
+/// The entries of the console's navigation bar, as pairs of path and label.
 const NAVIGATION: &[(&str, &str)] = &[
     ("/", "Overview"),
     ("/mail", "Mail"),
@@ -57,26 +58,27 @@ const NAVIGATION: &[(&str, &str)] = &[
     (audit::PATH, "Audit log"),
 ];
 
-/// How often the audit log records the single sign-on of an operator at one host: once a shift.
+/// The minimum time between two audit records of an operator's single sign-on at one host: one work
+/// shift.
 const SIGN_ON_PERIOD: Duration = Duration::from_hours(8);
 
-/// What the handlers work with.
+/// The state that all HTTP handlers of the console and the API share.
 #[derive(Clone)]
 pub struct Console {
     admin: Arc<Admin>,
     config: Arc<ConsoleAccess>,
-    /// The operators whose single sign-on was recorded lately.
+    /// The operators whose single sign-on was recently recorded in the audit log.
     signed_on: Arc<Rate<String>>,
 }
 
 impl Console {
-    /// The console of this node.
+    /// Creates the console of this node, which makes its calls through `admin`.
     pub fn new(admin: Arc<Admin>, config: ConsoleAccess) -> Self {
         let signed_on = Arc::new(Rate::new(1, SIGN_ON_PERIOD));
         Self { admin, config: Arc::new(config), signed_on }
     }
 
-    /// All pages, and the API.
+    /// Returns the router for all console pages and the HTTP API.
     pub fn router(self) -> Router {
         Router::new()
             .merge(login::router())
@@ -100,18 +102,20 @@ impl Console {
     }
 }
 
-/// Without this, the `Origin` of our own forms would be `null`, as that of a stranger's can be.
+/// Returns the `<meta>` tag that sets the referrer policy. Without it, browsers would submit our
+/// own forms with `Origin: null`, which a forged request can have too.
 fn head() -> Markup {
     html! { meta name="referrer" content="same-origin"; }
 }
 
-/// Keep pages and answers out of caches.
+/// Adds `Cache-Control: no-store`, so that pages and API answers are never cached.
 async fn private(mut answer: Response) -> Response {
     answer.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer
 }
 
-/// A page of the console.
+/// Builds the response for a console page with `content`. `place` is the path of the navigation
+/// entry to mark as current.
 fn page(session: &Session, title: &str, place: &str, content: &Markup) -> Response {
     let view = session.admin.cluster.view();
     let account = html! {
@@ -134,7 +138,7 @@ fn page(session: &Session, title: &str, place: &str, content: &Markup) -> Respon
     ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], shell.around(content).0).into_response()
 }
 
-/// A call that failed, as a page.
+/// The error page for a call that failed.
 struct Failure(Box<Response>);
 
 impl Failure {
@@ -155,5 +159,5 @@ impl axum::response::IntoResponse for Failure {
     }
 }
 
-/// A page, or why there is none.
+/// The result of a page handler: the requested page, or an error page.
 type Shown = Result<Response, Failure>;

@@ -51,7 +51,7 @@ fn end(notice: &Notice) -> Markup {
     notice.resolved_at.or(notice.ends_at).map(time).unwrap_or_default()
 }
 
-/// `GET /notices`: those that are not resolved first, then the newest.
+/// Handles `GET /notices`: lists the notices, unresolved ones first and then newest first.
 async fn list(session: Session, Query(listing): Query<Listing>) -> Shown {
     let (view, now) = (session.admin.cluster.view(), session.admin.now().time());
     let (needle, listing) = (listing.needle(), listing.or_sorted("status"));
@@ -111,14 +111,14 @@ fn post_page(session: &Session, form: &Form) -> Response {
     form.page(session, &Frame { trail: TRAIL, title, action: "/add-notice", buttons }, &fields)
 }
 
-/// `GET /add-notice`
+/// Handles `GET /add-notice`: shows the empty form for a new notice.
 async fn blank(session: Session) -> Shown {
     let mut form = Form::blank(NEW);
     require(&session, &open_call(&mut form))?;
     Ok(post_page(&session, &form))
 }
 
-/// `POST /add-notice`
+/// Handles `POST /add-notice`: posts the notice, or shows the form again with its errors.
 async fn post(session: Session, request: Request) -> Shown {
     let mut form = Form::blank(NEW).filled(&session.fields(request).await?);
     form.demand(&["title", "text"]);
@@ -126,7 +126,7 @@ async fn post(session: Session, request: Request) -> Shown {
     require(&session, &call)?;
     if form.is_valid() {
         match session.try_call::<Changed>(call).await {
-            // The outcome of this call is the number of the notice.
+            // For a new notice, `changed` holds the notice's ID rather than a number of rows.
             Ok(opened) => {
                 let path = format!("/notices/{}", opened.changed);
                 return Ok(done::redirect(&path, "The notice was posted.", &opened));
@@ -161,7 +161,8 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &Done) -> 
     let facts =
         [("Affects", affected(notice)), ("Start", time(notice.starts_at)), ("End", end(notice))];
     let may_update = session.may(&Call::Notice(NoticeCall::Resolve { id: notice.id, text: None }));
-    // A refused form keeps its text, even if the notice was resolved in the meantime.
+    // Show a refused form even if the notice was resolved in the meantime, so that the operator's
+    // text is not lost.
     let is_open = notice.status(now) != NoticeStatus::Resolved || !form.is_valid();
     let content = html! {
         (heading(TRAIL, &notice.title, &state(notice, now)))
@@ -190,13 +191,13 @@ fn notice_page(session: &Session, notice: &Notice, form: &Form, done: &Done) -> 
     response
 }
 
-/// `GET /notices/ID`
+/// Handles `GET /notices/ID`: shows the notice with its history and the form for an update.
 async fn show(session: Session, done: Done, Path(id): Path<String>) -> Shown {
     let notice = named(&session, &id)?;
     Ok(notice_page(&session, &notice, &saved_form(&notice), &done))
 }
 
-/// `POST /notices/ID`
+/// Handles `POST /notices/ID`: adds an update to the notice, or resolves it.
 async fn update(session: Session, Path(id): Path<String>, request: Request) -> Shown {
     let typed: Typed = session.fields(request).await?;
     let notice = named(&session, &id)?;

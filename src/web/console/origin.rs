@@ -1,7 +1,7 @@
-//! Refuses forms from other sites.
+//! Protects the console against cross-site request forgery by refusing forms from other sites.
 //!
-//! `SameSite` cookies are also sent with forms of other hosts in the same domain, and a proxy for
-//! single sign-on has cookies of its own.
+//! `SameSite` cookies are not enough: browsers also send them with forms from other hosts in the
+//! same domain, and a single sign-on proxy has cookies of its own.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -24,8 +24,9 @@ pub(super) async fn own_forms_only(
     (StatusCode::FORBIDDEN, "This form was sent from another site.\n").into_response()
 }
 
-/// Browsers send `Sec-Fetch-Site` only over HTTPS and to the loopback address, but `Origin` with
-/// each form. A request with neither is not from a browser.
+/// Returns whether a request comes from the console's own pages. Browsers send `Sec-Fetch-Site`
+/// only over HTTPS and to the loopback address, but `Origin` with each form. A request with neither
+/// is not from a browser, and is allowed.
 fn is_own(headers: &HeaderMap, url: Option<&str>) -> bool {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     match (text("sec-fetch-site"), text("origin")) {

@@ -1,4 +1,4 @@
-//! The first page: what needs attention, the traffic, the hosts, and work in progress.
+//! The console's home page: what needs attention, the traffic, the hosts, and work in progress.
 
 use axum::Router;
 use axum::extract::Query;
@@ -28,13 +28,14 @@ pub(super) fn router() -> Router<Console> {
     Router::new().route("/", get(show))
 }
 
-/// `GET /`
+/// Handles `GET /`: shows the overview of the fleet.
 async fn show(
     session: Session,
     Query(search): Query<MailForm>,
     Query(chosen): Query<Chosen>,
 ) -> Shown {
-    // Tickets have links from the time when this page was the search.
+    // Redirect searches to `/mail`, because support tickets have links from the time when this page
+    // was the mail search.
     if !search.is_empty() {
         return Ok(Redirect::to(&search.href("/mail", "")).into_response());
     }
@@ -107,14 +108,15 @@ fn totals_and_graphs(stats: &FleetStats) -> Markup {
     }
 }
 
-/// The progress of the migration that is planned or announced, if there is one.
+/// Renders the progress of the migration that is planned or announced, if there is one.
 fn migration(state: &State) -> Option<Markup> {
     let migrations = state.migrations();
     let row = migrations.newest().filter(|row| row.is_open())?;
     let (mut concerned, mut notified, mut moved) = (0, 0, 0);
     for (customer, step) in migrations.steps() {
         let must_act = migrations.concerns(customer);
-        // One that has changed its records is not concerned any more.
+        // A customer that has already changed its MX records no longer has to act, but still counts
+        // if it was notified.
         if must_act || step.is_notified() {
             concerned += 1;
             notified += u64::from(step.result() == Some(&NotificationResult::Sent));

@@ -1,4 +1,4 @@
-//! A row of "Needs attention", and what such rows are made from.
+//! The rows of the overview's "Needs attention" list, and the data that they are computed from.
 
 use maud::{Markup, html};
 use mxfleet_admin::hosts::HostRow;
@@ -8,26 +8,27 @@ use mxfleet_cluster::{AgreedTime, State};
 use super::queues::Queues;
 use crate::components::{Level, mark};
 
-/// What this host knows about the fleet.
+/// What this host knows about the fleet, as input for the "Needs attention" list.
 pub(super) struct FleetSignals<'a> {
     pub(super) state: &'a State,
     pub(super) now: AgreedTime,
-    /// Whether a quorum has confirmed the state lately.
+    /// Whether a quorum has recently confirmed that `state` is up to date.
     pub(super) is_current: bool,
-    /// Whether the reader may see the operators.
+    /// Whether the visitor may list operators, and so may see warnings about their tokens.
     pub(super) shows_tokens: bool,
     pub(super) hosts: &'a [HostRow],
     pub(super) names: &'a [NameRow],
     pub(super) queues: &'a Queues,
 }
 
-/// Who can end a problem.
+/// The party that can fix a problem.
 #[derive(Clone, Copy)]
 pub(super) enum Side {
     Ours,
     Customer,
     Senders,
-    /// The hosts disagree about a server, or have not compared their findings yet.
+    /// The responsible party is unknown, as when the hosts disagree about a server or have not
+    /// compared their findings yet.
     Unknown,
 }
 
@@ -46,13 +47,13 @@ pub(super) struct Problem {
     pub(super) level: Level,
     pub(super) side: Side,
     pub(super) title: String,
-    /// The page with the details.
+    /// The URL path of the page with details about the problem.
     pub(super) href: String,
     pub(super) detail: Markup,
 }
 
 impl Problem {
-    /// A problem on our side.
+    /// Creates a problem that the fleet's operators are responsible for.
     pub(super) fn new(level: Level, title: String, href: &str, detail: &str) -> Self {
         Self { level, side: Side::Ours, title, href: href.to_owned(), detail: html! { (detail) } }
     }

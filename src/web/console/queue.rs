@@ -1,4 +1,4 @@
-//! Queued mail by domain.
+//! The console page that lists queued mail by domain.
 
 use axum::Router;
 use axum::extract::{Query, Request};
@@ -38,11 +38,11 @@ impl Row<'_> {
 
 #[derive(Deserialize)]
 struct Done {
-    /// The number of messages that a form has made due.
+    /// The number of messages whose delivery the "Deliver now" button has just started.
     retried: Option<u64>,
 }
 
-/// `GET /queue`
+/// Handles `GET /queue`: shows the queued mail of all hosts by domain.
 async fn show(session: Session, Query(listing): Query<Listing>, done: Query<Done>) -> Shown {
     let (queues, state) =
         (Queues::load(&session, Scope::default()).await?, session.admin.cluster.view());
@@ -110,7 +110,7 @@ fn table<'a>(session: &Session, if_empty: &'a str) -> Table<'a, Row<'a>> {
 
 fn name(row: &Row<'_>, shows_mail: bool) -> Markup {
     let Queued { name, held, .. } = row.queued;
-    // The search takes a part of an address, which a wildcard is not.
+    // The mail search matches a part of an address, so the `*` of a wildcard domain is dropped.
     let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
     html! {
         @if row.domain.is_some() {
@@ -137,7 +137,7 @@ struct Retried {
     domain: String,
 }
 
-/// `POST /queue`
+/// Handles `POST /queue`: retries the queued mail of one domain now.
 async fn retry(session: Session, request: Request) -> Shown {
     let Retried { domain } = session.fields(request).await?;
     let done: FromHosts<QueueChanged> = session.call(retry_call(domain)).await?;

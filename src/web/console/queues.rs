@@ -1,4 +1,4 @@
-//! The queues of all hosts, with one row for each domain.
+//! Sums up the queues of all hosts into one row for each destination.
 
 use std::collections::BTreeMap;
 
@@ -13,31 +13,36 @@ use super::Failure;
 use super::session::Session;
 use crate::components::query_value;
 
-/// The mail for one destination, on all hosts.
+/// The mail that is queued for one destination, summed over all hosts.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Queued {
-    /// As the admin API names it. For customers' mail, that is the domain's row.
+    /// The destination's name in the admin API. For customers' mail, this is the name in the domain
+    /// table.
     pub(super) name: String,
     /// Whether the fleet wrote this mail itself.
     pub(super) is_generated: bool,
     pub(super) messages: u64,
-    /// Those that an operator holds.
+    /// The number of messages that an operator has put on hold.
     pub(super) held: u64,
     pub(super) oldest_seconds: Option<u64>,
     pub(super) hosts: Vec<String>,
-    /// Whether a host gets no mail through. One full mailbox does not count.
+    /// Whether some host can deliver no mail at all to this destination. A single full mailbox does
+    /// not count.
     pub(super) is_deferred: bool,
-    /// The reason of that, or the last reply about the oldest message.
+    /// The reason why the destination is deferred, or else the server's last reply for the oldest
+    /// message.
     pub(super) reply: Option<String>,
 }
 
-/// What all hosts have queued.
+/// The queued mail of all hosts, in total and by destination.
 pub(super) struct Queues {
-    /// The totals, without destinations.
+    /// The totals of all queues. The summary's list of destinations is empty, because `rows`
+    /// replaces it.
     pub(super) total: QueuesSummary,
-    /// By name.
+    /// The queued mail of each destination, keyed by the destination's name.
     pub(super) rows: BTreeMap<String, Queued>,
-    /// What is missing: hosts that did not answer, and queues that did not fit.
+    /// Descriptions of missing data: hosts that did not answer, and destinations that did not fit
+    /// into an answer.
     pub(super) problems: Vec<String>,
 }
 
@@ -53,7 +58,7 @@ impl Queues {
         for OnHost { host, row } in total.destinations.drain(..).filter(|one| one.row.messages > 0)
         {
             let destination = Destination::from(row.domain.as_str());
-            // Mail of an earlier owner has a row of its own.
+            // Mail that was accepted for an earlier owner of the domain gets a separate row.
             let name = destination
                 .relayed_domain()
                 .filter(|_| destination.owner().is_none())
@@ -73,23 +78,23 @@ impl Queues {
         Self { total, rows, problems }
     }
 
-    /// The domains with deferred mail.
+    /// Returns the destinations to which some host can deliver no mail.
     pub(super) fn deferred(&self) -> impl Iterator<Item = &str> {
         self.rows.values().filter(|row| row.is_deferred).map(|row| row.name.as_str())
     }
 
-    /// The number of messages for a domain.
+    /// Returns the number of messages that are queued for `domain`.
     pub(super) fn messages(&self, domain: &str) -> u64 {
         self.rows.get(domain).map_or(0, |row| row.messages)
     }
 }
 
-/// A link to the page of a domain.
+/// Renders a link to the console page of the domain `name`.
 pub(super) fn domain_link(name: &str) -> Markup {
     html! { a href={ "/domains/" (query_value(name)) } { (name) } }
 }
 
-/// A link to the page of a customer.
+/// Renders a link to the console page of the customer `id`.
 pub(super) fn customer_link(id: &str) -> Markup {
     html! { a href={ "/customers/" (query_value(id)) } { (id) } }
 }

@@ -1,4 +1,4 @@
-//! Why a recipient receives no mail, and how to change that.
+//! The console page that explains why a recipient's mail is rejected, and offers ways to fix that.
 
 use axum::Router;
 use axum::extract::{Query, Request};
@@ -33,7 +33,7 @@ struct Wanted {
     address: String,
 }
 
-/// `GET /recipients`
+/// Handles `GET /recipients`: shows whether mail to an address is accepted, and why.
 async fn show(session: Session, Query(Wanted { address }): Query<Wanted>) -> Shown {
     let address = address.trim();
     let found = if address.is_empty() { Ok(html! {}) } else { look_up(&session, address).await };
@@ -88,7 +88,8 @@ async fn explain(session: &Session, address: &str) -> Result<Explanation, ApiErr
     session.try_call(Call::Explain(call)).await
 }
 
-/// Why a check rejects a recipient. The replies of the other checks explain themselves.
+/// Returns an explanation of why `check` rejects a recipient, or `None` if the check's SMTP reply
+/// is clear enough.
 fn reason(check: &str) -> Option<&'static str> {
     Some(match check {
         "served_domain" => "Its domain belongs to no customer.",
@@ -103,7 +104,7 @@ fn reason(check: &str) -> Option<&'static str> {
     })
 }
 
-/// What ends a rejection that the blacklist has not caused.
+/// Renders the button or link that fixes a rejection with a cause other than the blacklist.
 fn remedy(session: &Session, address: &str, explained: &Explanation) -> Markup {
     let state = session.admin.cluster.view();
     let domain = explained.domain.as_deref().and_then(|name| state.domains().get(name));
@@ -122,8 +123,8 @@ fn remedy(session: &Session, address: &str, explained: &Explanation) -> Markup {
     }
 }
 
-/// The call that adds a recipient to the list that lacks it. An alias without a list of its own
-/// uses that of its target.
+/// Returns the call that adds a rejected recipient to its domain's recipient list, if that list
+/// caused the rejection. An alias without a list of its own uses the list of its target.
 fn listing(session: &Session, explained: &Explanation) -> Option<Call> {
     let state = session.admin.cluster.view();
     let domain = state.domains().get(explained.domain.as_deref()?)?;
@@ -131,7 +132,8 @@ fn listing(session: &Session, explained: &Explanation) -> Option<Call> {
     let target = domain.alias_of().filter(|_| state.recipients().list(&domain.name).is_none());
     let (name, add) = (target.unwrap_or(&domain.name).to_owned(), vec![local.to_owned()]);
     let call = DomainCall::Recipients { name, add, remove: vec![], entries: None, force: false };
-    // In a list, an asterisk would admit other recipients, too, and a number sign begins a comment.
+    // Never add a local part with `*` or `#`: in a recipient list, `*` would admit other recipients
+    // too, and `#` begins a comment.
     (explained.check == "recipient_list" && !local.contains(['*', '#']))
         .then_some(Call::Domain(call))
 }
@@ -163,7 +165,8 @@ fn verdict(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
     }
 }
 
-/// Only what helps: the blacklist has no effect on a recipient that another check rejects.
+/// Renders the blacklist actions that would help this recipient. The blacklist has no effect on a
+/// recipient that another check rejects.
 fn buttons(entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
     let address = &entry.address;
     html! {
@@ -195,7 +198,8 @@ struct Change {
     action: String,
 }
 
-/// `POST /recipients`
+/// Handles `POST /recipients`: changes the recipient's blacklist entry, or adds it to the recipient
+/// list.
 async fn change(session: Session, request: Request) -> Shown {
     let Change { address, action } = session.fields(request).await?;
     let path = format!("/recipients?address={}", query_value(&address));
@@ -211,7 +215,8 @@ async fn change(session: Session, request: Request) -> Shown {
         "disallow" => Some(Call::Blacklist(BlacklistCall::Disallow { address })),
         _ => Some(Call::Blacklist(BlacklistCall::Remove { address })),
     };
-    // There is none if the reason has changed meanwhile. The page then shows the new one.
+    // `call` is `None` if the reason for the rejection has changed in the meantime. The page then
+    // shows the new reason.
     if let Some(call) = call {
         session.call::<Changed>(call).await?;
     }

@@ -1,4 +1,5 @@
-//! An operator who is logged in. Each page takes a [`Session`], and so is closed to everybody else.
+//! The session of a logged-in operator. Each page handler takes a [`Session`], which closes the
+//! page to everyone else.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ pub(super) struct Session {
     pub(super) admin: Arc<Admin>,
     pub(super) operator: Operator,
     credential: Credential,
-    /// Its name in the audit log.
+    /// The name under which the audit log records the operator.
     actor: String,
 }
 
@@ -49,8 +50,8 @@ impl FromRequestParts<Console> for Session {
     }
 }
 
-/// What the pages at a path need. Their calls are checked anyway, but pages also read the
-/// replicated state directly.
+/// Returns the permission that the page at `path` requires. Admin calls are checked separately, but
+/// pages also read the replicated state directly.
 fn needed_at(path: &str) -> Permission {
     match path.split('/').nth(1) {
         Some("mail" | "blacklist" | "recipients") => Permission::Inspect,
@@ -72,22 +73,24 @@ impl Session {
         allowed.map(drop)
     }
 
-    /// Whether the operator's role allows a call.
+    /// Returns whether the operator's role allows `call`.
     pub(super) fn may(&self, call: &Call) -> bool {
         access::needed(call).is_granted_to(&self.operator.role)
     }
 
-    /// Whether it allows the page at this path, so that a link to it is useful.
+    /// Returns whether the operator's role allows the page at `path`, so that a link to the page is
+    /// useful.
     pub(super) fn may_open(&self, path: &str) -> bool {
         needed_at(path).is_granted_to(&self.operator.role)
     }
 
-    /// With single sign-on, that is up to the proxy.
+    /// Returns whether the console can log the operator out. With single sign-on, only the proxy
+    /// can.
     pub(super) fn can_log_out(&self) -> bool {
         matches!(self.credential, Credential::Session(_))
     }
 
-    /// Make a call in the name of the operator. An error becomes a page.
+    /// Makes an admin call on behalf of the operator, and turns an error into an error page.
     pub(super) async fn call<T: DeserializeOwned + 'static>(
         &self,
         call: Call,
@@ -95,7 +98,8 @@ impl Session {
         self.try_call(call).await.map_err(|error| Failure::new(self, &error))
     }
 
-    /// The same for a form, which shows the error itself.
+    /// Makes an admin call on behalf of the operator, and returns an error as it is, so that a form
+    /// can show it.
     pub(super) async fn try_call<T: DeserializeOwned + 'static>(
         &self,
         call: Call,
@@ -103,7 +107,8 @@ impl Session {
         self.try_call_at(call, None).await
     }
 
-    /// The same for a change that is made only if its row has this version.
+    /// Makes an admin call on behalf of the operator. With `expected_version`, the change is made
+    /// only if its row still has that version.
     pub(super) async fn try_call_at<T: DeserializeOwned + 'static>(
         &self,
         call: Call,
@@ -118,7 +123,7 @@ impl Session {
         })
     }
 
-    /// Read the fields of a form.
+    /// Parses the form in the body of `request`, and turns an error into an error page.
     pub(super) async fn fields<T: DeserializeOwned>(&self, request: Request) -> Result<T, Failure> {
         let read = long_fields(request).await;
         read.map_err(|(_, why)| Failure::new(self, &ApiError::invalid(why)))

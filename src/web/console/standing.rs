@@ -1,4 +1,4 @@
-//! How customers and domains fare now: what their lists and pages have in common.
+//! The status data, filters and links that the console's customer and domain pages share.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) fn domain_path(name: &str) -> String {
     format!("/domains/{}", query_value(name))
 }
 
-/// The state and the queues at one moment.
+/// A snapshot of the replicated state and of all hosts' queues, from which a page is rendered.
 pub(super) struct Standing {
     pub(super) session: Session,
     pub(super) state: Arc<State>,
@@ -42,7 +42,8 @@ impl Standing {
         Ok(Self { session: session.clone(), state, now, queues })
     }
 
-    /// A page whose content may take time in proportion to the number of domains.
+    /// Builds a console page by running `render` in a blocking thread, because rendering may take
+    /// time in proportion to the number of domains.
     pub(super) async fn page(
         self,
         title: &str,
@@ -63,13 +64,14 @@ impl Standing {
         self.state.customers().get(customer).is_some_and(is_suspended)
     }
 
-    /// The mail that waits for the server of a domain. An alias has that of its target.
+    /// Returns the mail that is queued for `domain`, or for its target if `domain` is an alias.
     pub(super) fn queued(&self, domain: &Domain) -> Option<&Queued> {
         self.queues.rows.get(domain.alias_of().unwrap_or(&domain.name))
     }
 
-    /// Why the mail of a domain waits, with its server's reply; nothing if it does not. The name
-    /// is a link, unless this is its own page.
+    /// Renders an alert with the reason why the domain's mail is delayed and its server's reply, or
+    /// nothing if there is no delay. The domain's name is a link unless `is_own` marks the domain's
+    /// own page.
     pub(super) fn problem(&self, healths: &Healths<'_>, domain: &Domain, is_own: bool) -> Markup {
         let (health, incident) = (healths.of_delivery(domain), healths.incident(domain));
         if health > Health::Deferred {
@@ -99,13 +101,14 @@ impl Standing {
         alert(health.level(), &content)
     }
 
-    /// That the hosts' queues are not all known.
+    /// Renders a warning if the queue data of some hosts is missing.
     pub(super) fn incomplete(&self) -> Markup {
         incomplete(&self.queues.problems)
     }
 }
 
-/// What a visitor has chosen besides search, order and page.
+/// The status filter and the statistics period that a visitor has selected, from the query string
+/// of the URL.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Chosen {
@@ -114,7 +117,7 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
-    /// The field that filters a list by status.
+    /// Renders the drop-down list that filters a table by status.
     pub(super) fn filter(&self) -> Markup {
         Field::new("status", "Status", &self.status).select(&[
             ("", "any"),
@@ -126,7 +129,8 @@ impl Chosen {
         ])
     }
 
-    /// Whether a row passes that filter. A problem hides the suspension in its health.
+    /// Returns whether a row passes the status filter. Suspension is passed separately, because a
+    /// worse problem hides it in `health`.
     pub(super) fn admits(&self, health: Health, is_suspended: impl FnOnce() -> bool) -> bool {
         match self.status.as_str() {
             "problem" => health <= Health::Deferred,
@@ -145,7 +149,8 @@ impl Chosen {
         !self.status.is_empty()
     }
 
-    /// A path with these choices, for the links of a table.
+    /// Returns `path` with the selected status and period as its query string, for the links of a
+    /// table.
     pub(super) fn href(&self, path: &str) -> String {
         let fields = [("status", &self.status), ("period", &self.period)].into_iter();
         let filled = fields.filter(|(_, value)| !value.is_empty());
@@ -153,8 +158,8 @@ impl Chosen {
         if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) }
     }
 
-    /// The figures of the chosen period. The default is 24 hours, unless they would show no more
-    /// than the last hour does, as in a new fleet or after a cutover.
+    /// Fetches the statistics of the selected period. The default is 24 hours, or the last hour if
+    /// all mail of the day arrived in that hour, as in a new fleet or after a cutover.
     pub(super) async fn stats(
         &self,
         session: &Session,
@@ -172,7 +177,7 @@ impl Chosen {
         Ok(if is_new { hour } else { day })
     }
 
-    /// The card with the graphs of the page at `path`.
+    /// Renders the "Traffic" card with the graphs for `of`. Its period tabs link to `path`.
     pub(super) async fn traffic(&self, session: &Session, path: &str, of: StatsCall) -> Markup {
         let content = match self.stats(session, of).await {
             Ok(stats) => html! { (period_tabs(path, stats.period)) (traffic(&stats)) },
@@ -182,12 +187,13 @@ impl Chosen {
     }
 }
 
-/// A link that looks like a button, if the role allows the call behind it.
+/// Renders a link styled as a button, or nothing if the operator's role does not allow `call`.
 pub(super) fn offer(session: &Session, call: &Call, href: &str, label: &str) -> Markup {
     html! { @if session.may(call) { a .button .quiet href=(href) { (label) } } }
 }
 
-/// The same for a link to a search on another page.
+/// Renders a button-style link to another console page, or nothing if the operator may not open
+/// that page.
 pub(super) fn related(session: &Session, href: &str, label: &str) -> Markup {
     let path = href.split('?').next().unwrap_or_default();
     html! { @if session.may_open(path) { a .button .quiet href=(href) { (label) } } }

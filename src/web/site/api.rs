@@ -1,4 +1,4 @@
-//! The first page as JSON.
+//! The content of the status page as JSON, served at `/api/v1/status`.
 
 use mxfleet_admin::hosts::TakeoverRow;
 use mxfleet_admin::notices::{NoticeRow, notice_row};
@@ -10,7 +10,7 @@ use super::uptime::Uptime;
 use crate::components::Level;
 use crate::components::when::rfc3339;
 
-/// The newest updates of a notice.
+/// The maximum number of updates that are included for each notice. The newest updates are kept.
 const UPDATES_MAX: usize = 10;
 
 #[derive(Serialize)]
@@ -21,7 +21,8 @@ struct Status<'a> {
     is_mail_affected: bool,
     seen_from: &'a str,
     at: String,
-    /// When a quorum last confirmed this; null: not since the host was started.
+    /// The seconds since a quorum last confirmed this host's state; `null` if no quorum has done so
+    /// since the host started.
     agreed_seconds_ago: Option<u64>,
     servers: &'a [Server],
     takeovers: Vec<TakeoverRow>,
@@ -29,7 +30,7 @@ struct Status<'a> {
     planned: Vec<NoticeRow>,
     information: Vec<NoticeRow>,
     recent: Vec<NoticeRow>,
-    /// Those that last, or ended recently.
+    /// The outages that are ongoing or ended recently.
     outages: Vec<Outage<'a>>,
     availability: &'a Uptime,
 }
@@ -38,10 +39,10 @@ struct Status<'a> {
 struct Outage<'a> {
     id: u64,
     title: String,
-    /// Null if it concerned the whole service.
+    /// The name of the affected server; `null` for an outage of the whole service.
     server: Option<&'a str>,
     starts: String,
-    /// Null while it lasts.
+    /// The time at which the outage ended; `null` while it is ongoing.
     ends: Option<String>,
 }
 

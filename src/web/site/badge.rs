@@ -1,11 +1,11 @@
-//! The state of the service as an image for other sites.
+//! Renders the status of the service as an SVG badge that other sites can embed.
 
 use maud::html;
 
 use super::board::Board;
 use crate::components::Level;
 
-/// Width of a character, and margin of a text.
+/// The assumed width of one character in the badge, in pixels.
 const CHARACTER: usize = 7;
 const MARGIN: usize = 10;
 

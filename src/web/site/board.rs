@@ -1,4 +1,4 @@
-//! The state of the service for the public, derived from the replicated state. Pure.
+//! Derives the public status of the service from the replicated state. This module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,78 +18,80 @@ use super::uptime::Uptime;
 use crate::components::Level;
 use crate::components::when::{ago, moment};
 
-/// A state that a quorum confirmed longer ago is shown as outdated.
+/// The status is shown as outdated if no quorum has confirmed the state for this long.
 pub(super) const STALE_AFTER: Duration = Duration::from_mins(1);
-/// Notices of one kind that a page shows; the others are in the history.
+/// The maximum number of notices of one kind on a page. The remaining notices are in the history.
 pub(super) const NOTICES_SHOWN_MAX: usize = 50;
-/// How long a resolved notice stays on the first page.
+/// How long a resolved notice or an ended outage stays on the home page.
 const RECENT: Duration = days(14);
 const RECENT_MAX: usize = 10;
 
 /// What a node knows about the fleet at a point in time.
 pub(super) struct Snapshot {
-    /// The last applied state.
+    /// The replicated state as this node last applied it.
     pub(super) state: Arc<State>,
     /// All members of the fleet.
     pub(super) members: Vec<Member>,
-    /// The health of those that answer.
+    /// The health of the hosts that answer.
     pub(super) health: FleetHealth,
-    /// Messages without a copy, and takeovers.
+    /// The number of messages without a copy on each host, and the takeovers.
     pub(super) copies: CopyStatus,
-    /// The name of this node.
+    /// The name of the node that took the snapshot.
     pub(super) from: String,
-    /// When a quorum last confirmed the state; `None`: not since the start.
+    /// The time since a quorum last confirmed the state, or `None` if no quorum has done so since
+    /// the node started.
     pub(super) agreed_ago: Option<Duration>,
     /// The time of the snapshot.
     pub(super) now: UnixTime,
 }
 
-/// The state of the service.
+/// The public status of the service, from which the status page, the feed and the badge are
+/// rendered.
 pub(super) struct Board {
     pub(super) snapshot: Snapshot,
     pub(super) title: String,
     pub(super) level: Level,
-    /// A summary in one sentence.
+    /// A one-sentence summary of the service's status.
     pub(super) sentence: String,
-    /// Whether mail may be late.
+    /// Whether customers' mail may be delayed.
     pub(super) is_mail_affected: bool,
-    /// The availability of the service.
+    /// The recorded availability of the whole service.
     pub(super) uptime: Uptime,
     pub(super) servers: Vec<Server>,
 }
 
-/// A host of the fleet.
+/// A host of the fleet, as the public status page shows it.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Server {
     pub(super) name: String,
     pub(super) level: Level,
-    /// Its condition in a few words.
+    /// The host's condition in a few words, such as "Accepts mail".
     pub(super) condition: &'static str,
-    /// The other hosts cannot reach it.
+    /// Whether the other hosts cannot reach this host.
     #[serde(skip)]
     is_down: bool,
-    /// It answers, but accepts or delivers no mail.
+    /// The severity of the problem if the host answers, but accepts or delivers no mail.
     #[serde(skip)]
     fault: Option<Severity>,
-    /// Its queued messages that have no copy on another server.
+    /// The number of the host's queued messages that have no copy on another host.
     pub(super) messages_without_copy: u64,
-    /// The MX names that point to it.
+    /// The MX names that point to the host.
     pub(super) names: Vec<Name>,
-    /// Its availability.
+    /// The recorded availability of the host.
     #[serde(rename = "availability")]
     pub(super) uptime: Uptime,
 }
 
-/// An entry of the history.
+/// An entry in the public history: a notice or an outage.
 #[derive(Clone, Copy)]
 pub(super) enum Event<'a> {
     Notice(&'a Notice),
-    /// The fleet has recorded it by itself.
+    /// The fleet recorded this outage automatically.
     Outage(&'a Downtime),
 }
 
 impl Event<'_> {
-    /// When it was opened or began.
+    /// Returns the time at which the notice was opened or the outage began.
     pub(super) fn at(self) -> UnixTime {
         match self {
             Self::Notice(notice) => notice.opened_at,
@@ -99,18 +101,19 @@ impl Event<'_> {
 }
 
 impl Snapshot {
-    /// The state may lack what happened after this time.
+    /// Returns the time up to which the state is known to be complete. Later changes may be
+    /// missing.
     fn confirmed_at(&self) -> UnixTime {
         let confirmed_at = self.agreed_ago.map(|ago| self.now - ago);
         confirmed_at.unwrap_or_else(|| self.state.changed_at().min(self.now))
     }
 }
 
-/// An MX name.
+/// An MX name, as the status page lists it under its host.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Name {
     pub(super) name: String,
-    /// A remark, for example that it will be removed.
+    /// A remark about the name, such as "will be removed soon".
     pub(super) remark: Option<String>,
 }
 
@@ -128,7 +131,8 @@ impl Board {
         board
     }
 
-    /// The answer to the question that visitors come with.
+    /// Returns the headline of the status page, which states whether the visitor's mail is
+    /// affected.
     pub(super) fn answer(&self) -> &'static str {
         match (self.is_mail_affected, self.level) {
             (true, _) => "Your mail may be delayed",
@@ -137,7 +141,8 @@ impl Board {
         }
     }
 
-    /// Senders try all MX names of a domain, so one server that works is enough for it.
+    /// Returns whether any customer's mail may be delayed. Senders try all MX names of a domain, so
+    /// one working server is enough for that domain.
     fn may_delay_mail(&self) -> bool {
         let Snapshot { state, members, health, now, .. } = &self.snapshot;
         let accepts = |one: &Member| {
@@ -153,7 +158,8 @@ impl Board {
         let is_cut_off = |names: &[String]| {
             !names.is_empty() && names.iter().all(|name| silent.contains(name.as_str()))
         };
-        // Work on the whole service is announced because it has an effect.
+        // Planned work on the whole service counts as a delay, because such work is announced only
+        // if it has an effect.
         self.open().any(|notice| !notice.is_planned() || notice.component.is_none())
             || self.stale().is_some()
             || self.servers.iter().any(|server| server.fault == Some(Severity::Paused))
@@ -163,7 +169,7 @@ impl Board {
             || (!silent.is_empty() && state.names().assignments().any(|(_, all)| is_cut_off(all)))
     }
 
-    /// All notices and outages, the newest first.
+    /// Returns all notices and outages, newest first.
     pub(super) fn events(&self) -> Vec<Event<'_>> {
         let state = &self.snapshot.state;
         let outages = state.availability().downtimes().map(Event::Outage);
@@ -172,14 +178,15 @@ impl Board {
         events
     }
 
-    /// Outages that last, or ended recently.
+    /// Returns up to `RECENT_MAX` outages that are ongoing or ended recently.
     pub(super) fn recent_outages(&self) -> impl Iterator<Item = &Downtime> {
         let since = self.snapshot.now - RECENT;
         let all = self.snapshot.state.availability().downtimes();
         all.filter(move |row| row.ends_at.is_none_or(|at| at >= since)).take(RECENT_MAX)
     }
 
-    /// Those outages with the notices that were resolved recently, the newest first.
+    /// Returns the ongoing and recent outages together with the recently resolved notices, newest
+    /// first.
     pub(super) fn recent_events(&self) -> Vec<Event<'_>> {
         let outages = self.recent_outages().map(Event::Outage);
         let mut events: Vec<_> = self.recent().map(Event::Notice).chain(outages).collect();
@@ -187,7 +194,8 @@ impl Board {
         events
     }
 
-    /// When the state was last confirmed, if that is too long ago.
+    /// Returns a phrase such as "last updated 5 minutes ago" if the state is outdated, and `None`
+    /// if it is current.
     pub(super) fn stale(&self) -> Option<String> {
         match self.snapshot.agreed_ago {
             Some(age) if age < STALE_AFTER => None,
@@ -196,12 +204,12 @@ impl Board {
         }
     }
 
-    /// Open issues, and work in progress.
+    /// Returns the open notices about issues and about work in progress.
     pub(super) fn open(&self) -> impl Iterator<Item = &Notice> {
         self.open_of(NoticeKind::Disruption)
     }
 
-    /// Open notices that have no effect on mail.
+    /// Returns the open informational notices, which have no effect on mail.
     pub(super) fn information(&self) -> impl Iterator<Item = &Notice> {
         self.open_of(NoticeKind::Information)
     }
@@ -212,7 +220,7 @@ impl Board {
             .take(NOTICES_SHOWN_MAX)
     }
 
-    /// Planned work, the next one first.
+    /// Returns the notices about planned work, soonest first.
     pub(super) fn planned(&self) -> Vec<&Notice> {
         let mut planned: Vec<_> = self.with_status(NoticeStatus::Planned).collect();
         planned.sort_by_key(|notice| (notice.starts_at, notice.id));
@@ -220,7 +228,7 @@ impl Board {
         planned
     }
 
-    /// Notices that were resolved recently.
+    /// Returns up to `RECENT_MAX` notices that were resolved recently.
     pub(super) fn recent(&self) -> impl Iterator<Item = &Notice> {
         let since = self.snapshot.now - RECENT;
         let resolved = self.with_status(NoticeStatus::Resolved);
@@ -229,7 +237,8 @@ impl Board {
 
     pub(super) fn status(&self, notice: &Notice) -> NoticeStatus {
         match notice.status(self.snapshot.now) {
-            // A migration is announced weeks ahead, and changes nothing until then.
+            // An open migration notice counts as planned, because a migration is announced weeks
+            // ahead and changes nothing until its date.
             NoticeStatus::Open if notice.kind == NoticeKind::Migration => NoticeStatus::Planned,
             status => status,
         }
@@ -285,11 +294,12 @@ impl Board {
         }
     }
 
-    /// The summary if servers answer, but accept or deliver no mail.
+    /// Returns the level and the summary sentence if some servers answer, but accept or deliver no
+    /// mail.
     fn fault(&self) -> Option<(Level, String)> {
         let worst = self.servers.iter().filter_map(|server| server.fault).min()?;
         let verb = if worst == Severity::Failing { "accept" } else { "deliver" };
-        // Those that are down do neither.
+        // Servers that are down are counted too, because they neither accept nor deliver mail.
         let names: Vec<&str> = self.named(|one| one.fault == Some(worst) || one.is_down).collect();
         Some(match names[..] {
             _ if names.len() == self.servers.len() => {
@@ -305,7 +315,7 @@ impl Board {
     }
 }
 
-/// The title of an outage, and what it means for mail.
+/// Returns the title of an outage, and a sentence about its effect on mail.
 pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
     match (&outage.host, outage.ends_at) {
         (Some((_, name)), None) => (format!("{name} is down"), "Senders try the other servers."),
@@ -323,12 +333,12 @@ pub(super) fn describe(outage: &Downtime) -> (String, &'static str) {
     }
 }
 
-/// When a resolved notice ended.
+/// Returns the time at which a resolved notice ended.
 pub(super) fn ended_at(notice: &Notice) -> UnixTime {
     notice.resolved_at.or(notice.ends_at).unwrap_or(notice.opened_at)
 }
 
-/// A server of the fleet, unless it is retired.
+/// Returns the public status of the host `member`, or `None` if the host is retired.
 fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     let host = snapshot.state.hosts().get(member.id)?;
     let names: Vec<Name> = snapshot
@@ -370,14 +380,15 @@ fn server(snapshot: &Snapshot, member: &Member) -> Option<Server> {
     if issue {
         (server.level, server.condition) = (Level::Issue, "Has an issue");
     } else if planned {
-        // The notice announces that it may be down.
+        // A host under planned work does not count as down, because the notice has announced that
+        // it may be.
         (server.level, server.condition, server.is_down) = (Level::Planned, "Planned work", false);
         server.fault = fault.filter(|fault| *fault == Severity::Paused);
     }
     Some(server)
 }
 
-/// The problem of a server that relays no mail, in words for the public.
+/// Describes for the public why a server relays no mail.
 fn condition(problem: &Problem) -> &'static str {
     match problem.check {
         _ if problem.severity == Severity::Paused => "Accepts mail; delivery is paused",
@@ -400,7 +411,8 @@ fn condition(problem: &Problem) -> &'static str {
 }
 
 impl Server {
-    /// Whether a component of a notice is this host or one of its names.
+    /// Returns whether `component`, the affected part that a notice names, is this host or one of
+    /// its MX names.
     fn has_component(&self, component: &str) -> bool {
         let names = self.names.iter().map(|name| name.name.as_str());
         names.chain([self.name.as_str()]).any(|name| name.eq_ignore_ascii_case(component))

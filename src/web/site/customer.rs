@@ -1,7 +1,7 @@
 //! Customer pages: the form that requests a login link, and the pages behind the link.
 //!
-//! The secret is in the path only: there is no cookie, and the pages load nothing from other sites.
-//! All invalid links get the same response.
+//! The link's secret appears only in the URL path: there is no cookie, and the pages load nothing
+//! from other sites. All invalid links get the same response.
 
 mod blacklist;
 mod changes;
@@ -51,19 +51,20 @@ use super::layout::Page;
 use super::{OUTDATED, Shared, not_so, page, refusal, test_page};
 use crate::components::{Level, mark, query_value};
 
-/// Pages that are prepared at the same time: each one queries all nodes.
+/// The maximum number of customer pages that are built concurrently, because each page queries all
+/// nodes.
 const PAGES_MAX: usize = 4;
-/// Requests for links that are handled at the same time.
+/// The maximum number of requests for login links that are handled concurrently.
 const NOTIFICATIONS_MAX: usize = 16;
-/// How long a request waits for its turn.
+/// How long a request waits for a free slot before the visitor gets a "busy" page.
 const TURN_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Limits on concurrent requests. Clones share them.
+/// The limits on concurrent requests to customer pages. Clones share the same limits.
 #[derive(Clone)]
 pub(super) struct Concurrency {
     pages: Arc<Turns>,
     notifications: Arc<Semaphore>,
-    /// Lookups of DNS records.
+    /// Runs and caches the DNS lookups for customers' domains.
     checks: checks::Checks,
 }
 
@@ -77,7 +78,7 @@ impl Default for Concurrency {
     }
 }
 
-/// A valid link and its customer.
+/// A valid login link, with the customer that it belongs to.
 struct Login {
     secret: Secret,
     tables: Arc<Tables>,
@@ -86,8 +87,8 @@ struct Login {
 }
 
 impl Login {
-    /// Whether the link has a permission, so that a page shows only what it may. The forms and the
-    /// search for mail are checked before they get here (`site/guard.rs`).
+    /// Returns whether the link has the permission `needed`, so that a page can omit what the link
+    /// may not use. `site/guard.rs` enforces the permissions of forms and of the mail search.
     fn may(&self, needed: Permission) -> bool {
         needed.is_granted_to_link(self.tables.links().operator(&self.secret.hash()))
     }
@@ -96,27 +97,28 @@ impl Login {
         self.tables.customers().owner(&self.customer.id)
     }
 
-    /// The path of the customer's page.
+    /// Returns the URL path of the customer's home page, which contains the link's secret.
     fn path(&self) -> String {
         portal::path(&self.secret)
     }
 
-    /// Whether it can use a form that needs this permission.
+    /// Returns whether the link may submit a form that needs this permission. A suspended customer
+    /// may change nothing.
     fn may_change(&self, needed: Permission) -> bool {
         self.customer.status != CustomerStatus::Suspended && self.may(needed)
     }
 
-    /// The path of the search for mail.
+    /// Returns the URL path of the customer's mail search.
     fn mail_path(&self) -> String {
         format!("{}/mail", self.path())
     }
 
-    /// The path of the page of a domain.
+    /// Returns the URL path of the customer page for the domain `name`.
     fn domain_path(&self, name: &str) -> String {
         format!("{}/domains/{}", self.path(), query_value(name))
     }
 
-    /// The domain with this name, if it is the customer's.
+    /// Returns the domain `name` if it belongs to the customer.
     fn domain(&self, name: &str) -> Option<&Domain> {
         self.tables.domains().get(name).filter(|row| row.customer == self.customer.id)
     }
@@ -125,7 +127,8 @@ impl Login {
         self.tables.domains().of_customer(&self.customer.id)
     }
 
-    /// The domains that have options and a server of their own: all but aliases.
+    /// Returns the customer's domains that are not aliases, and so have their own options and
+    /// server.
     fn targets(&self) -> impl Iterator<Item = &Domain> {
         self.domains().filter(|row| row.alias_of().is_none())
     }
@@ -153,7 +156,7 @@ pub(super) fn router() -> Router<Shared> {
         .method_not_allowed_fallback(not_so)
 }
 
-/// Keep pages out of caches and search engines.
+/// Adds the headers that keep a customer page out of caches and search engines.
 pub(super) async fn private(mut answer: Response) -> Response {
     let headers = answer.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -162,7 +165,8 @@ pub(super) async fn private(mut answer: Response) -> Response {
     answer
 }
 
-/// The customer of a link.
+/// Looks up the login link with this `secret`. Returns `None` if the link is invalid or has
+/// expired.
 fn login(shared: &Shared, secret: &str) -> Option<Login> {
     let secret: Secret = secret.parse().ok()?;
     let tables = shared.cluster.view();
@@ -171,7 +175,7 @@ fn login(shared: &Shared, secret: &str) -> Option<Login> {
     Some(Login { secret, customer, ends_at, tables })
 }
 
-/// `POST /customer/SECRET/end`
+/// Handles `POST /customer/SECRET/end`: revokes the login link.
 async fn end(visit: Visit) -> Shown {
     let Visit { shared, login, .. } = &visit;
     let _turn = visit.change_turn().await?;
@@ -184,7 +188,8 @@ async fn end(visit: Visit) -> Shown {
     Ok(page(StatusCode::OK, around(shared, "Link revoked", &content)))
 }
 
-/// A restarted browser repeats a submitted form as GET.
+/// Redirects a GET of a form's URL to the customer's home page, because a restarted browser repeats
+/// a submitted form as a GET.
 async fn back(visit: Visit) -> Redirect {
     Redirect::to(&visit.login.path())
 }
@@ -194,7 +199,8 @@ struct Tested {
     domain: String,
 }
 
-/// `GET /customer/SECRET/tools/...`: the tools for a domain. The link proves its ownership.
+/// Handles `GET /customer/SECRET/tools/TOOL`: tests the servers of a domain. The login link proves
+/// that the visitor owns the domain.
 async fn tools(
     visit: Visit,
     Path((_, tool)): Path<(String, String)>,
@@ -221,7 +227,8 @@ async fn tools(
     Ok(test_page::examine(shared, tool, domain, around, turn).await)
 }
 
-/// The response to all invalid and expired links.
+/// Returns the response to an invalid or expired link. The status is 503 if this host's state is
+/// outdated, because the link may be new.
 pub(super) fn no_link(shared: &Shared) -> Response {
     if !shared.cluster.is_current() {
         return refusal(shared, StatusCode::SERVICE_UNAVAILABLE, OUTDATED);
@@ -233,7 +240,7 @@ pub(super) fn no_link(shared: &Shared) -> Response {
     page(StatusCode::NOT_FOUND, around(shared, "Invalid link", &content))
 }
 
-/// The status and the words for a change that failed, or whose result is unknown.
+/// Returns the HTTP status and the message for a change that failed, or whose result is unknown.
 fn not_done(error: &PortalError) -> (StatusCode, String) {
     match error {
         PortalError::Refused(refusal) => {

@@ -1,5 +1,5 @@
-//! The addresses that mail comes from, with steps for common servers: `/help/delivery`, and the
-//! same addresses for programs.
+//! The page `/help/delivery`, which lists the IP addresses that the fleet delivers from, with setup
+//! steps for common mail servers. The addresses are also served as JSON and text.
 
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -17,7 +17,7 @@ use crate::components::{Level, mark, time_of};
 pub(super) const PAGE: &str = "/help/delivery";
 pub(super) const JSON: &str = "/api/v1/delivery";
 pub(super) const TEXT: &str = "/api/v1/delivery.txt";
-/// The domain in examples.
+/// The placeholder domain in the setup guides.
 const EXAMPLE: &str = "example.org";
 
 pub(super) async fn page(State(shared): State<Shared>, asked: HeaderMap) -> Response {
@@ -32,7 +32,7 @@ pub(super) async fn text(State(shared): State<Shared>, asked: HeaderMap) -> Resp
     for_all_sites(shared.pages.last().delivery_text.answer(&asked))
 }
 
-/// One address a line, as firewalls read it.
+/// Renders the delivery addresses as plain text, one per line, as firewalls read them.
 pub(super) fn render_text(hosts: &DeliveryHosts) -> String {
     hosts.addresses.iter().map(|address| format!("{address}\n")).collect()
 }
@@ -80,7 +80,7 @@ pub(super) fn render(board: &Board, hosts: &DeliveryHosts) -> Markup {
     Page { service: &board.title, title, place: PAGE }.around(&content)
 }
 
-/// The hosts with their addresses.
+/// Renders the list of delivery addresses, each with its host.
 pub(super) fn addresses(hosts: &DeliveryHosts) -> Markup {
     html! {
         @if hosts.addresses.is_empty() {
@@ -107,7 +107,7 @@ pub(super) fn addresses(hosts: &DeliveryHosts) -> Markup {
     }
 }
 
-/// The steps for one server.
+/// Renders the numbered setup steps for one mail server product.
 pub(super) fn steps(guide: &Guide) -> Markup {
     html! {
         section aria-labelledby=(guide.id) {

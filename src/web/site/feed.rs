@@ -8,14 +8,14 @@ use super::board::{Board, describe};
 use super::delivery;
 use crate::components::when::{moment, rfc3339, span};
 
-/// The newest notices that a feed has.
+/// The maximum number of notices in the feed, and likewise of outages. The newest are included.
 const ENTRIES: usize = 30;
 
 pub(super) fn render(board: &Board) -> String {
     let settings = board.snapshot.state.settings();
     let site = settings.get(settings::site::URL).unwrap_or_default();
-    // IDs must never change (RFC 4287 section 4.2.6), so they contain the zone, which is set once,
-    // and not the host or the address of the site.
+    // Atom IDs must never change (RFC 4287 section 4.2.6), so they contain the DNS zone, which is
+    // set once, rather than the host name or the site's URL.
     let zone = settings.get(settings::mx::ZONE);
     let id = format!("tag:{},2010:mxfleet", zone.unwrap_or("mxfleet.invalid"));
     let notices: Vec<&Notice> = board.snapshot.state.notices().iter().take(ENTRIES).collect();
@@ -44,7 +44,8 @@ pub(super) fn render(board: &Board) -> String {
     feed.into_string()
 }
 
-/// The addresses that customers' servers must accept mail from. Subscribers learn of each change.
+/// Renders the feed entry with the addresses that customers' servers must accept mail from, so that
+/// subscribers learn of each change.
 fn addresses(board: &Board, feed: &str, site: &str) -> Markup {
     let hosts = DeliveryHosts::of(&board.snapshot.state, board.snapshot.now);
     let line = |host: &DeliveryHost| {
@@ -96,7 +97,7 @@ fn outage(outage: &Downtime, feed: &str, site: &str) -> Markup {
     }
 }
 
-/// The text of a notice and its last update.
+/// Returns the content of a notice's feed entry: its times, its text and its last update.
 fn text(notice: &Notice) -> String {
     let mut text = String::new();
     if let Some(ends_at) = notice.ends_at {
@@ -117,7 +118,7 @@ fn changed_at(notice: &Notice) -> UnixTime {
     notice.resolved_at.or(updated_at).unwrap_or(notice.opened_at)
 }
 
-/// Without the two characters that XML forbids and that are not control characters.
+/// Replaces U+FFFE and U+FFFF, the two characters apart from control characters that XML forbids.
 fn printable(text: &str) -> String {
     text.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
 }

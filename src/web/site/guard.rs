@@ -1,7 +1,8 @@
-//! What a customer link may do, and how often. Each request with a link passes here.
+//! Enforces the permissions and rate limits of customers' login links. Every request with a link
+//! passes through this middleware.
 //!
-//! A link that an operator made has the rights of that operator's role, so that nobody gains any by
-//! opening a customer's page.
+//! A link that an operator created has the rights of that operator's role, so that nobody gains
+//! rights by opening a customer's page.
 
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request, State};
@@ -22,8 +23,8 @@ use super::{Shared, refusal};
 const CUT_OFF: &str =
     "Nothing was changed: most servers cannot be reached. Please try again in a few minutes.";
 
-/// What a page or form below a link needs: the same as the call that does the same. `action` is the
-/// first word of its path after the secret.
+/// Returns the permission that a customer page or form requires, which is that of the equivalent
+/// admin call. `action` is the first path segment after the secret.
 fn needed(is_form: bool, action: &str) -> Permission {
     match (is_form, action) {
         (false, "mail" | "blacklist") => Permission::Inspect,
@@ -31,12 +32,14 @@ fn needed(is_form: bool, action: &str) -> Permission {
         (false, _) | (true, "end") => Permission::Read,
         (true, "unblock" | "deliver" | "mail") => Permission::Support,
         (true, "maintenance" | "lifetime" | "senders") => Permission::Provision,
-        // A new form is closed to the other roles until it is listed.
+        // A form that is not listed above requires the admin role, so that a new form is closed by
+        // default.
         (true, _) => Permission::Admin,
     }
 }
 
-/// The layer around the customer pages.
+/// Checks the validity, permission and rate limits of the login link before a request reaches a
+/// customer page.
 pub(super) async fn check(
     State(shared): State<Shared>,
     parameters: Result<RawPathParams, RawPathParamsRejection>,
@@ -61,7 +64,8 @@ pub(super) async fn check(
     }
     let own = || Account::Customer(customer.id.clone());
     let account = operator.map_or_else(own, Account::from);
-    // A link can be revoked while somebody else floods the site with it.
+    // Revoking a link is exempt from the rate limit, so that it works even while someone floods the
+    // site with that link.
     let is_counted = !(action == "end" && request.method() == Method::POST);
     if is_counted && let Err(error) = admit(&shared, &account, needed, action).await {
         let why = match (error.kind, needed.is_change()) {

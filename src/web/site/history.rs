@@ -1,4 +1,4 @@
-//! All notices and outages by month, and a page for each notice.
+//! The public history of all notices and outages by month, and the page of each notice.
 
 use maud::{Markup, html};
 use mxfleet_cluster::Notice;
@@ -9,10 +9,11 @@ use super::layout::Page;
 use crate::components::when::month;
 use crate::components::{card, empty, heading, paragraphs};
 
-/// Entries on one page.
+/// The number of notices and outages on one page of the history.
 const PAGE: usize = 50;
 
-/// The entries with a number below `before`, the newest first. The oldest one has the number 1.
+/// Renders one page of the history, newest first, with the entries numbered below `before`. The
+/// oldest entry has the number 1.
 pub(super) fn render(board: &Board, before: Option<usize>) -> Markup {
     let all = board.events();
     let count = before.map_or(all.len(), |before| before.saturating_sub(1).min(all.len()));
@@ -35,7 +36,7 @@ pub(super) fn render(board: &Board, before: Option<usize>) -> Markup {
     Page { service: &board.title, title: "History", place: "/history" }.around(&content)
 }
 
-/// The page of a notice.
+/// Renders the page of one notice, with all its updates.
 pub(super) fn notice(board: &Board, notice: &Notice) -> Markup {
     let content = html! {
         (heading(&[("/history", "History")], &notice.title, &html! {}))

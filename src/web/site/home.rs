@@ -1,4 +1,4 @@
-//! The first page: the current state, planned work, the servers, and recent notices.
+//! The public status page: the current state, planned work, the servers, and recent notices.
 
 use maud::{Markup, html};
 use mxfleet_cluster::duration::round_duration;
@@ -11,7 +11,8 @@ use super::uptime::length;
 use crate::components::when::{ago, ahead, rfc3339, span};
 use crate::components::{Level, card, class, empty, mark, paragraphs, status, time};
 
-/// The newest updates that are shown with a notice; its own page has all of them.
+/// The number of a notice's newest updates that the status page shows. The notice's own page has
+/// all updates.
 const UPDATES_SHOWN_MAX: usize = 3;
 
 pub(super) fn render(board: &Board) -> Markup {
@@ -130,7 +131,7 @@ fn takeover(takeover: &Takeover) -> Markup {
     }
 }
 
-/// An open or planned notice with its newest updates.
+/// Renders an open or planned notice with its newest updates.
 fn announcement(board: &Board, notice: &Notice) -> Markup {
     let hidden = notice.updates.len().saturating_sub(UPDATES_SHOWN_MAX);
     html! {
@@ -146,7 +147,7 @@ fn announcement(board: &Board, notice: &Notice) -> Markup {
     }
 }
 
-/// The kind of a notice, for programs and for people.
+/// Returns the kind of a notice, as an identifier for programs and as a label for people.
 pub(super) fn kind(notice: &Notice) -> (&'static str, &'static str) {
     match notice.kind {
         NoticeKind::Information => ("information", "Information"),
@@ -159,7 +160,7 @@ fn level(notice: &Notice) -> Level {
     if notice.is_planned() { Level::Planned } else { Level::Issue }
 }
 
-/// One line with the kind, component and time of a notice.
+/// Renders one line with the kind, component and time of a notice.
 pub(super) fn facts(board: &Board, notice: &Notice) -> Markup {
     let now = board.snapshot.now;
 
@@ -197,7 +198,7 @@ fn when(notice: &Notice, status: NoticeStatus) -> Markup {
     match (status, notice.ends_at) {
         (NoticeStatus::Resolved, _) => {
             let ended_at = ended_at(notice);
-            // A notice that was resolved before its start has no span.
+            // A notice that was resolved before its start shows a single time instead of a range.
             html! { @if ended_at > from { (span(from, ended_at)) } @else { (time(ended_at)) } }
         }
         _ if notice.kind != NoticeKind::Disruption => {
@@ -211,7 +212,7 @@ fn when(notice: &Notice, status: NoticeStatus) -> Markup {
     }
 }
 
-/// The newest `most` updates, the newest first.
+/// Renders up to `most` updates of a notice, newest first.
 pub(super) fn updates(notice: &Notice, most: usize) -> Markup {
     html! {
         @if !notice.updates.is_empty() {
@@ -224,7 +225,7 @@ pub(super) fn updates(notice: &Notice, most: usize) -> Markup {
     }
 }
 
-/// An entry of a list.
+/// Renders a notice or an outage as an item of a history list.
 pub(super) fn event(board: &Board, event: Event<'_>) -> Markup {
     match event {
         Event::Outage(row) => outage(row),
@@ -255,7 +256,7 @@ fn outage(outage: &Downtime) -> Markup {
     }
 }
 
-/// A resolved notice in one line.
+/// Renders a resolved notice as a one-line list item.
 fn past(notice: &Notice) -> Markup {
     let lasted = round_duration(ended_at(notice) - notice.starts_at);
     html! {

@@ -1,20 +1,20 @@
-//! The common parts of the public pages.
+//! The layout that all public pages share.
 
 use maud::{Markup, PreEscaped, html};
 
 use crate::components::{Field, Shell, Width};
 
-/// A page of the site.
+/// The title and navigation state of a page of the public site.
 pub(super) struct Page<'a> {
-    /// The name of the service.
+    /// The name of the service, which appears in the page header and the window title.
     pub(super) service: &'a str,
-    /// The title of the page.
+    /// The title of the page, which precedes the service's name in `<title>`.
     pub(super) title: &'a str,
-    /// The path of its entry in the navigation.
+    /// The path of the navigation entry to mark as the current page.
     pub(super) place: &'a str,
 }
 
-/// The entries of the navigation: path and label.
+/// The entries of the public site's navigation bar, as pairs of path and label.
 const NAVIGATION: &[(&str, &str)] = &[
     ("/", "Status"),
     ("/history", "History"),
@@ -23,11 +23,12 @@ const NAVIGATION: &[(&str, &str)] = &[
     ("/customer", "Customer page"),
     ("/support", "Support"),
 ];
-/// Where a streamed page is cut. Text is escaped, so it cannot contain this.
+/// The marker at which a streamed page is split. Text in a page is escaped, so it cannot contain
+/// the marker.
 const CUT: &str = "<!--cut-->";
 
 impl Page<'_> {
-    /// The whole page around `content`.
+    /// Renders the complete HTML document, with `content` as its main part.
     pub(super) fn around(&self, content: &Markup) -> Markup {
         let shell = Shell {
             service: self.service,
@@ -53,7 +54,8 @@ impl Page<'_> {
     }
 }
 
-/// A page in two halves: up to the end of `content`, and the rest.
+/// Renders a page and splits it after `content`, so that results can be streamed between the two
+/// parts.
 pub(super) fn halves(around: impl FnOnce(&Markup) -> Markup, content: &Markup) -> (String, String) {
     let whole = around(&html! { (content) (PreEscaped(CUT)) }).into_string();
     match whole.split_once(CUT) {
@@ -62,7 +64,8 @@ pub(super) fn halves(around: impl FnOnce(&Markup) -> Markup, content: &Markup) -
     }
 }
 
-/// The form that asks for a customer's domain. `error`: what is wrong with the one that was typed.
+/// Renders the form that asks for a customer's domain. `error` states what is wrong with the
+/// submitted `domain`.
 pub(super) fn domain_form(action: &str, button: &str, domain: &str, error: Option<&str>) -> Markup {
     html! {
         div .card {

@@ -1,7 +1,7 @@
 //! The public site: state of the service, notices, tools for MX records, and customer pages.
 //!
-//! Pages use the last applied state, so that they work without a quorum, and show its age then.
-//! They need no scripts, and have no cookies and nothing from third parties.
+//! Pages use the last applied state, so that they work without a quorum; they then show how old
+//! that state is. They need no scripts, set no cookies, and load nothing from third parties.
 
 mod api;
 mod badge;
@@ -53,13 +53,13 @@ use refresh::Renderer;
 
 const HTML: &str = "text/html; charset=utf-8";
 
-/// The site of a node.
+/// The public website that a node serves.
 #[derive(Clone)]
 pub struct Site {
     shared: Shared,
 }
 
-/// What the handlers work with.
+/// The state that all HTTP handlers of the public site share.
 #[derive(Clone)]
 struct Shared {
     cluster: Cluster,
@@ -75,25 +75,25 @@ struct Shared {
     work: customer::Concurrency,
 }
 
-/// What the site works with.
+/// The components of the node that the public site depends on.
 pub struct Parts {
-    /// The replicated state.
+    /// The handle for reading and changing the replicated state.
     pub cluster: Cluster,
-    /// The copies of queued mail.
+    /// Reports takeovers, and how many queued messages have no copy on a second host.
     pub copies: Copies,
-    /// The health of all hosts.
+    /// Reports the health of all hosts.
     pub health: Monitor,
     /// Tests customers' servers from every node.
     pub probes: Probes,
-    /// Login links of customers.
+    /// Manages customers' login links, and the changes that are made through them.
     pub portal: Portal,
-    /// How often customers may use their pages.
+    /// The rate limits for customer pages.
     pub quotas: Arc<Quotas>,
-    /// Finds the kept mail of every node, and delivers it again.
+    /// Finds the kept mail of every node, and queues that mail again.
     pub queues: QueryAll<QueueHandler>,
-    /// Searches the mail of every node.
+    /// Searches the trace of every node.
     pub traces: QueryAll<TraceHandler>,
-    /// Counts the mail of every node.
+    /// Fetches the mail statistics of every node.
     pub stats: QueryAll<StatsHandler>,
     /// Adds searches to the audit log.
     pub audit: Recorder,
@@ -102,7 +102,7 @@ pub struct Parts {
 }
 
 impl Site {
-    /// The site of the node `name`.
+    /// Creates the public site for the node `name`.
     pub fn new(name: &str, parts: Parts) -> Self {
         let Parts { cluster, probes, portal, quotas, traces, stats, audit, policies, .. } = parts;
         let pages = Renderer::new(cluster.clone(), parts.copies, parts.health, name);
@@ -124,14 +124,14 @@ impl Site {
         }
     }
 
-    /// Render documents until `stop`.
+    /// Keeps the prerendered status documents up to date until `stop` is canceled.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.shared.pages.run(stop).await;
         })
     }
 
-    /// All pages.
+    /// Returns the router for all pages of the public site.
     pub fn router(self) -> Router {
         Router::new()
             .route("/", get(home))
@@ -179,7 +179,7 @@ async fn status(State(shared): State<Shared>, asked: HeaderMap) -> Response {
     for_all_sites(shared.pages.last().json.answer(&asked))
 }
 
-/// Allow other sites to load it.
+/// Adds the CORS header that lets any other site load the response.
 fn for_all_sites(mut answer: Response) -> Response {
     let headers = answer.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
@@ -227,10 +227,11 @@ fn page(status: StatusCode, page: Markup) -> Response {
     (status, [(header::CONTENT_TYPE, HTML)], page.0).into_response()
 }
 
-/// The response when something new may be missing on this host.
+/// The error message for something that was not found while this host's state may be outdated, so
+/// that it may exist after all.
 const OUTDATED: &str = "This server is cut off from the others. Please try again in a few minutes.";
 
-/// A page with an error message.
+/// Builds an error page with the given HTTP `status` and the message `why`.
 fn refusal(shared: &Shared, status: StatusCode, why: &str) -> Response {
     let pages = shared.pages.last();
     let content = html! {

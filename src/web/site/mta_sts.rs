@@ -1,4 +1,4 @@
-//! The MTA-STS policies of customers' domains (RFC 8461 section 3.3).
+//! Serves the MTA-STS policies of customers' domains (RFC 8461 section 3.3).
 
 use axum::Router;
 use axum::extract::State;
@@ -23,7 +23,8 @@ async fn policy(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> R
     })
 }
 
-/// Whether a reverse proxy may get a certificate for a host name.
+/// Handles `GET /mta-sts/ask`, with which a reverse proxy checks whether it may obtain a
+/// certificate for a hostname.
 async fn ask(State(shared): State<Shared>, asked: AskedQuery) -> Response {
     answer(match asked.ok().and_then(|asked| domain_of(asked.domain.as_deref()?)) {
         Some(domain) if shared.policies.is_hosted(&domain).await => Ok(String::new()),
@@ -39,12 +40,13 @@ fn answer(text: Result<String, NoPolicy>) -> Response {
             (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
         }
     };
-    // A cache in between could give a sender an old policy for a new ID.
+    // Forbid caching, because an intermediate cache could give a sender the old policy for a new
+    // policy ID.
     let headers = [(header::CONTENT_TYPE, "text/plain"), (header::CACHE_CONTROL, "no-store")];
     (status, headers, text).into_response()
 }
 
-/// The domain whose policy a host has.
+/// Returns the domain of a policy hostname, such as `acme.test` for `mta-sts.acme.test`.
 fn domain_of(host: &str) -> Option<String> {
     let name = domain_name(host.split_once(':').map_or(host, |(name, _port)| name)).ok()?;
     name.strip_prefix(HOST_PREFIX).map(str::to_owned)

@@ -1,4 +1,5 @@
-//! The MX records that a customer's domain needs, and those that it has.
+//! The public page that compares the MX records that a customer's domain has with those that it
+//! needs.
 
 use axum::extract::{Extension, Query, State};
 use axum::http::StatusCode;
@@ -16,7 +17,7 @@ use crate::components::{card, mx_records};
 
 const NOT_SERVED: &str = "This domain does not belong to a customer of this service.";
 
-/// The fields of the tools' forms.
+/// The query parameters of the public tools: a domain, and the code that proves its ownership.
 #[derive(Deserialize)]
 pub(super) struct Asked {
     pub(super) domain: Option<String>,
@@ -25,7 +26,7 @@ pub(super) struct Asked {
 
 pub(super) type AskedQuery = Result<Query<Asked>, axum::extract::rejection::QueryRejection>;
 
-/// `GET /help/mx`
+/// Handles `GET /help/mx`: shows the current and the recommended MX records of a domain.
 pub(super) async fn answer(
     State(shared): State<Shared>,
     Extension(Visitor(visitor)): Extension<Visitor>,
@@ -50,7 +51,8 @@ pub(super) async fn answer(
     let Some(row) = tables.domains().get(&domain) else {
         return refusal(&shared, StatusCode::NOT_FOUND, NOT_SERVED);
     };
-    // A subdomain of a wildcard may have records of its own.
+    // Look up the name that the visitor entered, because a subdomain of a wildcard may have MX
+    // records of its own.
     let domain = written.unwrap_or(domain);
     let resolvers = shared.probes.local().resolvers();
     let check = MxCheck::look_up(resolvers, &tables, row, &domain, MxCheck::THOROUGH).await;
@@ -61,18 +63,19 @@ pub(super) async fn answer(
     page(StatusCode::OK, render(&pages.board.title, &content))
 }
 
-/// The response to too many requests (RFC 6585).
+/// Builds the 429 page for a visitor who has exceeded a rate limit (RFC 6585).
 pub(super) fn wait(shared: &Shared, busy: LimitExceeded) -> Response {
     refusal(shared, StatusCode::TOO_MANY_REQUESTS, &busy.to_string())
 }
 
-/// What was typed into the form.
+/// Returns the domain exactly as the visitor entered it.
 pub(super) fn typed(asked: &AskedQuery) -> String {
     asked.as_ref().ok().and_then(|asked| asked.domain.clone()).unwrap_or_default()
 }
 
-/// The normalized domain and the code of a form; no domain if the form is empty. An `Err` has the
-/// error message.
+/// Returns the form's parameters with the domain resolved to a customer's domain, or without a
+/// domain if the form is empty. `Err` holds the HTTP status and message for an invalid or unknown
+/// domain.
 pub(super) fn asked_domain(
     shared: &Shared,
     asked: AskedQuery,
@@ -84,7 +87,8 @@ pub(super) fn asked_domain(
     };
     let domain =
         domain_name(written.trim()).map_err(|_| no_domain(StatusCode::UNPROCESSABLE_ENTITY))?;
-    // Domains of customers are not secret: their MX records are public.
+    // The response may reveal whether a domain belongs to a customer, because its MX records are
+    // public anyway.
     let Some(domain) = shared.cluster.view().row_of(&domain).map(|row| row.name.clone()) else {
         if !shared.cluster.is_current() {
             return Err((StatusCode::SERVICE_UNAVAILABLE, OUTDATED));
@@ -98,7 +102,7 @@ fn render(service: &str, content: &Markup) -> Markup {
     Page { service, title: "Adding MX records", place: "/help/mx" }.around(content)
 }
 
-/// An explanation of MX records, and the form.
+/// Renders an explanation of MX records, followed by the form for a domain.
 fn introduction(domain: &str, error: Option<&str>) -> Markup {
     html! {
         h1 { "Adding MX records" }

@@ -1,4 +1,5 @@
-//! Popular documents, rendered once for all visitors of a snapshot.
+//! Caches the most requested public documents. Each is rendered once per snapshot of the fleet's
+//! status, for all visitors.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -18,14 +19,14 @@ use tokio_util::sync::CancellationToken;
 use super::board::{Board, Snapshot};
 use super::{api, badge, delivery, feed, home};
 
-/// How often a snapshot is taken.
+/// How often a new snapshot of the fleet's status is taken.
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(2);
-/// All hosts are asked about their copies once for this number of snapshots.
+/// The number of snapshots between two queries to all hosts about their copies of mail.
 const COPIES_EVERY: usize = 5;
-/// How long browsers and caches may keep a document.
+/// The `Cache-Control` value that limits how long browsers and caches may keep a document.
 const MAX_AGE: &str = "public, max-age=5";
 
-/// A rendered document.
+/// A rendered response body, with its content type and ETag.
 #[derive(Clone)]
 pub(super) struct Document {
     kind: &'static str,
@@ -39,7 +40,8 @@ impl Document {
         Self { kind, text: text.into(), tag }
     }
 
-    /// The document, unless the client has this version.
+    /// Returns the document, or 304 Not Modified if the request's `If-None-Match` header has its
+    /// ETag.
     pub(super) fn answer(&self, asked: &HeaderMap) -> Response {
         let cached = asked.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
         let headers = [(header::ETAG, self.tag.as_str()), (header::CACHE_CONTROL, MAX_AGE)];
@@ -50,7 +52,7 @@ impl Document {
     }
 }
 
-/// The documents of one snapshot.
+/// The public documents that were rendered from one snapshot of the fleet's status.
 pub(super) struct Documents {
     pub(super) board: Board,
     pub(super) home: Document,
@@ -89,7 +91,8 @@ impl Documents {
     }
 }
 
-/// The latest documents. They need no quorum, and a visitor never waits for another host.
+/// Keeps the latest public documents. Serving them needs no quorum, and a visitor never waits for
+/// another host.
 #[derive(Clone)]
 pub(super) struct Renderer {
     cluster: Cluster,
@@ -100,7 +103,8 @@ pub(super) struct Renderer {
 }
 
 impl Renderer {
-    /// The first documents have no members.
+    /// Creates the renderer for the node `from`. Its documents list no hosts until `run` takes the
+    /// first snapshot.
     pub(super) fn new(cluster: Cluster, copies: Copies, health: Monitor, from: &str) -> Self {
         let snapshot = Snapshot {
             state: cluster.view(),
@@ -126,7 +130,7 @@ impl Renderer {
             if stop.run_until_cancelled(pause.tick()).await.is_none() {
                 break;
             }
-            // Only in tests is there a state without members.
+            // The list of members is unavailable only in tests, where a state may have no members.
             let members = self.cluster.members().await.unwrap_or_default();
             self.last.store(Documents::on_demand(Snapshot {
                 state: self.cluster.view(),

@@ -11,7 +11,7 @@ use crate::components::{card, counted};
 
 pub(super) const PAGE: &str = "/support";
 
-/// Path, label and purpose.
+/// The self-service tools that the support page links to, each with its path, label and purpose.
 const TESTS: [(&str, &str, &str); 6] = [
     ("/help/mx", "MX records", "the records that your domain has, and those that it should have"),
     ("/tools/mx", "MX test", "whether mail reaches us, and your server accepts it from us"),
@@ -41,7 +41,8 @@ pub(super) fn render(service: &str, state: &State) -> Markup {
     Page { service, title: "Support", place: PAGE }.around(&content)
 }
 
-/// Only addresses that somebody reads: role addresses defer all mail until there are operators.
+/// Renders the contact addresses, but only those that someone reads: role addresses defer all mail
+/// until operators are configured.
 fn addresses(state: &State) -> Markup {
     let settings = state.settings();
     let domain = settings.service_domain().filter(|_| settings.operators().next().is_some());

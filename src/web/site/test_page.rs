@@ -1,4 +1,5 @@
-//! The tools: tests of a customer's servers from every node, streamed side by side.
+//! The public tools that test a customer's servers from every node, and stream the results side by
+//! side.
 
 use std::time::{Duration, Instant};
 
@@ -25,9 +26,9 @@ use super::{HTML, Shared, page};
 use crate::components::side_by_side::{OPENING, conclusion, section};
 use crate::components::{Level, card, mark, mx_records};
 
-/// Chunks of a page that wait for a slow client.
+/// The maximum number of chunks of a streamed page that are buffered for a slow client.
 const PIECES_MAX: usize = 4;
-/// How long a client may take to read a page.
+/// How long a client may take to read a streamed page.
 const PAGE: Duration = Duration::from_secs(60);
 /// Length of the code that proves ownership of a domain.
 const CODE_BYTES: usize = 16;
@@ -35,7 +36,7 @@ const TOOLS: [Tool; 4] = [Tool::Mx, Tool::Smtp, Tool::Ping, Tool::Traceroute];
 
 type NodeAnswers = peers::NodeAnswers<Report>;
 
-/// `GET /tools/...`
+/// Returns the routes `GET /tools/TOOL` for all test tools.
 pub(super) fn router() -> Router<Shared> {
     TOOLS.into_iter().fold(Router::new(), |router, tool| {
         let answer = move |shared, visitor, asked| answer(tool, shared, visitor, asked);
@@ -96,7 +97,8 @@ async fn answer(
     examine(&shared, tool, domain, around, turn).await
 }
 
-/// Stream the results for a domain. `around` makes a whole page of its content.
+/// Starts testing the servers of `domain` from every node, and streams the results. `around` wraps
+/// content in a complete page.
 pub(super) async fn examine(
     shared: &Shared,
     tool: Tool,
@@ -182,7 +184,8 @@ fn shell(service: &str, tool: Tool) -> Page<'_> {
 }
 
 fn introduction(tool: Tool, domain: Option<&str>, code: Option<&str>) -> Markup {
-    // The proof is valid for all tools.
+    // The links to the other tools keep the code, because one proof of ownership is valid for all
+    // tools.
     let query = match (domain, code) {
         (Some(domain), Some(code)) => format!("?domain={domain}&code={code}"),
         (Some(domain), None) => format!("?domain={domain}"),
@@ -194,7 +197,7 @@ fn introduction(tool: Tool, domain: Option<&str>, code: Option<&str>) -> Markup 
     }
 }
 
-/// The title of a tool, with links to the others.
+/// Renders the title and description of `tool`, with tabs that link to the other tools.
 pub(super) fn heading(tool: Tool, href: impl Fn(Tool) -> String) -> Markup {
     html! {
         h1 { (title(tool)) }
@@ -209,7 +212,7 @@ pub(super) fn heading(tool: Tool, href: impl Fn(Tool) -> String) -> Markup {
     }
 }
 
-/// The tool whose page is at this path.
+/// Returns the tool whose page has the URL path `wanted`.
 pub(super) fn tool_at(wanted: &str) -> Option<Tool> {
     TOOLS.into_iter().find(|tool| path(*tool) == wanted)
 }
@@ -237,7 +240,7 @@ fn how_to_prove(tool: Tool, domain: &str, code: &str, fault: Option<&str>) -> Ma
     }
 }
 
-/// Stream the replies of the nodes as they arrive.
+/// Returns a response that streams the replies of the nodes as they arrive.
 fn stream(
     tool: Tool,
     records: Option<MxCheck>,
@@ -247,7 +250,8 @@ fn stream(
 ) -> Response {
     let (sender, body) = Channel::<Bytes>::new(PIECES_MAX);
     tokio::spawn(async move {
-        // This also ends the test if the client has gone or does not read.
+        // The test also ends, and frees its permit, if the client disconnects or does not read the
+        // page in time.
         let _ = timeout(PAGE, write(tool, records, sender, halves, replies)).await;
         drop(turn);
     });

@@ -1,4 +1,5 @@
-//! The availability of the service and of each server by day, and its bars. Pure.
+//! Computes the daily availability of the service and of each server, and renders it as bars. This
+//! module does no I/O.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,32 +13,34 @@ use crate::components::when::{day, rfc3339};
 use crate::components::{Level, class, counted};
 
 const DAYS: u64 = 90;
-/// A day with this much downtime is red.
+/// A day with at least this much downtime is shown in red.
 const LONG_DOWNTIME: Duration = Duration::from_hours(1);
 
-/// The availability in the last 90 days.
+/// The availability of the service or of one host over the last 90 days.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Uptime {
-    /// Of the time with data, such as `99.98`; `None` if there is none.
+    /// The availability as a percentage of the time for which there is data, such as `99.98`;
+    /// `None` if there is no data.
     percent: Option<String>,
-    /// Today last.
+    /// The availability on each day, oldest first and ending with today.
     days: Vec<Day>,
 }
 
-/// One day in UTC.
+/// The availability on one UTC day.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Day {
-    /// `2010-04-28`
+    /// The date, such as `2010-04-28`.
     date: String,
     #[serde(skip)]
     start: UnixTime,
-    /// The part of the day with data.
+    /// How much of the day is covered by availability data.
     #[serde(rename = "known_seconds", serialize_with = "in_seconds")]
     known: Duration,
-    /// The part of that in which it was not available.
+    /// How long the service or host was unavailable within the time that is covered by data.
     #[serde(rename = "down_seconds", serialize_with = "in_seconds")]
     downtime: Duration,
-    /// Whether the operators reported an issue. Its effect on mail is not measured.
+    /// Whether the operators reported an issue on this day. The effect of such an issue on mail is
+    /// not measured.
     has_issue: bool,
 }
 
@@ -46,8 +49,9 @@ fn in_seconds<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok
 }
 
 impl Uptime {
-    /// That of a host, or of the service. Without a quorum, neither counts as available.
-    /// `confirmed_at`: the state may lack what happened later.
+    /// Computes the availability of `host`, or of the service if `host` is `None`. Time without a
+    /// quorum counts as downtime for both. Time after `confirmed_at` is ignored, because the state
+    /// may be incomplete from then on.
     pub(super) fn of(
         state: &State,
         host: Option<&Host>,
@@ -78,7 +82,7 @@ impl Uptime {
         issues: &[Range<UnixTime>],
         now: UnixTime,
     ) -> Self {
-        // Times that overlap count once.
+        // Trim overlapping downtimes, so that no time is counted twice.
         down.sort_unstable_by_key(|span| span.start);
         let mut covered_until = UnixTime::EPOCH;
         for span in &mut down {
@@ -103,7 +107,8 @@ impl Uptime {
         Self { percent: percent(sum(|day| day.known), sum(|day| day.downtime)), days }
     }
 
-    /// A bar for each day, with the same as text. `name`: whose availability it is.
+    /// Renders a bar for each day, with an equivalent in text. `name` is the host or service, for
+    /// screen readers.
     pub(super) fn render(&self, name: &str) -> Markup {
         let first = self.days.iter().position(|day| !day.known.is_zero());
         let summary = match (&self.percent, first.and_then(|first| self.days.get(first))) {
@@ -140,7 +145,7 @@ impl Uptime {
 }
 
 impl Day {
-    /// `None` without data.
+    /// Returns the severity that colors the day's bar, or `None` if there is no data for the day.
     fn level(&self) -> Option<Level> {
         if self.downtime >= LONG_DOWNTIME {
             Some(Level::Issue)
@@ -161,7 +166,7 @@ impl Day {
     }
 }
 
-/// `40 seconds`, `3 minutes`
+/// Formats a duration in rounded units, such as `40 seconds` or `3 minutes`.
 pub(super) fn length(duration: Duration) -> String {
     round_duration(duration).unwrap_or_else(|| counted(millis(duration).div_ceil(1000), "second"))
 }
@@ -170,7 +175,8 @@ fn overlap(one: &Range<UnixTime>, other: &Range<UnixTime>) -> Duration {
     one.end.min(other.end) - one.start.max(other.start)
 }
 
-/// Rounded down, so that only a time without any downtime has 100.
+/// Formats the availability as a percentage. It is rounded down, so that only a period without any
+/// downtime shows 100.
 fn percent(known: Duration, downtime: Duration) -> Option<String> {
     Some(match (millis(known.saturating_sub(downtime)) * 10_000).checked_div(millis(known))? {
         10_000 => "100".to_owned(),

@@ -35,7 +35,8 @@ fn fields(form: &Form) -> Markup {
     }
 }
 
-/// What was changed in a form. An empty name stands for the ID.
+/// Returns the customer's values that were changed in `form`. An empty name is replaced by the
+/// customer's `id`.
 fn values(form: &Form, id: &str) -> CustomerValues {
     let addresses = |text: &str| {
         let words = text.split(|c: char| c.is_whitespace() || c == ',' || c == ';');
@@ -61,13 +62,14 @@ fn add_page(session: &Session, form: &Form) -> Response {
     form.page(session, &Frame { trail, title, action: "/add-customer", buttons }, &fields)
 }
 
-/// `GET /add-customer`
+/// Handles `GET /add-customer`: shows the empty form for a new customer.
 pub(super) async fn blank(session: Session) -> Shown {
     require(&session, &add_call(CustomerArgs::default()))?;
     Ok(add_page(&session, &Form::blank(NEW)))
 }
 
-/// The first domain in a form, if it has one. Its faults are marked.
+/// Returns the new customer's first domain, if `form` specifies one, and marks any invalid domain
+/// fields in the form.
 fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
     form.given("domain").or(form.given("route"))?;
     form.demand(&["domain", "route"]);
@@ -78,7 +80,8 @@ fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
     };
     let args = DomainArgs { name: form.given("domain")?, values, ..DomainArgs::default() };
     if let Err(mut error) = check_first(&session.admin, args.clone()) {
-        // In this form, `name` is that of the customer.
+        // Move an error about the domain's `name` to the field `domain`, because `name` in this
+        // form is the customer's name.
         if let Some(why) = error.fields.remove("name") {
             error.fields.insert("domain".to_owned(), why);
         }
@@ -87,7 +90,8 @@ fn first_domain(session: &Session, form: &mut Form) -> Option<DomainArgs> {
     Some(args)
 }
 
-/// `POST /add-customer`. Customer and domain are two calls, so both are checked before the first.
+/// Handles `POST /add-customer`. Adding the customer and adding its first domain are two calls, so
+/// both are validated before the first is made.
 pub(super) async fn add(session: Session, request: Request) -> Shown {
     require(&session, &add_call(CustomerArgs::default()))?;
     let mut form = Form::blank(NEW).filled(&session.fields(request).await?);
@@ -112,7 +116,8 @@ pub(super) async fn add(session: Session, request: Request) -> Shown {
     let Some(domain) = domain else {
         return Ok(done::redirect(&customer_path(&id), "The customer was added.", &added));
     };
-    // The warning about the contacts is more exact now that the domain is known.
+    // Show the warning of the second call: its check of the contacts is more exact, because the
+    // domain is now known.
     Ok(match session.try_call::<Changed>(domains::add_call(domain)).await {
         Ok(added) => {
             done::redirect(&customer_path(&id), "The customer and its domain were added.", &added)
@@ -145,14 +150,14 @@ fn edit_page(session: &Session, customer: &CustomerRow, form: &Form) -> Response
     form.page(session, &frame, &fields)
 }
 
-/// `GET /customers/ID/edit`
+/// Handles `GET /customers/ID/edit`: shows the form with the customer's current values.
 pub(super) async fn open(session: Session, Path(id): Path<String>) -> Shown {
     require(&session, &set_call(CustomerArgs::default()))?;
     let customer = named(&session, &id).await?;
     Ok(edit_page(&session, &customer, &saved_form(&customer)))
 }
 
-/// `POST /customers/ID/edit`
+/// Handles `POST /customers/ID/edit`: saves the changes, or shows the form again with its errors.
 pub(super) async fn save(session: Session, Path(id): Path<String>, request: Request) -> Shown {
     require(&session, &set_call(CustomerArgs::default()))?;
     let typed: Typed = session.fields(request).await?;

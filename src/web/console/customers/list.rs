@@ -1,4 +1,4 @@
-//! The table of customers.
+//! The console page that lists all customers.
 
 use std::cell::LazyCell;
 
@@ -19,17 +19,18 @@ use super::change::add_call;
 use crate::components::health::{Health, Healths};
 use crate::components::{Level, Listing, Table, heading, status};
 
-/// A customer in a table. Its domains are looked up only if it is shown, or filtered or sorted by them.
+/// A row of the customer table. The customer's domains are looked up only if the row is shown, or
+/// if a filter or the sort order needs them.
 struct Row<'a> {
     customer: &'a Customer,
     sums: LazyCell<Sums<'a>, Box<dyn FnOnce() -> Sums<'a> + 'a>>,
 }
 
-/// The sums of a customer's domains.
+/// A summary of one customer's domains: their worst health, their number and their queued mail.
 pub(super) struct Sums<'a> {
-    /// That of its worst domain.
+    /// The health of the customer's worst domain.
     health: Health,
-    /// That domain.
+    /// The name of the domain that determines `health`, if a domain has a problem.
     worst: Option<&'a str>,
     domains: u64,
     queued: u64,
@@ -59,14 +60,15 @@ impl<'a> Sums<'a> {
     }
 }
 
-/// `GET /customers`
+/// Handles `GET /customers`: shows a searchable table of customers.
 pub(super) async fn show(
     session: Session,
     done: Done,
     Query(listing): Query<Listing>,
     Query(chosen): Query<Chosen>,
 ) -> Shown {
-    // A domain or an address stands for its customer.
+    // A search for a known domain, or for an address in one, redirects to the customer of that
+    // domain.
     let typed = domain_name(listing.needle().rsplit('@').next().unwrap_or_default()).ok();
     let state = session.admin.cluster.view();
     if let Some(domain) = typed.and_then(|name| state.row_of(&name)) {
@@ -123,7 +125,7 @@ fn render(
     }
 }
 
-/// A name for sorting, without allocation.
+/// Returns the bytes of `name` in ASCII lowercase, for case-insensitive sorting without allocation.
 fn folded(name: &str) -> impl Iterator<Item = u8> {
     name.bytes().map(|byte| byte.to_ascii_lowercase())
 }

@@ -1,4 +1,5 @@
-//! Customers: their list, the page of each, and the forms that change them.
+//! The console pages for customers: the list, each customer's details, and the forms that change
+//! them.
 
 mod change;
 mod list;
@@ -24,7 +25,7 @@ pub(super) fn router() -> Router<Console> {
         .route("/customers/{id}/{step}", get(status::confirm).post(status::take))
 }
 
-/// The customer that a path names.
+/// Returns the customer with the `id` from the URL path, or an error page if there is none.
 async fn named(session: &Session, id: &str) -> Result<CustomerRow, Failure> {
     let row = session.try_call(Call::Customer(CustomerCall::Show { id: id.to_owned() })).await;
     row.map_err(|error| match error.kind {
@@ -35,7 +36,7 @@ async fn named(session: &Session, id: &str) -> Result<CustomerRow, Failure> {
     })
 }
 
-/// What people call a customer. Its name may be empty.
+/// Returns the customer's name, or its ID if the name is empty.
 fn title(customer: &CustomerRow) -> &str {
     if customer.name.trim().is_empty() { &customer.id } else { &customer.name }
 }

@@ -1,4 +1,4 @@
-//! The page of a customer.
+//! The console page with the details of one customer.
 
 use axum::extract::{Path, Query};
 use axum::response::Redirect;
@@ -23,12 +23,13 @@ use crate::components::{
     Level, Listing, alert, card, copyable, counted, heading, properties, time_of,
 };
 
-/// Problems that are shown with their replies. The table of domains has all.
+/// The maximum number of domain problems that are shown with the server's reply. The table of
+/// domains shows every problem.
 const PROBLEMS_MAX: usize = 5;
-/// Fewer domains need no search.
+/// The number of domains from which a customer's table of domains gets a search field.
 const SEARCHED_FROM: usize = 10;
 
-/// `GET /customers/ID`
+/// Handles `GET /customers/ID`: shows the customer's problems, domains, details and traffic.
 pub(super) async fn show(
     session: Session,
     done: Done,
@@ -96,7 +97,7 @@ fn problems(
     rows: &[domains::Row<'_>],
     path: &str,
 ) -> Markup {
-    // An alias would repeat the problem of its target.
+    // Alias domains are skipped, because an alias would only repeat the problem of its target.
     let failing = rows.iter().filter(|row| healths.of_delivery(row.domain) <= Health::Deferred);
     let mut failing: Vec<_> = failing.filter(|row| row.domain.alias_of().is_none()).collect();
     failing.sort_by_key(|row| (row.health(), std::cmp::Reverse(row.queued())));
@@ -164,7 +165,8 @@ fn link_call(id: &str) -> Call {
     Call::Customer(CustomerCall::Link { id: id.to_owned() })
 }
 
-/// `POST /customers/ID/link`. It does not redirect, because the link is returned only once.
+/// Handles `POST /customers/ID/link`: creates a login link and shows it. The handler does not
+/// redirect, because the link can be obtained only once.
 pub(super) async fn link(session: Session, Path(id): Path<String>) -> Shown {
     let row: LinkRow = session.call(link_call(&id)).await?;
     let is_path = row.link.starts_with('/');
@@ -185,7 +187,8 @@ pub(super) async fn link(session: Session, Path(id): Path<String>) -> Shown {
     Ok(page(&session, "Login link", "/customers", &content))
 }
 
-/// A restarted browser repeats a submitted form as GET.
+/// Redirects a GET of the form's URL to the customer's page, because a restarted browser repeats a
+/// submitted form as a GET.
 pub(super) async fn back(Path(id): Path<String>) -> Redirect {
     Redirect::to(&customer_path(&id))
 }

@@ -1,4 +1,4 @@
-//! Suspending, resuming and removing a customer, each after a confirmation.
+//! The console pages that suspend, resume or remove a customer after a confirmation.
 
 use axum::extract::Path;
 use maud::html;
@@ -13,7 +13,7 @@ use super::super::standing::customer_path;
 use super::super::{Shown, done};
 use super::{named, title};
 
-/// The last part of the path.
+/// The action to take on a customer, as the last segment of the URL path names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Step {
@@ -72,12 +72,13 @@ async fn page(session: &Session, id: &str, step: Step, form: &Form) -> Shown {
     Ok(form.page(session, &frame, &html! { p { (effect) } }))
 }
 
-/// `GET /customers/ID/STEP`
+/// Handles `GET /customers/ID/STEP`: asks the operator to confirm suspending, resuming or removing
+/// the customer.
 pub(super) async fn confirm(session: Session, Path((id, step)): Path<(String, Step)>) -> Shown {
     page(&session, &id, step, &Form::blank(&[])).await
 }
 
-/// `POST /customers/ID/STEP`
+/// Handles `POST /customers/ID/STEP`: suspends, resumes or removes the customer.
 pub(super) async fn take(session: Session, Path((id, step)): Path<(String, Step)>) -> Shown {
     let (path, what) = match step {
         Step::Suspend => (customer_path(&id), "suspended"),

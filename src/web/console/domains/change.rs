@@ -44,7 +44,8 @@ fn destination(form: &Form) -> Markup {
     }
 }
 
-/// Make a call with the changes in a form; `None` if the form shows why that failed.
+/// Validates `form` and makes `call` with the changed values. On failure, records the errors in
+/// `form` and returns `None`.
 async fn submit(
     session: &Session,
     form: &mut Form,
@@ -79,14 +80,16 @@ fn add_page(session: &Session, form: &Form, note: &Markup) -> Response {
     form.page(session, &Frame { trail, title, action: "/add-domain", buttons }, &fields)
 }
 
-/// `GET /add-domain`, perhaps with a `customer`
+/// Handles `GET /add-domain`: shows the form for a new domain, with the `customer` parameter filled
+/// in if there is one.
 pub(super) async fn blank(session: Session, Query(typed): Query<Typed>) -> Shown {
     require(&session, &add_call(DomainArgs::default()))?;
     let customer = typed.into_iter().filter(|(name, _)| name == "customer").collect();
     Ok(add_page(&session, &new_form().filled(&customer), &html! {}))
 }
 
-/// The form for the first domain of a customer, after only the customer could be added.
+/// Shows the form for a new domain with `error`, after a new customer was added but its first
+/// domain was refused.
 pub(in super::super) fn retry_first(
     session: &Session,
     typed: &Typed,
@@ -98,7 +101,7 @@ pub(in super::super) fn retry_first(
     add_page(session, &form, &alert(Level::Reduced, &note))
 }
 
-/// `POST /add-domain`
+/// Handles `POST /add-domain`: adds the domain, or shows the form again with its errors.
 pub(super) async fn add(session: Session, request: Request) -> Shown {
     require(&session, &add_call(DomainArgs::default()))?;
     let mut form = new_form().filled(&session.fields(request).await?);
@@ -128,7 +131,7 @@ fn edit_page(session: &Session, name: &str, form: &Form) -> Response {
     form.page(session, &frame, &html! { (destination(form)) (form.saved()) })
 }
 
-/// `GET /domains/NAME/edit`
+/// Handles `GET /domains/NAME/edit`: shows the form with the domain's current values.
 pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
     require(&session, &set_call(DomainArgs::default()))?;
     let state = session.admin.cluster.view();
@@ -136,7 +139,7 @@ pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
     Ok(edit_page(&session, &domain.name, &saved_form(domain)))
 }
 
-/// `POST /domains/NAME/edit`
+/// Handles `POST /domains/NAME/edit`: saves the changes, or shows the form again with its errors.
 pub(super) async fn save(session: Session, Path(name): Path<String>, request: Request) -> Shown {
     require(&session, &set_call(DomainArgs::default()))?;
     let typed: Typed = session.fields(request).await?;
@@ -178,12 +181,12 @@ async fn remove_page(session: &Session, name: &str, form: &Form) -> Shown {
     Ok(form.page(session, &frame, &text))
 }
 
-/// `GET /domains/NAME/remove`
+/// Handles `GET /domains/NAME/remove`: asks the operator to confirm the removal.
 pub(super) async fn confirm(session: Session, Path(name): Path<String>) -> Shown {
     remove_page(&session, &name, &Form::blank(&[])).await
 }
 
-/// `POST /domains/NAME/remove`
+/// Handles `POST /domains/NAME/remove`: removes the domain and redirects to its customer.
 pub(super) async fn remove(session: Session, Path(name): Path<String>) -> Shown {
     let state = session.admin.cluster.view();
     let Domain { name, customer, .. } = named(&session, &state, &name)?;

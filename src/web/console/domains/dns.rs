@@ -1,4 +1,5 @@
-//! The DNS records of a domain. Looking them up can take seconds, so that has a page of its own.
+//! The console page with the DNS records of a domain. It is a separate page because the lookups can
+//! take seconds.
 
 use axum::extract::Path;
 use maud::{Markup, html};
@@ -13,7 +14,8 @@ use super::super::{Shown, page};
 use super::named;
 use crate::components::{Level, alert, card, copyable, heading, mx_records, status};
 
-/// `GET /domains/NAME/dns`
+/// Handles `GET /domains/NAME/dns`: looks up and shows the domain's MX, verification and MTA-STS
+/// records.
 pub(super) async fn show(session: Session, Path(name): Path<String>) -> Shown {
     let state = session.admin.cluster.view();
     let domain = named(&session, &state, &name)?;

@@ -1,4 +1,4 @@
-//! The table of domains.
+//! The console page that lists all domains.
 
 use std::cell::OnceCell;
 
@@ -19,7 +19,8 @@ use super::unicode;
 use crate::components::health::{Health, Healths};
 use crate::components::{Listing, Table, heading};
 
-/// A domain in a table. Its status is looked up only if it is shown, filtered or sorted.
+/// A row of the domain table. The domain's status is looked up only if the row is shown, or if a
+/// filter or the sort order needs it.
 pub(in super::super) struct Row<'a> {
     pub(in super::super) domain: &'a Domain,
     of: &'a Standing,
@@ -46,7 +47,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// `GET /domains`
+/// Handles `GET /domains`: shows a searchable table of domains.
 pub(super) async fn show(
     session: Session,
     done: Done,
@@ -68,7 +69,8 @@ fn render(
     done: &Done,
 ) -> Markup {
     let needle = listing.needle();
-    // An address stands for its domain, and a subdomain for its wildcard.
+    // A search for an address finds its domain, and a search for a subdomain finds the wildcard
+    // that covers it.
     let typed = domain_name(needle.rsplit('@').next().unwrap_or_default()).ok();
     let exact = typed.and_then(|name| standing.state.row_of(&name));
     let rows = standing.state.domains().iter().filter(|domain| {
@@ -109,7 +111,8 @@ fn matches(domain: &Domain, needle: &str) -> bool {
     }
 }
 
-/// The columns that every table of domains has.
+/// Creates a table with the columns that every list of domains has: name, status, queued mail and
+/// route.
 pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, Row<'a>> {
     Table::<Row<'_>>::new("Domains", if_empty)
         .column("Domain", |row| {

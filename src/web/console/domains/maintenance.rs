@@ -14,13 +14,14 @@ use super::super::standing::domain_path;
 use super::super::{Shown, done};
 use super::named;
 
-/// Without an end, it ends the maintenance.
+/// Builds the admin call that announces maintenance for the domain `name`. If `ends_at` is `None`,
+/// the call ends the maintenance instead.
 pub(super) fn call(name: &str, starts_at: Option<UnixTime>, ends_at: Option<UnixTime>) -> Call {
     let (name, over) = (name.to_owned(), ends_at.is_none());
     Call::Domain(DomainCall::Maintenance { name, starts_at, ends_at, over })
 }
 
-/// The maintenance that is running or announced.
+/// Returns the domain's maintenance window if it is in progress or still to come.
 pub(super) fn window(state: &State, name: &str, now: UnixTime) -> Option<MaintenanceWindow> {
     state.incidents().maintenance(name).filter(|window| window.ends_at > now)
 }
@@ -55,7 +56,7 @@ fn page(session: &Session, name: &str, form: &Form, is_announced: bool) -> Respo
     form.page(session, &frame, &fields)
 }
 
-/// `GET /domains/NAME/maintenance`
+/// Handles `GET /domains/NAME/maintenance`: shows the form with the current maintenance window.
 pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
     require(&session, &call(&name, None, None))?;
     let state = session.admin.cluster.view();
@@ -64,7 +65,7 @@ pub(super) async fn open(session: Session, Path(name): Path<String>) -> Shown {
     Ok(page(&session, name, &saved_form(old), old.is_some()))
 }
 
-/// `POST /domains/NAME/maintenance`
+/// Handles `POST /domains/NAME/maintenance`: saves the maintenance window, or ends the maintenance.
 pub(super) async fn save(session: Session, Path(name): Path<String>, request: Request) -> Shown {
     require(&session, &call(&name, None, None))?;
     let typed: Typed = session.fields(request).await?;

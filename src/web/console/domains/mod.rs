@@ -1,4 +1,4 @@
-//! Domains: their list, the page of each, and the forms that change them.
+//! The console pages for domains: the list, each domain's details, and the forms that change them.
 
 mod change;
 mod dns;
@@ -34,20 +34,23 @@ pub(super) fn router() -> Router<Console> {
         .route("/domains/{name}/remove", get(change::confirm).post(change::remove))
 }
 
-/// The domain that a path names, in any spelling.
+/// Returns the domain with the `name` from the URL path, in any spelling, or an error page if there
+/// is none.
 fn named<'a>(session: &Session, state: &'a State, name: &str) -> Result<&'a Domain, Failure> {
     let row = domain_name(name).ok().and_then(|name| state.domains().get(&name));
     let missing = || ApiError::not_found(format!("There is no domain {name}."));
     row.ok_or_else(|| Failure::new(session, &missing()))
 }
 
-/// The Unicode form of an internationalized domain (RFC 5890).
+/// Returns the Unicode form of an internationalized domain name (RFC 5890), or `None` for any other
+/// name.
 fn unicode(name: &str) -> Option<String> {
     let (unicode, checked) = name.contains("xn--").then(|| idna::domain_to_unicode(name))?;
     checked.ok().map(|()| unicode)
 }
 
-/// The search for the mail to a domain. It takes a part of an address, which a wildcard is not.
+/// Returns the URL of the search for mail to the domain `name`. The search matches a part of an
+/// address, so the `*` of a wildcard is dropped.
 pub(super) fn mail_path(name: &str) -> String {
     let to = name.strip_prefix('*').map_or_else(|| format!("@{name}"), str::to_owned);
     format!("/mail?to={}", query_value(&to))

@@ -1,4 +1,5 @@
-//! The values of a domain as fields of a form and as text. Pure.
+//! Converts the options of a domain to and from form fields, and renders them as text. This module
+//! does no I/O.
 
 use maud::{Markup, html};
 use mxfleet_admin::domains::{DEFAULTS, DomainValues};
@@ -8,17 +9,19 @@ use serde_json::{Map, Value};
 use super::super::forms::Form;
 use crate::components::counted;
 
-/// An option that the form has.
+/// A domain option that can be edited in the console's form.
 struct Offered {
-    /// Its field in [`DomainValues`].
+    /// The name of the option's field in [`DomainValues`].
     name: &'static str,
     label: &'static str,
     hint: &'static str,
-    /// Value and label. Without any, the value is typed.
+    /// The entries of the drop-down list, as pairs of value and label. An option without choices
+    /// gets a text input.
     choices: &'static [(&'static str, &'static str)],
 }
 
-/// The common options. The others need the command line or the API.
+/// The common domain options, which the form offers. Other options can be set only from the command
+/// line or the API.
 const OFFERED: &[Offered] = &[
     Offered {
         name: "tls",
@@ -62,14 +65,14 @@ const OFFERED: &[Offered] = &[
     },
 ];
 
-/// The fields of the form that are no options.
+/// The fields of the domain form that are not domain options.
 const PLACES: [&str; 3] = ["customer", "route", "alias_of"];
 
 fn names() -> impl Iterator<Item = &'static str> {
     PLACES.into_iter().chain(OFFERED.iter().map(|option| option.name))
 }
 
-/// The values by the names that the API and the command line use.
+/// Returns `values` as a JSON object, keyed by the names that the API and the command line use.
 fn by_name(values: &DomainValues) -> Value {
     serde_json::json!(values)
 }
@@ -84,13 +87,13 @@ fn text(value: Option<&Value>) -> String {
     }
 }
 
-/// The fields of the form for a domain with these values.
+/// Returns the name and initial text of each form field for a domain with these `values`.
 pub(super) fn saved(values: &DomainValues) -> Vec<(&'static str, String)> {
     let values = by_name(values);
     names().map(|name| (name, text(values.get(name)))).collect()
 }
 
-/// The values that were changed in a form. An empty field restores the default.
+/// Returns the domain values that were changed in `form`. An emptied field restores the default.
 pub(super) fn changed(form: &Form) -> Result<DomainValues, ApiError> {
     let defaults = by_name(&DEFAULTS);
     let value = |name: &str, text: &str| match text {
@@ -104,7 +107,7 @@ pub(super) fn changed(form: &Form) -> Result<DomainValues, ApiError> {
     read.map_err(|error| ApiError::invalid(error.to_string()))
 }
 
-/// The fields for the options.
+/// Renders the form fields for the common domain options.
 pub(super) fn fields(form: &Form) -> Markup {
     let field = |option: &Offered| {
         let field = form.field(option.name, option.label).hint(option.hint);
@@ -112,7 +115,8 @@ pub(super) fn fields(form: &Form) -> Markup {
         if choices.is_empty() {
             return field.input();
         }
-        // Such as pinned names, which would be lost otherwise.
+        // Add the current value to the choices if it is not offered, such as a TLS policy with
+        // pinned names. Saving the form would otherwise lose it.
         if choices.iter().all(|(offered, _)| *offered != value) {
             choices.push((value, value));
         }
@@ -121,7 +125,8 @@ pub(super) fn fields(form: &Form) -> Markup {
     html! { div .fields { @for option in OFFERED { (field(option)) } } }
 }
 
-/// Labels and values: the common options, and the others that differ from their defaults.
+/// Returns labels and values to display for the common options, and for any other options that
+/// differ from their defaults.
 pub(super) fn properties(values: &DomainValues) -> Vec<(&'static str, Markup)> {
     let (all, own) = (by_name(values), by_name(&values.unlike(&DEFAULTS)));
     let common = OFFERED.iter().map(|option| {

@@ -1,4 +1,5 @@
-//! The MX test of a domain, as its customer sees it.
+//! The console page that runs the MX test of a domain, with the same results that its customer
+//! sees.
 
 use axum::extract::Path;
 use maud::html;
@@ -16,12 +17,14 @@ use super::named;
 use crate::components::side_by_side::{conclusion, section};
 use crate::components::{card, heading, mx_records};
 
-/// The call whose permission the page needs.
+/// Returns the admin call that is equivalent to the MX test page, for checking the operator's
+/// permission.
 pub(super) fn call(domain: &str) -> Call {
     Call::Probe(ProbeCall { tool: Tool::Mx, domain: domain.to_owned() })
 }
 
-/// `GET /domains/NAME/test`
+/// Handles `GET /domains/NAME/test`: tests the domain's servers from every node, and shows the
+/// results.
 pub(super) async fn show(session: Session, Path(name): Path<String>) -> Shown {
     let (state, probes) = (session.admin.cluster.view(), &session.admin.probes);
     let domain = named(&session, &state, &name)?;

@@ -1,4 +1,4 @@
-//! The page of a domain.
+//! The console page with the details of one domain.
 
 use axum::extract::{Path, Query};
 use axum::response::Redirect;
@@ -26,10 +26,12 @@ use crate::components::{
     query_value, time,
 };
 
-/// Aliases that are named. The customer's page has all.
+/// The maximum number of alias domains that the page lists by name. The customer's page lists all
+/// aliases.
 const ALIASES_MAX: usize = 10;
 
-/// `GET /domains/NAME`
+/// Handles `GET /domains/NAME`: shows the domain's status, options, MX records, queue, traffic and
+/// outages.
 pub(super) async fn show(
     session: Session,
     done: Done,
@@ -132,7 +134,8 @@ fn details(standing: &Standing, domain: &Domain) -> Markup {
         ("Aliases", aliases),
         ("Recipient list", recipients),
     ];
-    // Each domain has its own MX records, and so its own policy.
+    // An alias domain uses the options of its target except for MTA-STS: each domain has its own MX
+    // records, and so its own policy.
     let mta_sts = DomainValues::of(domain).mta_sts;
     let values = DomainValues { mta_sts, ..DomainValues::of(target) };
     rows.extend(options::properties(&values));
@@ -175,7 +178,7 @@ fn queue(standing: &Standing, domain: &Domain) -> Markup {
     }
 }
 
-/// `POST /domains/NAME/deliver`
+/// Handles `POST /domains/NAME/deliver`: retries the domain's queued mail now.
 pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> Shown {
     let state = session.admin.cluster.view();
     let domain = named(&session, &state, &name)?;
@@ -186,7 +189,8 @@ pub(super) async fn deliver(session: Session, Path(name): Path<String>) -> Shown
     Ok(done::redirect(&domain_path(&domain.name), &what, &Changed::default().warn(problems)))
 }
 
-/// A restarted browser repeats a submitted form as GET.
+/// Redirects a GET of the form's URL to the domain's page, because a restarted browser repeats a
+/// submitted form as a GET.
 pub(super) async fn back(Path(name): Path<String>) -> Redirect {
     Redirect::to(&domain_path(&name))
 }

@@ -1,4 +1,4 @@
-//! The OpenAPI description of the HTTP API, made of the types of its calls.
+//! The OpenAPI description of the HTTP API, generated from the Rust types of the calls.
 
 mod publish;
 
@@ -30,20 +30,21 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-/// Where the description is. It needs no token.
+/// The URL path of the OpenAPI description, which can be fetched without a token.
 pub(super) const PATH: &str = "/api/openapi.json";
 
-/// All calls, also those that no token may make: they are forbidden, not unknown.
+/// The description against which requests are validated. It includes the calls that no token may
+/// make, so that they are reported as forbidden rather than unknown.
 static DESCRIPTION: LazyLock<Value> = LazyLock::new(description);
 static PUBLISHED: LazyLock<Value> = LazyLock::new(|| publish::published(DESCRIPTION.clone()));
 
-/// `GET /api/openapi.json`
+/// Handles `GET /api/openapi.json`: returns the published OpenAPI description.
 pub(super) async fn describe() -> Json<&'static Value> {
     Json(&PUBLISHED)
 }
 
 fn description() -> Value {
-    // OpenAPI 3.1 uses this version of JSON Schema.
+    // OpenAPI 3.1 uses draft 2020-12 of JSON Schema.
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut paths = Paths { generator: settings.into_generator(), paths: Map::new() };
@@ -93,13 +94,14 @@ fn description() -> Value {
     })
 }
 
-/// The call for a subject of the API. Mail is queued on all hosts, so `queue` stands for all.
+/// Returns the name of the admin call for the `subject` in an API path. `queue` maps to `queues`,
+/// because the API always covers the queues of all hosts.
 pub(super) fn of_all_hosts(subject: &str) -> &str {
     if subject == "queue" { "queues" } else { subject }
 }
 
-/// Whether there is a call with this path, such as `queue/list`, and with these fields. Otherwise a
-/// typing error in the name of a field would be ignored.
+/// Checks that the API has the path `call`, such as `queue/list`, and that the call has all fields
+/// in `names`. Without this check, a misspelled field would be ignored.
 pub(super) fn check<'a>(
     call: &str,
     mut names: impl Iterator<Item = &'a String>,
@@ -110,7 +112,8 @@ pub(super) fn check<'a>(
     };
     let content = &operation["post"]["requestBody"]["content"]["application/json"];
     let known = &content["schema"]["properties"];
-    // The type of a call with alternatives refuses unknown names itself.
+    // A call with `oneOf` alternatives is not checked here, because deserializing it already
+    // rejects unknown names.
     let has_alternatives = content["schema"].get("oneOf").is_some();
     match names.find(|name| known.get(name.as_str()).is_none() && !has_alternatives) {
         None => Ok(()),
@@ -127,7 +130,7 @@ pub(super) fn check<'a>(
     }
 }
 
-/// Whether these fields have the types of the description.
+/// Checks that the values in `fields` have the JSON types that the OpenAPI description gives them.
 pub(super) fn check_types(call: &str, fields: &Map<String, Value>) -> Result<(), ApiError> {
     let operation = &DESCRIPTION["paths"][format!("/api/v1/{call}")]["post"];
     let known = &operation["requestBody"]["content"]["application/json"]["schema"]["properties"];
@@ -154,7 +157,8 @@ pub(super) fn check_types(call: &str, fields: &Map<String, Value>) -> Result<(),
     Ok(())
 }
 
-/// Describe times as the API expects them. The command line accepts texts such as `30d`.
+/// Rewrites the descriptions of `*_ms` fields for the API, which takes milliseconds where the
+/// command line accepts texts such as `30d`.
 fn describe_times(fields: &mut Map<String, Value>) {
     for field in fields.values_mut().filter(|field| field["format"] == "date-time") {
         let mut text = field["description"].as_str().unwrap_or_default().to_owned();
@@ -165,7 +169,8 @@ fn describe_times(fields: &mut Map<String, Value>) {
     }
 }
 
-/// Describe alternatives without fields as the API expects them: `{"list": null}`.
+/// Rewrites the schema of alternatives without fields into the form that the API expects:
+/// `{"list": null}`.
 fn describe_alternatives(schema: &mut Value) {
     for alternative in schema["oneOf"].as_array_mut().into_iter().flatten() {
         if let Some(name) = alternative["const"].as_str().map(str::to_owned) {
@@ -186,7 +191,7 @@ struct Paths {
 }
 
 impl Paths {
-    /// Add the verbs of a subject, which are the variants of its type.
+    /// Adds a path `/api/v1/SUBJECT/VERB` for each variant of the enum `T`.
     fn with_verbs<T: JsonSchema>(&mut self, subject: &str) {
         let schema = T::json_schema(&mut self.generator).to_value();
         let variants = schema["oneOf"].as_array().cloned().unwrap_or_default();
@@ -215,7 +220,7 @@ impl Paths {
         }
     }
 
-    /// Replace a reference to a type by the fields of that type.
+    /// Replaces a `$ref` in `schema` with the fields of the referenced type.
     fn inline(&self, schema: &mut Value) {
         let Some(reference) = schema.as_object_mut().and_then(|schema| schema.remove("$ref"))
         else {
@@ -235,13 +240,14 @@ impl Paths {
         }
     }
 
-    /// Add a subject without verbs.
+    /// Adds the path `/api/v1/SUBJECT` for a call that has no verbs.
     fn alone<T: JsonSchema>(&mut self, subject: &str, summary: &str) {
         let schema = T::json_schema(&mut self.generator).to_value();
         self.add(&format!("/api/v1/{subject}"), summary, schema);
     }
 
-    /// The schema of the answer to a call. Some have several, depending on their fields.
+    /// Returns the schema of the response to the call at `path`. A call whose response type depends
+    /// on the request gets an `anyOf`.
     fn answer(&mut self, path: &str) -> Value {
         let call = path.trim_start_matches("/api/v1/").split('/');
         let words: Vec<&str> = call.map(of_all_hosts).collect();

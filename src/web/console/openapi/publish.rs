@@ -1,9 +1,10 @@
-//! Completes the description for generators of clients.
+//! Prepares the OpenAPI description for publication, with the details that client generators need.
 
 use mxfleet_admin::protocol::{EXPECTED_VERSION_HEADER, IDEMPOTENCY_KEY};
 use serde_json::{Value, json};
 
-/// Calls that need the command line on a host. A test compares this with the permissions.
+/// The calls that are available only from the command line on a host, and so are not published. A
+/// test checks this list against the permissions.
 pub(super) const LOCAL_CALLS: [&str; 12] = [
     "cluster/activate",
     "cluster/backup",
@@ -58,7 +59,8 @@ fn complete(call: &str, operation: &mut Value) {
         ]);
     }
     let schema = &mut operation["requestBody"]["content"]["application/json"]["schema"];
-    // `domain/set` has the same type, and needs only the name. The route of an alias is `null`.
+    // The required fields of `domain/add` are set by hand, because its type is shared with
+    // `domain/set`, which needs only the name. An alias passes `null` as its route.
     if call == "domain/add" {
         schema["required"] = json!(["name", "customer", "route"]);
     }
@@ -70,7 +72,8 @@ fn complete(call: &str, operation: &mut Value) {
     operation["requestBody"]["required"] = is_required.into();
 }
 
-/// Replace alternatives that are all words by `enum`. Some generators accept only the first one.
+/// Replaces each `oneOf` of string constants with an `enum`, because some client generators accept
+/// only the first alternative.
 fn plain_enums(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(plain_enums),

@@ -1,4 +1,5 @@
-//! Recipients that a customer's server has rejected, and how the customer unblocks them.
+//! The customer page that lists the recipients that the customer's server has rejected, and
+//! unblocks them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,10 +18,11 @@ use super::frame::Done;
 use super::visit::{Shown, Visit};
 use crate::components::{Level, Listing, Table, counted, query_value, status, time};
 
-/// Recipients on the page of a domain.
+/// The maximum number of rejected recipients that the page of one domain shows.
 const OF_DOMAIN_MAX: usize = 5;
 
-/// `GET /customer/SECRET/blacklist`
+/// Handles `GET /customer/SECRET/blacklist`: lists the rejected recipients of all the customer's
+/// domains.
 pub(super) async fn show(visit: Visit) -> Shown {
     let _turn = visit.page_turn().await?;
     let listing: Listing = visit.query();
@@ -45,7 +47,7 @@ pub(super) fn all(login: &Login, listing: &Listing, now: UnixTime) -> Markup {
     }
 }
 
-/// The first ones of a domain, with a link to all.
+/// Renders the first few rejected recipients of `domain`, with a link to the full list.
 pub(super) fn of_domain(login: &Login, domain: &str, now: UnixTime) -> Markup {
     let names = BTreeSet::from([domain]);
     let rows = rejected(login, &names, now);
@@ -64,7 +66,8 @@ pub(super) fn of_domain(login: &Login, domain: &str, now: UnixTime) -> Markup {
     }
 }
 
-/// Blacklisted ones first, then the newest.
+/// Returns the rejected recipients of `domains`: blacklisted recipients first, and then the most
+/// recently rejected.
 fn rejected<'a>(
     login: &'a Login,
     domains: &'a BTreeSet<&str>,
@@ -75,7 +78,8 @@ fn rejected<'a>(
     rows
 }
 
-/// `action`: where its buttons lead, after the path of the link.
+/// Creates the table of rejected recipients. Its "Remove" buttons post to `action`, which is
+/// relative to the path of the login link.
 fn table<'a>(login: &'a Login, none: &'a str, action: String) -> Table<'a, RejectedRecipient<'a>> {
     let table = Table::<RejectedRecipient<'a>>::new("Blacklist", none)
         .column("Recipient", |row| html! { (address_of_key(row.address)) })
@@ -107,13 +111,15 @@ struct Unblocked {
     address: String,
 }
 
-/// The domain whose page has the button.
+/// The query parameter that names the domain page on which "Remove" was pressed, so that the
+/// browser can return there.
 #[derive(Default, Deserialize)]
 struct Origin {
     domain: String,
 }
 
-/// `POST /customer/SECRET/unblock`. If mail is kept for the recipient, the next page offers it.
+/// Handles `POST /customer/SECRET/unblock`: removes a recipient from the blacklist. If mail is kept
+/// for the recipient, the next page offers to deliver that mail.
 pub(super) async fn unblock(visit: Visit, request: Request) -> Shown {
     let Unblocked { address } = visit.fields(request).await?;
     let Visit { shared, login, .. } = &visit;
@@ -121,7 +127,7 @@ pub(super) async fn unblock(visit: Visit, request: Request) -> Shown {
         let why = "This recipient is not in one of your domains.";
         return Err(visit.stop(StatusCode::NOT_FOUND, why));
     }
-    // No change of the replicated state if the recipient is not blacklisted.
+    // Skip the change of the replicated state if the recipient has no recorded rejections.
     if login.tables.blacklist().has_rejections(&address) {
         let _turn = visit.change_turn().await?;
         let unblocked =

@@ -1,4 +1,5 @@
-//! What the forms of `options.rs` do. A refused form is shown again with its error.
+//! The handlers for the forms that `options.rs` renders. A refused form is shown again with its
+//! error.
 
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -14,7 +15,7 @@ use super::options::{self, Typed};
 use super::visit::{Shown, Stop, Visit};
 use super::{domain, not_done};
 
-/// A form that was submitted.
+/// An options form that a customer has submitted, with the request that carried it.
 pub(super) struct Submitted {
     pub(super) visit: Visit,
     pub(super) typed: Typed,
@@ -27,7 +28,8 @@ impl Submitted {
         Ok(Self { visit, typed })
     }
 
-    /// The domains to change. The state machine checks that they are the customer's.
+    /// Returns the names of the domains that the form changes. The state machine checks that they
+    /// belong to the customer.
     fn domains(&self) -> Result<Vec<String>, Stop> {
         match self.typed.domain.as_deref() {
             None => Err(self.visit.stop(StatusCode::BAD_REQUEST, "Please fill in the form.")),
@@ -40,7 +42,7 @@ impl Submitted {
         self.visit.login.domain(self.typed.domain.as_deref()?)
     }
 
-    /// The page of the form, with the error beside this field.
+    /// Shows the form's page again, with the error `why` beside `field`.
     pub(super) async fn refuse(&self, status: StatusCode, field: &'static str, why: &str) -> Shown {
         let typed = Typed { error: Some((field, why.to_owned())), ..self.typed.clone() };
         let mut response = match self.domain() {
@@ -55,7 +57,8 @@ impl Submitted {
         self.refuse(StatusCode::UNPROCESSABLE_ENTITY, field, why).await
     }
 
-    /// The response to a change. `field`: where the reason is shown if it has failed.
+    /// Returns the response for the result of a change: the confirmation `done`, or the form with
+    /// the error beside `field`.
     async fn finish(
         &self,
         changed: Result<(), PortalError>,
@@ -69,7 +72,8 @@ impl Submitted {
         Ok(self.visit.done(&self.path("/options"), done))
     }
 
-    /// The page of its domain, or `of_all`.
+    /// Returns the path of the page of the form's domain. For a form that applies to all domains,
+    /// returns `of_all` below the login link.
     fn path(&self, of_all: &str) -> String {
         let login = &self.visit.login;
         let of_all = || format!("{}{of_all}", login.path());
@@ -102,14 +106,15 @@ impl Submitted {
     }
 }
 
-/// `POST /customer/SECRET/deliver`
+/// Handles `POST /customer/SECRET/deliver`: retries all queued mail of the customer now.
 pub(super) async fn deliver(visit: Visit, request: Request) -> Shown {
     let form = Submitted::read(visit, request).await?;
     form.deliver_now().await?;
     Ok(form.visit.done(&form.path(""), Done::Delivering))
 }
 
-/// `POST /customer/SECRET/maintenance`
+/// Handles `POST /customer/SECRET/maintenance`: announces maintenance, or ends it if the duration
+/// is 0.
 pub(super) async fn maintenance(visit: Visit, request: Request) -> Shown {
     let form = Submitted::read(visit, request).await?;
     let Some(starts_at) = start(&form.typed.starts) else {
@@ -128,7 +133,7 @@ pub(super) async fn maintenance(visit: Visit, request: Request) -> Shown {
     form.finish(changed, "starts", done).await
 }
 
-/// `POST /customer/SECRET/lifetime`
+/// Handles `POST /customer/SECRET/lifetime`: sets the queue lifetime of one domain or of all.
 pub(super) async fn lifetime(visit: Visit, request: Request) -> Shown {
     let form = Submitted::read(visit, request).await?;
     let Ok(days) = form.typed.days.parse::<u64>() else {
@@ -139,7 +144,7 @@ pub(super) async fn lifetime(visit: Visit, request: Request) -> Shown {
     form.finish(changed, "days", Done::Lifetime).await
 }
 
-/// `POST /customer/SECRET/senders`
+/// Handles `POST /customer/SECRET/senders`: adds or removes a rule that allows or blocks a sender.
 pub(super) async fn senders(visit: Visit, request: Request) -> Shown {
     let form = Submitted::read(visit, request).await?;
     let Ok(sender) = sender_pattern(&form.typed.sender) else {
@@ -157,7 +162,7 @@ pub(super) async fn senders(visit: Visit, request: Request) -> Shown {
     form.finish(changed, "sender", Done::Sender).await
 }
 
-/// An empty text means now.
+/// Parses the start of a maintenance window as a time in UTC. An empty text means now.
 fn start(text: &str) -> Option<UnixTime> {
     if text.is_empty() {
         return Some(wall_time());

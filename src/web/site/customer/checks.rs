@@ -1,4 +1,4 @@
-//! Looks up the DNS records of customers' domains, and remembers the results for lists.
+//! Looks up the DNS records of customers' domains, and caches the results for the lists of domains.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,32 +15,33 @@ use tokio::time::timeout;
 
 use super::super::Shared;
 
-/// How long a result is shown: about as long as DNS caches keep one.
+/// How long a lookup result is cached, which is about as long as DNS caches keep a record.
 const LIFETIME: Duration = Duration::from_mins(5);
-/// Results that are remembered, each about a kilobyte. More are only looked up again.
+/// The maximum number of cached results, each of about a kilobyte. A full cache is cleared, which
+/// only causes new lookups.
 const RESULTS_MAX: usize = 10_000;
-/// Domains of one customer that are looked up at the same time.
+/// The maximum number of one customer's domains that are looked up concurrently.
 const LOOKUPS_MAX: usize = 10;
 
-/// What was found in the DNS of a domain.
+/// The results of checking a domain's MX, verification and MTA-STS records.
 #[derive(Debug)]
 pub(super) struct Records {
     pub(super) mx: MxCheck,
-    /// Whether it is verified; `None` if the lookup took too long.
+    /// Whether the customer's ownership of the domain is verified; `None` if the lookup timed out.
     pub(super) ownership: Option<OwnershipRow>,
-    /// The records that its MTA-STS policy needs.
+    /// The DNS records that the domain's hosted MTA-STS policy needs.
     pub(super) mta_sts: Vec<AliasRow>,
 }
 
-/// The last results. Clones share them.
+/// A cache of the latest DNS checks of customers' domains. Clones share the cache.
 #[derive(Clone, Default)]
 pub(super) struct Checks(Arc<Mutex<Known>>);
 
 #[derive(Default)]
 struct Known {
-    /// By customer and domain.
+    /// The cached results with the time of their lookup, keyed by owner and domain.
     results: HashMap<(OwnerId, String), (Instant, Arc<Records>)>,
-    /// Customers for which lookups are running.
+    /// The IDs of the customers for which background lookups are running.
     running: HashSet<String>,
 }
 
@@ -54,7 +55,7 @@ impl Checks {
         (at.elapsed() < LIFETIME).then_some(records)
     }
 
-    /// Look up the records of a domain now.
+    /// Looks up the records of `domain` now, and caches the result.
     pub(super) async fn look_up(
         &self,
         shared: &Shared,
@@ -76,7 +77,8 @@ impl Checks {
         records
     }
 
-    /// Look up domains of a customer in the background, unless that is happening already.
+    /// Starts looking up one customer's `domains` in the background, unless lookups for that
+    /// customer are already running.
     pub(super) fn refresh(
         &self,
         shared: &Shared,

@@ -1,4 +1,5 @@
-//! Shows the DNS records of a domain: what to publish, and what is wrong. Pure.
+//! Renders the DNS records of a domain: what to publish, and what is wrong. This module does no
+//! I/O.
 
 use maud::{Markup, html};
 use mxfleet_admin::domains::OwnershipRow;
@@ -8,7 +9,7 @@ use super::Login;
 use super::checks::Records;
 use crate::components::{Level, copyable, mark, mx_records, query_value, status};
 
-/// All records, with buttons that copy them.
+/// Renders all DNS records that `domain` needs, with buttons that copy them.
 pub(super) fn all(login: &Login, domain: &Domain, records: &Records) -> Markup {
     html! {
         (mx_records::render(&login.tables, &records.mx))
@@ -38,7 +39,7 @@ pub(super) fn all(login: &Login, domain: &Domain, records: &Records) -> Markup {
     }
 }
 
-/// Only what the customer must change; empty if there is nothing.
+/// Renders only the DNS records that the customer must change, or nothing if all are correct.
 pub(super) fn to_change(records: &Records) -> Markup {
     let missing = records.mta_sts.iter().filter(|row| row.published == Some(false));
     let missing: Vec<String> = missing.map(|row| row.record.clone()).collect();
@@ -57,7 +58,7 @@ fn ownership(found: &OwnershipRow, line: fn(&str) -> Markup) -> Markup {
     }
 }
 
-/// Lines of a zone file below what to do with them; nothing without lines.
+/// Renders the instruction `words` above the zone file `lines`, or nothing if there are no lines.
 fn group(level: Level, words: &str, lines: &[String], line: fn(&str) -> Markup) -> Markup {
     html! {
         @if !lines.is_empty() {

@@ -27,7 +27,7 @@ struct Wanted {
     period: Option<Period>,
 }
 
-/// `GET /customer/SECRET/domains/NAME`
+/// Handles `GET /customer/SECRET/domains/NAME`: shows one of the customer's domains.
 pub(super) async fn show(visit: Visit, Path((_, name)): Path<(String, String)>) -> Shown {
     let Some(domain) = visit.login.domain(&name) else {
         return Err(visit.stop(StatusCode::NOT_FOUND, "This is not one of your domains."));
@@ -35,11 +35,12 @@ pub(super) async fn show(visit: Visit, Path((_, name)): Path<(String, String)>) 
     with(&visit, domain.clone(), Typed::default()).await
 }
 
-/// The page, with what was typed into one of its forms.
+/// Builds the page of `domain`, with its forms filled in from `typed`.
 pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
     let Visit { shared, login, .. } = visit;
     let period = visit.query::<Wanted>().period.unwrap_or(Period::Month);
-    // The mail of an alias is queued for its target, but counted for itself.
+    // Mail for an alias domain is queued under its target, but the statistics count it under the
+    // alias.
     let target = domain.alias_of().unwrap_or(&domain.name);
     let lookups = shared.work.checks.look_up(shared, &login.tables, &domain);
     let (_turn, records) = visit.page_turn_after(lookups).await?;
@@ -63,20 +64,20 @@ pub(super) async fn with(visit: &Visit, domain: Domain, typed: Typed) -> Shown {
     Ok(page(StatusCode::OK, visit.around(&title, "", &head, &content)))
 }
 
-/// What the page shows.
+/// The data from which the customer page of one domain is rendered.
 pub(super) struct DomainPage {
     pub(super) domain: Domain,
     pub(super) now: AgreedTime,
     pub(super) queues: Queues,
-    /// The totals and the graphs.
+    /// The rendered totals and graphs of the domain's mail.
     pub(super) mail: Markup,
     pub(super) typed: Typed,
-    /// The part of its rules for senders.
+    /// The requested page of the table of sender rules.
     pub(super) listing: Listing,
 }
 
 impl DomainPage {
-    /// The heading, and the rest.
+    /// Renders the page, and returns its heading and its body separately.
     pub(super) fn render(&self, login: &Login, records: &Records) -> (Markup, Markup) {
         let Self { domain, now, queues, mail, typed, listing } = self;
         let (path, name) = (login.path(), domain.name.as_str());
@@ -120,7 +121,8 @@ impl DomainPage {
         (head, content)
     }
 
-    /// The queued mail, if there is any. The box about an incident takes its place.
+    /// Renders the card about the domain's queued mail, if there is any. During an incident, the
+    /// page shows the incident banner instead.
     fn queue(&self, login: &Login) -> Markup {
         let target = self.domain.alias_of().unwrap_or(&self.domain.name);
         let Some(queued) = self.queues.of(target) else { return html! {} };

@@ -1,4 +1,5 @@
-//! Mail that a customer's server has rejected, and whose senders got no bounce. Pure.
+//! Renders the mail that a customer's server has rejected, and whose senders got no bounce. This
+//! module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,13 +14,14 @@ use super::queued::silent;
 use crate::components::mail::sender;
 use crate::components::{Table, card, empty, incomplete, time, time_of};
 
-/// The newest failures over all hosts.
+/// The number of most recent failures that are listed, across all hosts.
 const FAILURES_MAX: usize = 20;
-/// Domains that are shown, those with the most failures.
+/// The maximum number of domains whose failure counts are shown. The domains with the most failures
+/// are chosen.
 const COUNTS_MAX: usize = 50;
 
-/// The failures in the traces of all hosts, which remember more than is kept. `with_newest`: list
-/// single failures, because the page has no list of kept mail.
+/// Renders the failures in the traces of all hosts, including mail that is no longer kept.
+/// `with_newest` adds a list of individual failures, for a page that has no kept mail to list.
 pub(super) fn render(replies: &[NodeAnswer<MailSummary>], with_newest: bool) -> Markup {
     let (mut counts, mut lines) = (BTreeMap::<&str, u64>::new(), Vec::<&Failure>::new());
     for found in replies.iter().filter_map(|one| one.answer.as_ref().ok()) {
@@ -58,7 +60,7 @@ pub(super) fn render(replies: &[NodeAnswer<MailSummary>], with_newest: bool) -> 
     }
 }
 
-/// A note if a host has read only the newest part of a large trace.
+/// Renders a note if a host has counted the failures in only the newest part of a large trace.
 fn partly(one: &NodeAnswer<MailSummary>) -> Markup {
     html! {
         @if let Some(since) = one.answer.as_ref().ok().and_then(MailSummary::counted_since) {

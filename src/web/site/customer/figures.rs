@@ -1,4 +1,4 @@
-//! The counts of a customer's mail, in the customer's words.
+//! Loads the statistics of a customer's mail, and renders the totals in terms that customers use.
 
 use maud::Markup;
 use mxfleet_admin::stats::{self, FleetStats, Period, Reason, StatsCall};
@@ -8,7 +8,8 @@ use super::Login;
 use super::queued::Queues;
 use crate::components::tiles;
 
-/// The counts and the queues of all hosts. `domain`: count only its mail.
+/// Fetches the customer's statistics and queued mail from all hosts. With `domain`, the statistics
+/// cover only that domain.
 pub(super) async fn load(
     shared: &Shared,
     login: &Login,
@@ -20,10 +21,10 @@ pub(super) async fn load(
     tokio::join!(stats::gather(&shared.stats, &call), Queues::load(shared, login))
 }
 
-/// The totals of a period, and the number of messages that are queued now.
+/// Renders tiles with the totals of `period`, and with the number of messages that are queued now.
 pub(super) fn totals(stats: &FleetStats, period: Period, queued: u64) -> Markup {
     let (total, period) = (stats.total(), period.label());
-    // Senders try again after a temporary rejection.
+    // Temporary rejections do not count as junk, because their senders try again.
     let junk = total.rejected_total() - total.rejected.get(&Reason::Temporary).unwrap_or(&0);
     tiles(&[
         (&format!("Accepted in {period}"), total.accepted),

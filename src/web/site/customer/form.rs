@@ -26,7 +26,7 @@ pub(super) struct LinkForm {
     of: String,
 }
 
-/// `GET /customer`
+/// Handles `GET /customer`: shows the form that requests a login link.
 pub(super) async fn show(State(shared): State<Shared>) -> Response {
     let content = match obstacle(&shared) {
         None => introduction(&form("", None)),
@@ -35,7 +35,8 @@ pub(super) async fn show(State(shared): State<Shared>) -> Response {
     page(StatusCode::OK, around(&shared, "Customer page", &content))
 }
 
-/// `POST /customer`
+/// Handles `POST /customer`: mails a login link if the submitted domain or address belongs to a
+/// customer.
 pub(super) async fn ask(
     State(shared): State<Shared>,
     Extension(Visitor(visitor)): Extension<Visitor>,
@@ -44,7 +45,8 @@ pub(super) async fn ask(
     if let Some((status, why)) = obstacle(&shared) {
         return refusal(&shared, status, why);
     }
-    // Checked before the form is read, because slow forms use resources, too.
+    // The rate limit is checked before the form is read, because a form that arrives slowly uses
+    // resources too.
     if let Err(busy) = shared.probes.local().limiter.use_once(visitor, Instant::now()) {
         return wait(&shared, busy);
     }
@@ -63,7 +65,8 @@ pub(super) async fn ask(
         return refusal(&shared, StatusCode::TOO_MANY_REQUESTS, why);
     };
     let links = shared.portal.links.clone();
-    // The response must not take longer if there is somebody to mail.
+    // Send the mail in the background, so that the response time does not reveal whether the
+    // customer exists.
     tokio::spawn(async move {
         links.mail(&recipient).await;
         drop(turn);
@@ -83,7 +86,7 @@ pub(super) async fn ask(
     page(StatusCode::OK, around(&shared, "Customer page", &content))
 }
 
-/// Parse a domain or an email address.
+/// Parses the domain or email address for which a login link is requested.
 fn recipient(text: &str) -> Option<Recipient> {
     if text.contains('@') {
         return Address::parse(text, true).ok().map(Recipient::Contact);
@@ -91,7 +94,7 @@ fn recipient(text: &str) -> Option<Recipient> {
     domain_name(text).ok().map(Recipient::Domain)
 }
 
-/// Why no link can be sent at the moment, independent of the customer.
+/// Returns the reason why no login link can be sent to any customer at the moment, if there is one.
 fn obstacle(shared: &Shared) -> Option<Refused> {
     let tables = shared.cluster.view();
     if tables.settings().get(settings::site::URL).is_none() {

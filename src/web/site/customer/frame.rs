@@ -1,4 +1,5 @@
-//! What all pages behind a link have in common. Pure.
+//! The layout that all customer pages share: navigation, alerts and footer. This module does no
+//! I/O.
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
@@ -10,7 +11,8 @@ use super::super::support;
 use super::Login;
 use crate::components::{Level, Shell, Width, alert, time};
 
-/// The entries of the navigation: the path after that of the link, the label, and who sees it.
+/// The navigation entries, each with its path below the login link, its label, and the permission
+/// that is needed to see it.
 const NAVIGATION: [(&str, &str, Permission); 5] = [
     ("", "Domains", Permission::Read),
     ("/mail", "Mail", Permission::Inspect),
@@ -19,7 +21,8 @@ const NAVIGATION: [(&str, &str, Permission); 5] = [
     ("/setup", "Setup", Permission::Read),
 ];
 
-/// What a form has changed. The URL names it, so that no text of a stranger appears on a page.
+/// The confirmation to show after a form. The URL carries only its code, so that a crafted link
+/// cannot put arbitrary text on a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Done {
@@ -32,7 +35,7 @@ pub(super) enum Done {
 }
 
 impl Done {
-    /// Its name in a URL.
+    /// Returns the code of this confirmation for the `done` parameter of a URL.
     pub(super) fn code(self) -> String {
         format!("{self:?}").to_lowercase()
     }
@@ -49,18 +52,19 @@ impl Done {
     }
 }
 
-/// What surrounds the content of a page.
+/// The layout around the content of a customer page.
 pub(super) struct Frame<'a> {
     pub(super) board: &'a Board,
     pub(super) login: &'a Login,
     pub(super) title: &'a str,
-    /// Its entry in [`NAVIGATION`].
+    /// The path of the page's entry in [`NAVIGATION`], which is marked as current.
     pub(super) place: &'a str,
     pub(super) done: Option<Done>,
 }
 
 impl Frame<'_> {
-    /// The whole page. What concerns all pages stands between `head` and `content`.
+    /// Renders the complete page. Alerts that apply to all customer pages appear between `head` and
+    /// `content`.
     pub(super) fn around(&self, head: &Markup, content: &Markup) -> Markup {
         let Self { board, login, title, place, done } = *self;
         let path = login.path();

@@ -1,4 +1,5 @@
-//! The most urgent problem: mail cannot be delivered to the customer's server. Pure.
+//! Renders the banner that warns a customer that mail cannot be delivered to its server. This
+//! module does no I/O.
 
 use maud::{Markup, html};
 use mxfleet_admin::permission::Permission;
@@ -10,12 +11,12 @@ use super::Login;
 use super::queued::Queues;
 use crate::components::{Level, class, counted, mark, time};
 
-/// Incidents that are described. A customer's domains often share a server, and the list of
-/// domains has them all.
+/// The maximum number of incidents that the banner describes. A customer's domains often share a
+/// server, and the list of domains shows every incident.
 const SHOWN_MAX: usize = 3;
 
-/// The box about these incidents; nothing if there are none. `page`: the domain that the page is
-/// about, or empty.
+/// Renders the banner about the `open` incidents, or nothing if there are none. `page` is the
+/// domain whose page shows the banner, or empty for the overview.
 pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, page: &str) -> Markup {
     let lifetimes =
         open.iter().map(|one| login.tables.incidents().lifetime(login.domain(one.domain)));
@@ -45,7 +46,8 @@ pub(super) fn banner(login: &Login, open: &[&Incident<'_>], queues: &Queues, pag
     }
 }
 
-/// The button that retries all mail of the customer, and returns to the page of `domain`.
+/// Renders the button that retries all queued mail of the customer, and then returns to the page of
+/// `domain`.
 pub(super) fn deliver(login: &Login, domain: &str) -> Markup {
     html! {
         form action={ (login.path()) "/deliver" } method="post" {

@@ -1,5 +1,5 @@
-//! Customers search for their own mail. The query names the customer, and each host shows only
-//! recipients in its domains.
+//! The pages on which customers search for their own mail. The query names the customer, and each
+//! host returns only recipients in that customer's domains.
 
 use axum::extract::{Path, Request};
 use axum::http::StatusCode;
@@ -17,7 +17,7 @@ use crate::components::kept::{KeptForm, Place, deliver_again};
 use crate::components::mail::{ALL, FAILURES, MailForm, tabs};
 use crate::components::{heading, history};
 
-/// `GET /customer/SECRET/mail`
+/// Handles `GET /customer/SECRET/mail`: searches the trace for the customer's mail.
 pub(super) async fn search(visit: Visit) -> Shown {
     let (form, path) = (visit.query::<MailForm>(), visit.login.mail_path());
     if let Some(id) = form.queue_id() {
@@ -28,7 +28,8 @@ pub(super) async fn search(visit: Visit) -> Shown {
     Ok(view(&visit, ALL, &html! { (form.render(&path)) (results) }))
 }
 
-/// `GET /customer/SECRET/mail/failures`
+/// Handles `GET /customer/SECRET/mail/failures`: lists the customer's mail that failed without a
+/// bounce.
 pub(super) async fn failed(visit: Visit) -> Shown {
     let _turn = visit.page_turn().await?;
     let Visit { shared, login, .. } = &visit;
@@ -45,7 +46,7 @@ pub(super) async fn failed(visit: Visit) -> Shown {
     Ok(view(&visit, FAILURES, &content))
 }
 
-/// `POST /customer/SECRET/mail/failures`
+/// Handles `POST /customer/SECRET/mail/failures`: queues the selected kept mail again.
 pub(super) async fn requeue(visit: Visit, request: Request) -> Shown {
     visit.require_active()?;
     let (form, actor): (KeptForm, _) = (visit.fields(request).await?, visit.actor());
@@ -63,7 +64,7 @@ fn view(visit: &Visit, chosen: (&str, &str), content: &Markup) -> Response {
     page(StatusCode::OK, visit.around(chosen.1, "/mail", &head, content))
 }
 
-/// `GET /customer/SECRET/mail/ID`
+/// Handles `GET /customer/SECRET/mail/ID`: shows the history of one message.
 pub(super) async fn message(visit: Visit, Path((_, id)): Path<(String, String)>) -> Shown {
     let found = ask(&visit, &TraceCall { id: Some(id), ..TraceCall::default() }).await?;
     let Some(history) = history(&found) else {

@@ -1,4 +1,5 @@
-//! The changes that an announced migration requires of a customer. Pure.
+//! Renders the changes that an announced migration of MX names requires of a customer. This module
+//! does no I/O.
 
 use maud::{Markup, html};
 use mxfleet_cluster::{
@@ -13,7 +14,8 @@ use crate::components::mx_records::works_until;
 use crate::components::when::ago;
 use crate::components::{Level, alert, mark, time};
 
-/// The announced migration, if it concerns a customer or did so.
+/// Returns the announced migration and the customer's progress in it, if the migration affects or
+/// has affected the customer `id`.
 fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a MigrationStep)> {
     let (migration, step) = tables.migrations().newest().zip(tables.migrations().step(id))?;
     let is_announced = matches!(migration.stage, MigrationStage::Announced { .. });
@@ -22,7 +24,8 @@ fn open_step<'a>(tables: &'a Tables, id: &str) -> Option<(&'a Migration, &'a Mig
     (is_announced && is_concerned).then_some((migration, step))
 }
 
-/// The changes that the current migration requires, or why the customer must not make any yet.
+/// Renders the changes that the current migration requires, or the reason why the customer must not
+/// make any yet.
 pub(super) fn to_do(login: &Login, now: UnixTime) -> Markup {
     let tables = &login.tables;
     if let Some((wait, _)) = tables.mta_sts().wait_of_customer(&login.customer.id, now) {

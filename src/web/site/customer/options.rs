@@ -14,24 +14,25 @@ use super::incidents::deliver;
 use super::visit::{Shown, Visit};
 use crate::components::{Field, Level, Listing, Table, alert, card, status, time};
 
-/// The durations of maintenance, in hours.
+/// The maintenance durations that a customer can choose, in hours.
 const HOURS: [u32; 8] = [1, 2, 4, 8, 12, 24, 48, 168];
-/// The queue lifetimes, in days.
+/// The queue lifetimes that a customer can choose, in days.
 const LIFETIMES: [u64; 3] = [10, 14, 30];
-/// Domains with maintenance that are named. The list of domains has them all.
+/// The maximum number of maintenance windows that are shown. The list of domains shows the window
+/// of every domain.
 const NAMED_MAX: usize = 5;
 
-/// What was typed into one of the forms.
+/// The fields that a customer has submitted in any of the options forms.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Typed {
-    /// Empty for all domains.
+    /// The domain to change. An empty string selects all of the customer's domains.
     pub(super) domain: Option<String>,
-    /// As browsers send it, in UTC; empty for now.
+    /// The start of the maintenance as a `datetime-local` value in UTC. An empty string means now.
     pub(super) starts: String,
-    /// 0 if the maintenance is over.
+    /// The duration of the maintenance in hours. 0 ends the maintenance.
     pub(super) hours: String,
-    /// 0 for the fleet's setting.
+    /// The queue lifetime in days. 0 selects the fleet's setting.
     pub(super) days: String,
     pub(super) sender: String,
     pub(super) rule: String,
@@ -42,7 +43,8 @@ pub(super) struct Typed {
 }
 
 impl Typed {
-    /// For the top of the page, because the field may be far below.
+    /// Renders the form's error as a link for the top of the page, because the refused field may be
+    /// far below.
     pub(super) fn summary(&self) -> Markup {
         let Some((field, why)) = &self.error else { return html! {} };
         alert(Level::Issue, &html! { a href={ "#" (field) } { (why) } })
@@ -54,12 +56,13 @@ impl Typed {
     }
 }
 
-/// `GET /customer/SECRET/options`
+/// Handles `GET /customer/SECRET/options`: shows the forms that change all of the customer's
+/// domains.
 pub(super) async fn show(visit: Visit) -> Shown {
     with(&visit, Typed::default()).await
 }
 
-/// The page for all domains, with what was typed into one of its forms.
+/// Builds the options page for all domains, with its forms filled in from `typed`.
 pub(super) async fn with(visit: &Visit, typed: Typed) -> Shown {
     let _turn = visit.page_turn().await?;
     let listing: Listing = visit.query();
@@ -76,7 +79,8 @@ pub(super) async fn with(visit: &Visit, typed: Typed) -> Shown {
     Ok(visit.page("Options", "/options", &content.await?))
 }
 
-/// The options of a domain, or of all.
+/// Renders the cards with the options of `domain`, or of all the customer's domains if `domain` is
+/// `None`.
 pub(super) fn cards(
     login: &Login,
     domain: Option<&Domain>,
@@ -101,14 +105,15 @@ pub(super) fn cards(
 
 struct Forms<'a> {
     login: &'a Login,
-    /// The domain; empty for all.
+    /// The name of the domain that the forms change, or an empty string for all domains.
     name: &'a str,
     domains: Vec<&'a Domain>,
     typed: &'a Typed,
 }
 
 impl Forms<'_> {
-    /// Nothing if the link cannot change anything.
+    /// Renders a form that posts `fields` to `action`, or nothing if the login link may not make
+    /// that change.
     fn form(&self, action: &str, fields: &Markup, button: &str) -> Markup {
         let needed = match action {
             "test-message" => Permission::Assist,
@@ -227,7 +232,7 @@ impl Forms<'_> {
         }
     }
 
-    /// The button that removes the rule for a sender.
+    /// Renders the button that removes the rule for `sender`.
     fn remove(&self, sender: &str) -> Markup {
         html! {
             form action={ (self.login.path()) "/senders" } method="post" {
@@ -250,7 +255,8 @@ impl Forms<'_> {
         }
     }
 
-    /// ` for a.test, b.test`, unless these are all domains in question.
+    /// Returns a suffix such as " for a.test, b.test", or an empty string if `names` are all the
+    /// domains that the forms cover.
     fn of(&self, names: &[&str]) -> String {
         match names.len() == self.domains.len() {
             true => String::new(),

@@ -1,4 +1,4 @@
-//! The first page behind a link: what needs attention, and a row for each domain.
+//! The customer's home page: what needs attention, and a row for each domain.
 
 use std::time::Duration;
 
@@ -17,13 +17,15 @@ use super::{Login, dns, figures, incidents, migration};
 use crate::components::health::{Health, Healths};
 use crate::components::{Listing, Table, card, heading, incomplete, time};
 
-/// A customer with at most this many domains needs no search, and sees its DNS advice here.
+/// A customer with at most this many domains gets no search field, and sees its DNS advice on the
+/// overview.
 const FEW: usize = 10;
-/// How long the page of such a customer waits for DNS: at first, and if it has earlier results.
+/// How long the overview waits for DNS lookups if some domain has no cached result.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the overview waits for fresh DNS lookups if every domain has a cached result.
 const TIMEOUT: Duration = Duration::from_millis(100);
 
-/// What the page shows.
+/// The data from which the customer's home page is rendered.
 pub(super) struct Overview {
     pub(super) now: AgreedTime,
     pub(super) queues: Queues,
@@ -32,7 +34,7 @@ pub(super) struct Overview {
     pub(super) listing: Listing,
 }
 
-/// `GET /customer/SECRET`
+/// Handles `GET /customer/SECRET`: shows the customer's domains with their status.
 pub(super) async fn show(visit: Visit) -> Shown {
     let Visit { shared, login, .. } = &visit;
     let checks = &shared.work.checks;
@@ -56,14 +58,15 @@ pub(super) async fn show(visit: Visit) -> Shown {
     Ok(page(StatusCode::OK, visit.around("Domains", "", &head, &content)))
 }
 
-/// All domains of the customer, unless it has many.
+/// Returns all domains of the customer, or `None` if it has more than `FEW`.
 fn few_domains(login: &Login) -> Option<Vec<&Domain>> {
     let first: Vec<_> = login.domains().take(FEW + 1).collect();
     (first.len() <= FEW).then_some(first)
 }
 
 impl Overview {
-    /// The content. The status of many domains is that of the last survey.
+    /// Renders the body of the overview. A domain without a cached DNS check gets the MX status of
+    /// the last survey.
     pub(super) fn render(&self, login: &Login) -> Markup {
         let Self { now, queues, checks, totals, listing } = self;
         let (needle, few) = (listing.needle(), few_domains(login));
@@ -102,7 +105,7 @@ impl Overview {
     }
 }
 
-/// Where the mail of a domain goes.
+/// Describes for the customer where the mail of `domain` is delivered.
 pub(super) fn route(domain: &Domain) -> Markup {
     html! {
         @if let Some(target) = domain.alias_of() {
@@ -126,7 +129,8 @@ fn maintenance(login: &Login, domain: &Domain, now: AgreedTime) -> Markup {
     }
 }
 
-/// The records that these domains must change.
+/// Renders the card with the DNS records that `domains` must change, or nothing if no change is
+/// needed.
 fn advice(login: &Login, checks: &Checks, domains: &[&Domain]) -> Markup {
     let changes = domains.iter().filter_map(|domain| {
         let changes = dns::to_change(&*checks.get(domain)?);

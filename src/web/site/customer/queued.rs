@@ -1,4 +1,5 @@
-//! The mail that all hosts have for a customer, and the status that follows for its domains.
+//! Sums up the mail that all hosts have queued for a customer, and derives the status of the
+//! customer's domains.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,17 +13,18 @@ use super::super::Shared;
 use super::Login;
 use crate::components::health::{Health, Healths};
 
-/// How long other hosts have to answer about their queues, and about their traces as well.
+/// How long to wait for a host's summary of its queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a host's summary if it also includes failures from the trace.
 const TRACE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The mail for one domain on all hosts that answered.
+/// The queued mail for one domain, summed over all hosts that answered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Queued {
     pub(super) messages: u64,
     pub(super) oldest_seconds: Option<u64>,
     pub(super) is_deferred: bool,
-    /// The last error on any host.
+    /// The last delivery error of the first host that reported one.
     pub(super) error: Option<String>,
 }
 
@@ -31,7 +33,7 @@ pub(super) struct Queued {
 pub(super) struct Queues {
     pub(super) messages: u64,
     domains: BTreeMap<String, Queued>,
-    /// Hosts that did not answer.
+    /// The hosts that did not answer, each with the reason.
     pub(super) problems: Vec<String>,
 }
 
@@ -64,13 +66,14 @@ impl Queues {
         self.of(domain).map_or(0, |queued| queued.messages)
     }
 
-    /// The domains with deferred mail.
+    /// Returns the names of the domains with deferred mail.
     pub(super) fn deferred(&self) -> impl Iterator<Item = &str> {
         self.domains.iter().filter(|(_, row)| row.is_deferred).map(|(name, _)| name.as_str())
     }
 }
 
-/// The health of a domain with such MX `records`. A fault of our own hosts is not blamed on its
+/// Returns the health of `domain` as its customer sees it, given the status of its MX `records`. An
+/// incident that our own hosts cause is shown as deferred mail, not as a fault of the customer's
 /// server.
 pub(super) fn health(healths: &Healths<'_>, domain: &Domain, records: Option<MxStatus>) -> Health {
     let delivery = match healths.incident(domain) {
@@ -80,7 +83,8 @@ pub(super) fn health(healths: &Healths<'_>, domain: &Domain, records: Option<MxS
     delivery.min(Health::of_records(records))
 }
 
-/// The reply of each host, in order of name.
+/// Asks every host for a summary of the customer's mail, and returns the replies sorted by host
+/// name.
 pub(super) async fn ask(
     shared: &Shared,
     login: &Login,
@@ -101,7 +105,7 @@ pub(super) async fn ask(
     replies
 }
 
-/// The hosts that did not answer, each with the reason.
+/// Returns the hosts that did not answer, each with the reason.
 pub(super) fn silent(replies: &[NodeAnswer<MailSummary>]) -> Vec<String> {
     let problem = |one: &NodeAnswer<MailSummary>| {
         one.answer.as_ref().err().map(|why| format!("{} {why}", one.node))

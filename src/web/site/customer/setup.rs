@@ -1,4 +1,4 @@
-//! What all domains of a customer need: its MX names, and our addresses.
+//! The customer's setup page: the MX names to publish, and the fleet's addresses to allow.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use crate::components::mx_records::works_until;
 use crate::components::when::ago;
 use crate::components::{Level, Table, card, copyable, mark, status};
 
-/// `GET /customer/SECRET/setup`
+/// Handles `GET /customer/SECRET/setup`: shows the customer's MX names and the fleet's delivery
+/// addresses.
 pub(super) async fn show(visit: Visit) -> Shown {
     let content = visit.read(|login| render(login, wall_time())).await?;
     Ok(visit.page("Setup", "/setup", &content))
@@ -37,7 +38,7 @@ pub(super) fn render(login: &Login, now: UnixTime) -> Markup {
     }
 }
 
-/// The assigned MX names, and earlier ones that still work.
+/// Renders the table of the customer's assigned MX names, and of its earlier names that still work.
 fn names(login: &Login, now: UnixTime) -> Markup {
     let (tables, id) = (&login.tables, &login.customer.id);
     if let Some((wait, _)) = tables.mta_sts().wait_of_customer(id, now) {
@@ -47,7 +48,8 @@ fn names(login: &Login, now: UnixTime) -> Markup {
     let before = tables.migrations().step(id).map_or(&[][..], |step| &step.before);
     let before: BTreeSet<&String> = before.iter().chain(tables.names().of_customer(id)).collect();
     let is_left = |name: &&String| !given.contains(name) && tables.names().serves(name);
-    // The preferences of a backup MX depend on the other records of each domain.
+    // No preference is shown if the fleet is a backup MX, because the value then depends on the
+    // other MX records of each domain.
     let has_backup = login.domains().any(|row| row.route == Route::Mx);
     let place = |preference: u16| match has_backup {
         true => "see each domain".to_owned(),

@@ -19,7 +19,8 @@ use super::changes::Submitted;
 use super::visit::{Shown, Visit};
 use crate::components::{Level, alert, card, heading, properties};
 
-/// `POST /customer/SECRET/test-message`
+/// Handles `POST /customer/SECRET/test-message`: sends one test message, and shows the server's
+/// reply.
 pub(super) async fn send(
     visit: Visit,
     Extension(Visitor(visitor)): Extension<Visitor>,
@@ -53,7 +54,8 @@ pub(super) async fn send(
     }
 }
 
-/// The steps that solve the problem, for the customer's server if its name reveals the product.
+/// Returns the setup guides that solve `obstacle`. If the hostname of the customer's server reveals
+/// its product, only that product's guide is used.
 fn help(tables: &Tables, domain: &str, obstacle: Obstacle) -> Vec<Guide> {
     let hosts = DeliveryHosts::of(tables, wall_time());
     let route = tables.domains().get(domain).map(|row| &row.route);

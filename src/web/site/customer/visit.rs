@@ -1,4 +1,4 @@
-//! A request with a valid link, and the frame of the pages that answer it.
+//! Authenticates requests to customer pages, and provides the helpers that build their responses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ use super::frame::{Done, Frame};
 use super::{Login, TURN_TIMEOUT, login, no_link, not_done};
 use crate::components::{Level, alert, fields, heading};
 
-/// A request with a valid link.
+/// A request to a customer page whose login link has been validated.
 pub(super) struct Visit {
     pub(super) shared: Shared,
     pub(super) login: Arc<Login>,
@@ -34,7 +34,7 @@ pub(super) struct Visit {
     is_from_browser: bool,
 }
 
-/// The response to a request that cannot be fulfilled.
+/// The error response to a request that cannot be fulfilled.
 pub(super) struct Stop(Box<Response>);
 
 pub(super) type Shown = Result<Response, Stop>;
@@ -70,28 +70,29 @@ struct After {
 }
 
 impl Visit {
-    /// The fields in the URL; the defaults if somebody has garbled them.
+    /// Parses the query string of the URL. Returns the defaults if the query string is malformed.
     pub(super) fn query<T: DeserializeOwned + Default>(&self) -> T {
         Query::try_from_uri(&self.uri).map(|Query(fields)| fields).unwrap_or_default()
     }
 
-    /// The fields of a submitted form.
+    /// Parses the form in the body of `request`, and turns an error into an error page.
     pub(super) async fn fields<T: DeserializeOwned>(&self, request: Request) -> Result<T, Stop> {
         fields(request).await.map_err(|(status, why)| self.stop(status, why))
     }
 
-    /// The holder of the link, as the audit log names it.
+    /// Returns the name under which the audit log records the holder of the login link.
     pub(super) fn actor(&self) -> String {
         holder(&self.shared.cluster.view(), &self.login.secret, &self.login.customer)
     }
 
-    /// The queues of all hosts. Each call must name the customer as the owner of the mail.
+    /// Returns a client for the queues of all hosts. The client is not restricted to this customer,
+    /// so each call must name the customer as the owner of the mail.
     pub(super) fn hosts<'a>(&'a self, actor: &'a str) -> Hosts<'a> {
         let Shared { queues, traces, audit, .. } = &self.shared;
         Hosts { queues, traces, audit, host: None, actor }
     }
 
-    /// Refuse a form of a suspended customer.
+    /// Returns an error page if the customer is suspended, and so may not submit forms.
     pub(super) fn require_active(&self) -> Result<(), Stop> {
         let why = "Your service is suspended, so nothing can be changed.";
         match self.login.customer.status {
@@ -100,12 +101,14 @@ impl Visit {
         }
     }
 
-    /// Wait until a page may be prepared. That lasts while the result is kept.
+    /// Waits for a free slot to build a page. The slot is held until the returned `Turn` is
+    /// dropped.
     pub(super) async fn page_turn(&self) -> Result<Turn, Stop> {
         Ok(self.page_turn_after(async {}).await?.0)
     }
 
-    /// The same for a page that first waits for the customer's name servers.
+    /// Runs the DNS `lookups` first, and then waits for a slot to build a page, so that slow name
+    /// servers occupy no shared slot.
     pub(super) async fn page_turn_after<T>(
         &self,
         lookups: impl Future<Output = T>,
@@ -113,7 +116,7 @@ impl Visit {
         self.in_time(self.shared.work.pages.take_after(Some(self.login.owner()), lookups)).await
     }
 
-    /// The same for a change.
+    /// Waits for a free slot to make a change for this customer.
     pub(super) async fn change_turn(&self) -> Result<Turn, Stop> {
         self.in_time(self.shared.quotas.change_turns.take(Some(self.login.owner()))).await
     }
@@ -125,7 +128,8 @@ impl Visit {
         timeout(TURN_TIMEOUT, turn).await.ok().and_then(Result::ok).ok_or_else(|| self.busy())
     }
 
-    /// Do work that grows with the number of domains or recipients.
+    /// Runs `work` in a blocking thread. Use this for work that grows with the number of domains or
+    /// recipients.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Login) -> T + Send + 'static,
@@ -138,8 +142,8 @@ impl Visit {
         })
     }
 
-    /// A whole page. `place`: its entry in the navigation, after the path of the link. `head` has
-    /// its heading.
+    /// Renders a complete customer page with the heading `head`. `place` is the path of the current
+    /// navigation entry, relative to the login link.
     pub(super) fn around(
         &self,
         title: &str,
@@ -151,13 +155,13 @@ impl Visit {
         Frame { board: &pages.board, login: &self.login, title, place, done }.around(head, content)
     }
 
-    /// A page whose heading is its title.
+    /// Builds the response for a customer page whose heading is just its `title`.
     pub(super) fn page(&self, title: &str, place: &str, content: &Markup) -> Response {
         page(StatusCode::OK, self.around(title, place, &heading(&[], title, &html! {}), content))
     }
 
-    /// The response to a change. A browser returns to the page at `path`, so that reloading does
-    /// not repeat the change. A program gets the result at once.
+    /// Returns the response to a successful change. A browser is redirected to `path`, so that
+    /// reloading does not repeat the change. Any other client gets the confirmation directly.
     pub(super) fn done(&self, path: &str, done: Done) -> Response {
         if self.is_from_browser {
             let joint = if path.contains('?') { '&' } else { '?' };
@@ -166,7 +170,7 @@ impl Visit {
         self.page("Done", "/done", &alert(Level::Good, &html! { (done.words()) }))
     }
 
-    /// A page with an error message.
+    /// Builds an error page with the given HTTP `status` and the message `why`.
     pub(super) fn stop(&self, status: StatusCode, why: &str) -> Stop {
         let back = html! { p { a href=(self.login.path()) { "Back to your domains" } } };
         let mut response = self.page(why, "/error", &back);
@@ -174,13 +178,14 @@ impl Visit {
         response.into()
     }
 
-    /// The response to a change that has failed.
+    /// Builds the error page for a change that failed, or whose result is unknown.
     pub(super) fn not_done(&self, error: &PortalError) -> Stop {
         let (status, why) = not_done(error);
         self.stop(status, &why)
     }
 
-    /// The permission to test the servers of a domain now.
+    /// Acquires a permit to test the servers of `domain`, or returns a 429 page if a rate limit is
+    /// reached.
     pub(super) fn test_turn(&self, visitor: IpAddr, domain: &str) -> Result<TestPermit, Stop> {
         let limiter = &self.shared.probes.local().limiter;
         let turn = limiter.use_once(visitor, Instant::now()).and_then(|()| limiter.take(domain));

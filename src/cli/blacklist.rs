@@ -1,4 +1,4 @@
-//! `mxfleet blacklist`.
+//! The `mxfleet blacklist` commands, which show and change the blacklist of recipients.
 
 use mxfleet_admin::blacklist::{
     AllowedRecipientRow, BlacklistCall, BlacklistEntryRow, BlacklistRow, BlacklistStats,
@@ -92,7 +92,7 @@ fn stats(stats: &BlacklistStats, output: Output) -> anyhow::Result<()> {
     })
 }
 
-/// The last callout for a recipient in one line.
+/// Describes the last callout for a recipient in one line.
 pub(super) fn callout_text(callout: &CalloutRow) -> String {
     let result = match callout.accepted {
         Some(true) => "accepted",

@@ -1,4 +1,4 @@
-//! `mxfleet name cert`.
+//! The `mxfleet name cert` commands, which manage the TLS certificates of MX names.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
@@ -63,7 +63,8 @@ pub(super) fn run(
     }
 }
 
-/// Below a table: why the ACME server has issued no certificates.
+/// Prints why the ACME server has issued no certificate, for each affected MX name. The lines are
+/// meant to follow a table.
 pub(super) fn write_faults(names: &[NameRow]) -> anyhow::Result<()> {
     for row in names {
         if let Some(fault) = &row.certificate_fault {
@@ -73,7 +74,8 @@ pub(super) fn write_faults(names: &[NameRow]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A certificate is used only for the fleet's MX names.
+/// Warns if a certificate has `names` that are not MX names of the fleet, because it is used only
+/// for MX names.
 fn warn_of_unknown_names(names: &[String], client: &AdminClient) -> anyhow::Result<()> {
     let list = NameCall::List { all: true };
     let rows: Vec<NameRow> = client.call(&Call::Name(list))?;

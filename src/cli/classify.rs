@@ -55,7 +55,7 @@ struct DsnOutput<'a> {
     why: &'a str,
 }
 
-/// Print a JSON object for each line.
+/// Classifies the SMTP reply on each input line, and prints the result as a JSON object.
 pub(super) fn classify(args: &ClassifyArgs) -> anyhow::Result<()> {
     let mut input: Box<dyn BufRead> = if args.file == Path::new("-") {
         Box::new(io::stdin().lock())
@@ -85,7 +85,7 @@ fn read(line: &str, default: Stage) -> anyhow::Result<(String, Stage)> {
     Ok((input.reply, stage.unwrap_or(default)))
 }
 
-/// Print a JSON object for each recipient in each file.
+/// Classifies the bounce in each file, and prints a JSON object for each of its recipients.
 pub(super) fn dsn(args: &ClassifyDsnArgs) -> anyhow::Result<()> {
     for file in &args.files {
         let bytes =

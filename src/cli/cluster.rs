@@ -1,4 +1,4 @@
-//! `mxfleet cluster`.
+//! The `mxfleet cluster` commands: membership, status, audit log, backup and recovery of the fleet.
 
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -22,9 +22,10 @@ use super::output::{brief, exactly_when, or_dash, write_json, write_out};
 use super::run::{in_runtime, load};
 use super::{Output, input};
 
-/// The most characters of a change or an error in the audit log; JSON has the whole text.
+/// The maximum number of characters of a change or an error in the table of audit records. JSON
+/// output has the full text.
 const AUDIT_TEXT_CHARS_MAX: usize = 100;
-/// What follows each command for a stopped node.
+/// The advice that is printed after each command that works on a stopped node.
 const START: &str = "start the node (with systemd: `systemctl start mxfleet`)";
 
 /// Members, backup and recovery of the fleet.
@@ -134,7 +135,8 @@ async fn offline(verb: &OfflineVerb, config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// MX names whose host is not in the fleet need another one, which only the operator can choose.
+/// Warns about MX names that point to hosts outside the fleet. Such names need new hosts, which
+/// only the operator can choose.
 fn warn_of_orphans(names: &[String]) {
     if names.is_empty() {
         return;
@@ -212,7 +214,8 @@ pub(super) fn run(call: ClusterCall, client: &AdminClient, output: Output) -> an
     output.changed(&changed, &message)
 }
 
-/// What is done after the removal of a compromised host, and what is left.
+/// Returns the message after a compromised host was removed: what has been done, and what the
+/// operator must still do.
 fn after_theft(name: &str, is_revoked: bool) -> String {
     let revoked = match is_revoked {
         true => "\nAll join tokens, API tokens, login links and sessions are revoked.",
@@ -335,7 +338,8 @@ fn audit(mut call: AuditCall, client: &AdminClient, output: Output) -> anyhow::R
     })
 }
 
-/// A token is a secret, and `ps` shows command lines.
+/// Reads a join token from `file` or standard input. The token is not an argument, because it is a
+/// secret and `ps` shows arguments.
 fn read_token(file: Option<&Path>) -> anyhow::Result<String> {
     match file {
         Some(path) => input::read(path),

@@ -1,8 +1,9 @@
-//! Confirmation of commands that destroy something.
+//! Asks the operator to confirm destructive commands.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
-/// Ask the operator to confirm `consequence`, unless `--yes` was given.
+/// Asks the operator to confirm `consequence`, unless `--yes` was given. Without a terminal,
+/// `--yes` is required.
 pub(super) fn confirm(yes: bool, consequence: &str) -> anyhow::Result<()> {
     if yes {
         return Ok(());
@@ -14,7 +15,8 @@ pub(super) fn confirm(yes: bool, consequence: &str) -> anyhow::Result<()> {
     ask(consequence)
 }
 
-/// The same for commands that scripts may run without `--yes`.
+/// Asks the operator to confirm `consequence` only if standard input is a terminal, so that scripts
+/// need no `--yes`.
 pub(super) fn ask_on_a_terminal(consequence: &str) -> anyhow::Result<()> {
     if std::io::stdin().is_terminal() { ask(consequence) } else { Ok(()) }
 }

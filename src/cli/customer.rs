@@ -1,4 +1,4 @@
-//! `mxfleet customer`.
+//! The `mxfleet customer` commands, which list, add, change and remove customers.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
@@ -35,7 +35,8 @@ pub(super) fn run(call: CustomerCall, client: &AdminClient, output: Output) -> a
     output.changed_if_any(&changed, &message)
 }
 
-/// Only the link goes to standard output, so that scripts can use it.
+/// Prints a customer's login link. Only the link goes to standard output, so that scripts can use
+/// it.
 fn link(row: &LinkRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);

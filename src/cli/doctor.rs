@@ -1,4 +1,5 @@
-//! `mxfleet doctor`.
+//! The `mxfleet doctor` command, which checks every host and prints the problems with their
+//! remedies.
 
 use std::process::ExitCode;
 

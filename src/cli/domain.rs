@@ -1,4 +1,4 @@
-//! `mxfleet domain`.
+//! The `mxfleet domain` commands, which list, add, change and remove domains.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
@@ -18,7 +18,8 @@ use super::confirm::confirm;
 use super::output::{brief, counted, or_dash, print_one, when, write_out};
 use super::{Output, input, onboarding, pages};
 
-/// Allowed and blocked senders that are listed by name.
+/// The maximum number of allowed or blocked senders that are listed by name. A longer list is shown
+/// as a count.
 const SENDERS_SHOWN: usize = 5;
 
 pub(super) fn run(
@@ -162,7 +163,8 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
     })
 }
 
-/// The incident or maintenance of its servers.
+/// Describes the open incident or the maintenance of the domain's servers, or returns `-` if there
+/// is neither.
 fn server(domain: &DomainRow) -> String {
     if let Some(incident) = &domain.observed.incident {
         let problem = match incident.problem {
@@ -188,7 +190,8 @@ fn server(domain: &DomainRow) -> String {
     }
 }
 
-/// The options that differ from their defaults and have no column, by their names in `domain set`.
+/// Returns the domain's options that differ from their defaults and have no column of their own,
+/// named as in `domain set`.
 fn options(domain: &DomainRow) -> Vec<String> {
     let own = domain.values.unlike(&DEFAULTS);
     let own = DomainValues {
@@ -199,7 +202,7 @@ fn options(domain: &DomainRow) -> Vec<String> {
         recipients: None,
         ..own
     };
-    // Texts and numbers always serialize.
+    // Serializing cannot fail, because the values are only strings, numbers and the like.
     let own = serde_json::to_value(own).unwrap_or_default();
     let options = DomainValues::FIELDS.iter().filter_map(|field| {
         let name = field.replace('_', "-");

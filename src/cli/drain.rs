@@ -1,4 +1,4 @@
-//! The progress of a drain: a bar on a terminal, a line for each step otherwise.
+//! Shows the progress of a drain: as a bar on a terminal, and otherwise as a line for each step.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
@@ -13,12 +13,13 @@ use super::Output;
 use super::output::{StatusLine, clean, counted, when, write_out};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The node may be away for this long, for example during a restart.
+/// How long the node may fail to answer, for example during a restart, before watching the drain
+/// fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The width of the bar.
+/// The width of the progress bar, in characters.
 const BAR_CELLS: usize = 20;
 
-/// Show the progress of a drain until the host is retired or back in service.
+/// Shows the progress of a drain until the host is retired or back in service.
 pub(super) fn watch(name: &str, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let line = StatusLine::new(output);
     let is_logged = output == Output::Table && !std::io::stderr().is_terminal();
@@ -49,7 +50,8 @@ pub(super) fn watch(name: &str, client: &AdminClient, output: Output) -> anyhow:
     }
 }
 
-/// The bar shows the transfer of the queue, which begins after the MX names have moved.
+/// Formats the progress line of a drain. Its bar shows the transfer of the queue, which begins
+/// after the MX names have moved.
 fn progress(name: &str, drain: &DrainRow) -> String {
     let counts = drain.mail_first.zip(drain.mail_left).filter(|_| drain.step != DrainStep::Names);
     let (cells, transferred) = match counts {
@@ -67,7 +69,7 @@ fn progress(name: &str, drain: &DrainRow) -> String {
         Some(deadline) => format!(" (deadline {deadline})"),
         None => String::new(),
     };
-    // The text about a name is a sentence of its own.
+    // While MX names move, `waits_for` is a complete sentence and needs no verb before it.
     let verb = if drain.step == DrainStep::Names { "" } else { "waits for " };
     format!("{name} [{bar:-<BAR_CELLS$}] {transferred}{verb}{}{deadline}", drain.waits_for)
 }

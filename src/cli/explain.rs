@@ -1,4 +1,5 @@
-//! `mxfleet explain`.
+//! The `mxfleet explain` command, which shows whether the fleet would accept a recipient, and which
+//! check decides.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;

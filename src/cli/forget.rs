@@ -1,4 +1,4 @@
-//! `mxfleet forget`.
+//! The `mxfleet forget` command, which erases the records about a person on every host.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;

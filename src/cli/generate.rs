@@ -1,4 +1,5 @@
-//! `mxfleet completions` and `mxfleet man`, for packages.
+//! `mxfleet completions` and `mxfleet man`, which generate shell completions and manual pages for
+//! packaging.
 
 use std::path::PathBuf;
 
@@ -22,16 +23,16 @@ pub(super) struct ManArgs {
     dir: PathBuf,
 }
 
-/// Print a completion script.
+/// Prints the completion script for the requested shell.
 pub(super) fn completions(mut command: Command, args: &CompletionsArgs) -> anyhow::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "mxfleet", &mut script);
     write_out(&String::from_utf8_lossy(&script))
 }
 
-/// Write manual pages.
+/// Writes the manual pages of all commands to the requested folder.
 pub(super) fn man(command: Command, args: &ManArgs) -> anyhow::Result<()> {
-    // All other files of the program are private; these are public.
+    // The program normally creates private files, but manual pages must be readable by everyone.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let shown = args.dir.display();
     std::fs::create_dir_all(&args.dir).with_context(|| format!("cannot create {shown}"))?;

@@ -12,9 +12,9 @@ use clap::Args;
 use super::run::load;
 use super::{EXIT_FAILED, output};
 
-/// A node that takes longer is not healthy.
+/// The timeout for connecting, writing and reading. A node that takes longer counts as unhealthy.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The response is one line.
+/// The maximum number of bytes to read of the HTTP response, whose body is a single line.
 const ANSWER_BYTES_MAX: u64 = 4096;
 
 /// Arguments of `mxfleet health`.
@@ -47,7 +47,8 @@ pub(super) fn health(args: &HealthArgs) -> ExitCode {
     }
 }
 
-/// The node's response, if it is healthy.
+/// Requests the health endpoint `path` from the node, and returns the response body if the status
+/// is 200.
 fn ask(listener: SocketAddr, path: &str) -> anyhow::Result<String> {
     let address = reachable(listener);
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)
@@ -65,7 +66,8 @@ fn ask(listener: SocketAddr, path: &str) -> anyhow::Result<String> {
     Ok(body.to_owned())
 }
 
-/// A listener on all addresses is reached on loopback.
+/// Returns the address at which to connect to `listener`. A listener on all addresses is reached on
+/// loopback.
 fn reachable(listener: SocketAddr) -> SocketAddr {
     let ip = match listener.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// Each task with its commands, the most frequent first.
+/// The headings of `mxfleet --help`, each with its commands. The most frequently used come first.
 pub const TASKS: [(&str, &[&str]); 6] = [
     ("Watch the fleet", &["doctor", "top", "stats", "health"]),
     ("Help with mail", &["trace", "queue", "explain", "blacklist", "probe", "sender", "forget"]),
@@ -14,7 +14,7 @@ pub const TASKS: [(&str, &[&str]); 6] = [
     ("Install", &["dev", "check-config", "run", "import", "compare", "completions"]),
 ];
 
-/// The program with a help text that lists its commands by task.
+/// Returns `program` with a help text that lists its commands by task.
 pub(super) fn grouped(program: Command) -> Command {
     let (title, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();

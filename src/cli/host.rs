@@ -1,4 +1,4 @@
-//! `mxfleet host`.
+//! The `mxfleet host` commands, which list, change, drain and retire hosts.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
@@ -98,7 +98,8 @@ fn drain(
     output: Output,
 ) -> anyhow::Result<()> {
     let row = not_retired(name, client)?;
-    // Without MX names, the operator manages all records that lead to the hosts.
+    // Skip the warning about MX records that point directly to the host if the fleet has no MX
+    // names: the operator then manages all such records.
     let names: Vec<NameRow> = client.call(&Call::Name(NameCall::List { all: false }))?;
     if row.drain.is_none() && !names.is_empty() {
         warn_of_tied_domains(name, client)?;
@@ -110,7 +111,8 @@ fn drain(
             format!("{name} is being drained; `mxfleet host show {name}` shows the progress");
         return output.changed(&changed, &message);
     }
-    // Without a new deadline, a repeated command only shows the progress.
+    // If the host is already draining and no new deadline is given, the command only shows the
+    // progress.
     if row.drain.is_none() || deadline.is_some() {
         let changed: Changed = client.call(&drain)?;
         if let Some(warning) = changed.warning {
@@ -128,7 +130,7 @@ fn not_retired(name: &str, client: &AdminClient) -> anyhow::Result<HostRow> {
     }
 }
 
-/// The state of a retired host.
+/// Describes the state of a retired host, or returns `None` if the host is not retired.
 fn retired(row: &HostRow) -> Option<String> {
     let (name, since) = (&row.name, when(row.retired.as_ref()?));
     Some(match (row.retired_empty, &row.vote_waits_for) {
@@ -163,7 +165,7 @@ fn retire(name: &str, force: bool, client: &AdminClient, output: Output) -> anyh
     output.changed(&changed, &message)
 }
 
-/// What happens to the mail and the names of a host that is retired by force.
+/// Describes what happens to the mail and the MX names of a host that is retired by force.
 fn losses(row: &HostRow) -> String {
     let name = &row.name;
     let mail = match row.drain.as_ref().and_then(|drain| drain.mail_left) {
@@ -221,7 +223,7 @@ fn list(hosts: &Vec<HostRow>, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What is wrong with a host, and what to do.
+/// Returns a line for each health problem of `host`, with its cause and remedy.
 fn problems(host: &HostRow) -> impl Iterator<Item = String> {
     let problems = host.health.iter().flat_map(|health| &health.problems);
     problems.map(|Problem { severity, cause, remedy, .. }| {
@@ -229,7 +231,8 @@ fn problems(host: &HostRow) -> impl Iterator<Item = String> {
     })
 }
 
-/// How a host defends itself against floods at the moment.
+/// Returns a line for each defense against floods that is active on `host`: load shedding, and
+/// deferring guessed recipients.
 fn floods(host: &HostRow) -> impl Iterator<Item = String> {
     let name = &host.name;
     let notes = move |health: &HostHealth| {
@@ -241,7 +244,7 @@ fn floods(host: &HostRow) -> impl Iterator<Item = String> {
     host.health.iter().flat_map(notes).flatten()
 }
 
-/// The mail in a host's queue.
+/// Describes the mail in the queue of `host`, or returns `None` if the queue is unknown.
 fn queue(host: &HostRow) -> Option<String> {
     let queue = host.queue.as_ref()?;
     let lost = match queue.without_copy {
@@ -262,7 +265,8 @@ fn takeover(row: &TakeoverRow) -> String {
     format!("{by} took over {messages} from {from} at {at}; {possible_duplicates} may arrive twice")
 }
 
-/// What an operator must know about a host that leaves.
+/// Describes a host that is leaving service: its drain, its retirement, or why it must keep running
+/// as a voter.
 fn note(host: &HostRow) -> Option<String> {
     if let Some(drain) = &host.drain {
         let deadline = match drain.deadline.as_deref().map(when) {
@@ -280,7 +284,7 @@ fn note(host: &HostRow) -> Option<String> {
     retired(host).or_else(voter)
 }
 
-/// MX names that point to a host; former ones in parentheses.
+/// Lists the MX names that point to `host`, followed by its former names in parentheses.
 fn names(host: &HostRow) -> String {
     let former = host.former_names.iter().map(|name| format!("({name})"));
     host.names.iter().cloned().chain(former).collect::<Vec<_>>().join(" ")

@@ -8,12 +8,12 @@ use mxfleet_base::system::text_file::{Encoding, decode};
 
 use super::output::clean;
 
-/// The text of a file in any common encoding; `-` is standard input.
+/// Reads a text file in any common encoding. The path `-` means standard input.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     read_at_most(path, u64::MAX)
 }
 
-/// Like [`read`], but a file of `limit` bytes or more is an error.
+/// Reads a text file like [`read`], but fails if the file has `limit` bytes or more.
 pub(super) fn read_at_most(path: &Path, limit: u64) -> anyhow::Result<String> {
     let cannot_read = || format!("cannot read {}", path.display());
     let mut bytes = Vec::new();

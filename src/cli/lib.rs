@@ -1,5 +1,5 @@
-//! The command line. Subjects such as `customer` have a file each, which prints the answers of the
-//! admin API; their arguments are the calls of [`mxfleet_admin`].
+//! The command line. Each group of commands, such as `customer`, has a file that prints the answers
+//! of the admin API. The arguments of the commands are the call types of [`mxfleet_admin`].
 
 mod blacklist;
 mod certificate;
@@ -68,7 +68,8 @@ pub const EXIT_CONFIG: u8 = 78;
 #[command(name = "mxfleet", version, long_about = LONG_ABOUT, max_term_width = 100)]
 struct Cli {
     /// Admin socket of the node [env: MXFLEET_ADMIN]
-    // If clap read the variable, usage errors would show the option as required.
+    // `main` reads `MXFLEET_ADMIN` itself: if clap read the variable, usage errors would show
+    // `--admin` as required.
     #[arg(long, global = true, value_name = "PATH", value_parser = path())]
     #[arg(help_heading = GLOBAL)]
     admin: Option<PathBuf>,
@@ -92,7 +93,8 @@ struct Cli {
 
 const GLOBAL: &str = "Global options";
 
-/// Unlike clap's own parser, this accepts an empty path, which then counts as absent.
+/// Returns a parser for path arguments. Unlike clap's own parser, it accepts an empty path, which
+/// then counts as absent.
 fn path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }
@@ -145,18 +147,19 @@ enum Subject {
     FillTemplate,
 }
 
-/// All commands with their options and help texts.
+/// Returns the clap definition of all commands, with their options and help texts.
 pub fn command() -> clap::Command {
     help::grouped(Cli::command())
 }
 
-/// Run the command line.
+/// Parses the process's arguments, runs the command, and returns its exit code.
 pub fn main() -> ExitCode {
     private::restrict_new_files();
     let cli = Cli::from_arg_matches(&command().get_matches()).unwrap_or_else(|error| error.exit());
     let options = CallOptions {
         is_restricted: false,
-        // With sudo the audit log names the operator, not root.
+        // Under `sudo`, pass on the invoking user, so that the audit log names the operator instead
+        // of root.
         actor: std::env::var("SUDO_USER")
             .ok()
             .filter(|name| name.chars().all(|c| c.is_ascii_graphic()))
@@ -238,7 +241,8 @@ fn finish(result: anyhow::Result<()>) -> ExitCode {
     ExitCode::from(EXIT_FAILED)
 }
 
-/// The command line that repeats a change whose result is unknown.
+/// Returns the command line that safely repeats a change, if `error` means that the change's result
+/// is unknown.
 fn retry(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -> Option<String> {
     let error = error.chain().next()?.downcast_ref();
     let Some(ClientError::Api(ApiError { request_id: Some(id), .. })) = error else {
@@ -246,7 +250,8 @@ fn retry(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -> Option
     };
     let words = words.skip(1).map(|word| word.to_string_lossy().into_owned());
     let words = words.scan(false, |skip, word| {
-        // The new ID replaces one that was given.
+        // Drop any `--request-id` from the original arguments, because the ID from the error
+        // replaces it.
         let is_old = std::mem::take(skip) || word.starts_with("--request-id");
         *skip = word == "--request-id";
         Some((!is_old).then(|| quoted(&word)))
@@ -255,7 +260,7 @@ fn retry(error: &anyhow::Error, words: impl Iterator<Item = OsString>) -> Option
     Some(format!("mxfleet {} --request-id {id}", words.join(" ")))
 }
 
-/// Quote a word for a shell.
+/// Quotes `word` for a POSIX shell, unless it has no special characters.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

@@ -1,4 +1,5 @@
-//! `mxfleet migration`.
+//! The `mxfleet migration` commands, which plan, announce and finish a change of customers' MX
+//! names.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
@@ -14,9 +15,9 @@ use super::name::print_loads;
 use super::output::{clean, counted, when, write_json, write_out};
 use super::survey::with_progress;
 
-/// The most customers in a table, unless all are requested.
+/// The maximum number of customers that are listed without `--all`.
 const SHOWN_MAX: usize = 10;
-/// The most suspended customers in the message of `finish`.
+/// The maximum number of suspended customers that `migration finish` names in its message.
 const LEFT_OUT_MAX: usize = 10;
 
 pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -44,7 +45,8 @@ pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> 
             "customers that have not changed their MX records will receive a reminder"
         }
         MigrationCall::Cancel => {
-            // Without a migration, cancelling it returns the error.
+            // An error of the status call is ignored: if there is no migration, the cancel call
+            // below reports that.
             let status = Call::Migration(MigrationCall::Status { all: false });
             match client.call::<MigrationRow>(&status).is_ok_and(|row| row.rounds == 0) {
                 true => "the plan is deleted; nobody had been notified",
@@ -58,7 +60,8 @@ pub(super) fn run(call: MigrationCall, client: &AdminClient, output: Output) -> 
     output.message(&changed, message)
 }
 
-/// The warning about suspended customers that still use the old names.
+/// Returns the warning about suspended customers that may still use the old MX names, or an empty
+/// string if there are none.
 fn left_out(customers: &[String]) -> String {
     if customers.is_empty() {
         return String::new();
@@ -114,7 +117,8 @@ fn show(row: &MigrationRow, all: bool, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The customers whom the operator must reach in another way.
+/// Prints the customers that the notification did not reach, whom the operator must contact in
+/// another way.
 fn print_unreached(customers: &[&MigrationCustomerRow], all: bool) -> anyhow::Result<()> {
     let line = |row: &&MigrationCustomerRow| {
         let why = match row.notified {
@@ -135,7 +139,7 @@ fn print_unreached(customers: &[&MigrationCustomerRow], all: bool) -> anyhow::Re
     )))
 }
 
-/// The state of a migration in numbers.
+/// Summarizes a migration: its state, its names, and counts of customers by progress.
 fn summary(row: &MigrationRow) -> String {
     let count = |matches: &dyn Fn(&MigrationCustomerRow) -> bool| {
         row.customers.iter().filter(|customer| matches(customer)).count()
@@ -209,7 +213,7 @@ fn summary(row: &MigrationRow) -> String {
     lines.join("\n") + "\n"
 }
 
-/// What the DNS records contain.
+/// Describes the state of a customer's MX records and MTA-STS policies, for a table cell.
 fn records(customer: &MigrationCustomerRow) -> String {
     let records = match customer.records {
         MxRecords::Moved => "no old names",

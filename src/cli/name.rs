@@ -1,4 +1,4 @@
-//! `mxfleet name`.
+//! The `mxfleet name` commands, which list, add, move and remove MX names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use super::output::{clean, counted, or_dash, print_one, when, write_json, write_
 use super::survey::with_progress;
 use super::{Output, certificate};
 
-/// The most DNS faults below a list; `name show` has those of each name.
+/// The maximum number of DNS errors that are printed below the list. `name show` prints the error
+/// of any one name.
 const FAULTS_SHOWN_MAX: usize = 5;
 
 pub(super) fn run(call: NameCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -45,7 +46,7 @@ pub(super) fn run(call: NameCall, client: &AdminClient, output: Output) -> anyho
     output.changed(&changed, &message)
 }
 
-/// Report where a name points now, and customers that depend on a single host.
+/// Prints where an MX name points, or will point, after a change, with any warning from `changed`.
 fn pointed(
     name: &str,
     host: &str,
@@ -63,7 +64,7 @@ fn pointed(
     output.changed(changed, &message)
 }
 
-/// A warning for each host that has two names of some customers.
+/// Returns a warning for each host that has two MX names of the same customer.
 fn shared_hosts(names: &[NameRow]) -> Vec<String> {
     let mut by_host: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
     for row in names.iter().filter(|row| row.customers_on_one_host > 0) {
@@ -72,7 +73,8 @@ fn shared_hosts(names: &[NameRow]) -> Vec<String> {
         }
     }
     let warning = |(host, counts): (&String, Vec<u64>)| {
-        // With more than two names, the customers of each pair are different ones.
+        // With more than two names on the host, each pair may affect different customers, so the
+        // highest count is only a lower bound.
         let at_least = if counts.len() > 2 { "at least " } else { "" };
         let customers = counted(counts.into_iter().max().unwrap_or_default(), "customer");
         format!(
@@ -107,7 +109,7 @@ fn list(names: &Vec<NameRow>, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The day of a time.
+/// Returns the date part of an RFC 3339 time.
 fn day(time: &str) -> String {
     time.split('T').next().unwrap_or(time).to_owned()
 }
@@ -120,7 +122,8 @@ fn cells(row: &NameRow) -> Vec<String> {
         (Some(host), None) => format!("{host}{down}"),
         (Some(host), Some(to)) => format!("{host}{down} -> {to}"),
     };
-    // Faults are printed once below the table.
+    // Strip DNS and certificate errors from this cell, because they are printed once below the
+    // table.
     let waits_for = row.waits_for.as_ref().map(|waits_for| {
         let faults = [&row.dns_fault, &row.certificate_fault].into_iter().flatten();
         let mut short = faults.filter_map(|fault| waits_for.strip_suffix(&format!(": {fault}")));

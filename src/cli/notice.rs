@@ -1,4 +1,4 @@
-//! `mxfleet notice`.
+//! The `mxfleet notice` commands, which post, update and resolve notices on the status page.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;

@@ -1,4 +1,4 @@
-//! `mxfleet notification`.
+//! The `mxfleet notification` commands, which edit, preview and test the emails to customers.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
@@ -8,7 +8,7 @@ use mxfleet_admin::protocol::Changed;
 use super::output::{clean, write_json, write_out};
 use super::{Output, input};
 
-/// One string of a TXT record (RFC 1035 section 3.3).
+/// The maximum length of one string in a TXT record (RFC 1035 section 3.3).
 const TXT_STRING_BYTES_MAX: usize = 255;
 
 pub(super) fn run(
@@ -59,7 +59,7 @@ fn list(rows: &Vec<NotificationRow>, output: Output) -> anyhow::Result<()> {
     })
 }
 
-/// The output can be set again as it is.
+/// Prints the template of a notification, in a form that `notification set` accepts unchanged.
 fn show(row: &NotificationRow, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(row);
@@ -68,7 +68,7 @@ fn show(row: &NotificationRow, output: Output) -> anyhow::Result<()> {
     write_out(&text.split('\t').map(clean).collect::<Vec<_>>().join("\t"))
 }
 
-/// Lines of a zone file.
+/// Prints the DKIM records as lines of a zone file, each with a comment on whether it is published.
 fn dkim(rows: &Vec<DkimRecordRow>, output: Output) -> anyhow::Result<()> {
     if output == Output::Json {
         return write_json(rows);

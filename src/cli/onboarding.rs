@@ -1,4 +1,5 @@
-//! `mxfleet domain onboarding`.
+//! The `mxfleet domain onboarding` command, which prints the setup steps for a customer's server,
+//! or sends it a test message.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
@@ -32,7 +33,8 @@ pub(super) fn run(call: DomainCall, client: &AdminClient, output: Output) -> any
     }
 }
 
-/// Print the result of a test. It is an error if the server did not accept the message.
+/// Prints the result of a test message, and returns an error if the server did not accept the
+/// message.
 fn report(test: &TestResult, row: &OnboardingRow, output: Output) -> anyhow::Result<()> {
     let server = test.server.as_deref().unwrap_or("no server");
     let conclusion = conclusion(test.obstacle);

@@ -1,4 +1,4 @@
-//! `mxfleet operator`.
+//! The `mxfleet operator` commands, which manage operators with their API tokens and login links.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,8 @@ use mxfleet_admin::protocol::Changed;
 use super::Output;
 use super::output::{or_dash, when, write_json, write_out};
 
-/// Only a secret goes to standard output, so that scripts can use it.
+/// Runs an `operator` command. A command that creates a secret prints only that secret to standard
+/// output, so that scripts can use it.
 pub(super) fn run(call: OperatorCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
     let message = match &call {
         OperatorCall::List => return list(&client.call::<Vec<_>>(&Call::Operator(call))?, output),
@@ -92,8 +93,8 @@ fn explain_link(ends: &str, advice: Option<String>) {
     }
 }
 
-/// The link to print, and what else it takes to open it. Without `console.url`, `link` is only a
-/// path, which belongs to the `console` of this host.
+/// Returns the login URL to print, and any advice on how to open it. Without `console.url`, `link`
+/// is only a path, which is appended to this host's `console` address.
 fn whole_link(link: &str, console: Option<&str>) -> (String, Option<String>) {
     let Some(console) = console else {
         let advice = "warning: this host has no console. Open the link on one that has, or add \

@@ -20,7 +20,12 @@ pub enum Output {
 }
 
 impl Output {
-    /// Print `data`: as JSON, or as the table `rows` makes of it.
+    /// Prints `data` as JSON, or as a table with `header` and the cells that `rows` returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `data` cannot be serialized or standard output cannot be written. A closed pipe is
+    /// not an error.
     pub fn print<T: Serialize>(
         self,
         data: &T,
@@ -34,7 +39,12 @@ impl Output {
         write_out(&text)
     }
 
-    /// Print `data` as JSON, or a message about it.
+    /// Prints `data` as JSON, or in table mode prints `message` to standard error.
+    ///
+    /// # Errors
+    ///
+    /// Fails only in JSON mode, if `data` cannot be serialized or standard output cannot be
+    /// written. A closed pipe is not an error.
     pub fn message<T: Serialize>(self, data: &T, message: &str) -> anyhow::Result<()> {
         match self {
             Self::Json => write_json(data),
@@ -47,7 +57,12 @@ impl Output {
 }
 
 impl Output {
-    /// Print the answer to a change, with its warning.
+    /// Prints the result of a change: `changed` as JSON, or else `message` and any warning.
+    ///
+    /// # Errors
+    ///
+    /// Fails only in JSON mode, if standard output cannot be written. The change itself has already
+    /// been made.
     pub fn changed(self, changed: &Changed, message: &str) -> anyhow::Result<()> {
         self.message(changed, message)?;
         if let (Self::Table, Some(warning)) = (self, &changed.warning) {
@@ -56,14 +71,15 @@ impl Output {
         Ok(())
     }
 
-    /// The same for a change that may have been in effect already.
+    /// Prints the result of a change, but replaces `message` with "nothing was changed" if the
+    /// change was already in effect.
     pub(super) fn changed_if_any(self, changed: &Changed, message: &str) -> anyhow::Result<()> {
         let unchanged = "nothing was changed: this is in effect already";
         self.changed(changed, if changed.changed == 0 { unchanged } else { message })
     }
 }
 
-/// Print one row as a table, or as a JSON object.
+/// Prints one row as a table, or as a JSON object.
 pub(super) fn print_one<T: Serialize>(
     row: T,
     output: Output,
@@ -75,12 +91,12 @@ pub(super) fn print_one<T: Serialize>(
     }
 }
 
-/// Print JSON.
+/// Prints `data` to standard output as indented JSON.
 pub(super) fn write_json(data: &impl Serialize) -> anyhow::Result<()> {
     write_out(&serde_json::to_string_pretty(data)?)
 }
 
-/// Print a line. It is not an error if the reader has gone (`| head`).
+/// Prints a line to standard output. A reader that has gone away (`| head`) is not an error.
 pub(super) fn write_out(text: &str) -> anyhow::Result<()> {
     match writeln!(std::io::stdout(), "{text}") {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
@@ -88,17 +104,17 @@ pub(super) fn write_out(text: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Replace terminal control characters by `?`, except for line ends.
+/// Replaces terminal control characters with `?`, except for newlines.
 pub(super) fn clean(text: &str) -> String {
     text.chars().map(|c| if is_unprintable(c) && c != '\n' { '?' } else { c }).collect()
 }
 
-/// `1 customer`, `7 customers`.
+/// Formats a count with its noun in the singular or plural, such as `1 customer` or `7 customers`.
 pub(super) fn counted(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The beginning of a text that is too long for a cell.
+/// Truncates `text` to `chars_max` characters for a table cell, and marks a cut with an ellipsis.
 pub(super) fn brief(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -106,7 +122,8 @@ pub(super) fn brief(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// An error with its causes. Many errors already contain their cause, which is not repeated.
+/// Formats an error with its chain of causes. A cause that the text already contains is not
+/// repeated.
 pub(super) fn error_text(error: &anyhow::Error) -> String {
     let mut text = error.to_string();
     for cause in error.chain().skip(1).map(ToString::to_string) {
@@ -117,22 +134,23 @@ pub(super) fn error_text(error: &anyhow::Error) -> String {
     text
 }
 
-/// A time from an answer, for people.
+/// Formats a time from an API answer for display, to the minute.
 pub(super) fn when(time: &str) -> String {
     reformat(time, moment)
 }
 
-/// The same where seconds matter.
+/// Formats a time from an API answer for display, to the second.
 pub(super) fn exactly_when(time: &str) -> String {
     reformat(time, exact_moment)
 }
 
-/// `-` for an absent or empty value.
+/// Returns `text`, or `-` if it is absent or empty.
 pub(super) fn or_dash(text: Option<&String>) -> String {
     text.filter(|text| !text.is_empty()).cloned().unwrap_or_else(|| "-".to_owned())
 }
 
-/// A line on a terminal that is replaced as work progresses. Elsewhere nothing is shown.
+/// A line on a terminal that is overwritten as work progresses. Nothing is shown with JSON output,
+/// or if standard error is not a terminal.
 pub(super) struct StatusLine {
     columns: Option<u16>,
 }
@@ -150,32 +168,34 @@ impl StatusLine {
         eprint!("\r\x1b[K{text}");
     }
 
-    /// Remove the line.
+    /// Erases the status line from the terminal.
     pub(super) fn clear(&self) {
         self.show("");
     }
 }
 
-/// The columns and rows of the terminal.
+/// Returns the terminal's size in columns and rows, or 80 by 24 if the size is unknown.
 pub(super) fn screen() -> (usize, usize) {
     let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok();
     let size = size.filter(|size| size.ws_col > 0 && size.ws_row > 0);
     size.map_or((80, 24), |size| (usize::from(size.ws_col), usize::from(size.ws_row)))
 }
 
-/// The width of a terminal; `None` for a file or pipe.
+/// Returns the width of the terminal behind `stream`, or `None` for a file or pipe.
 fn columns(stream: &(impl IsTerminal + AsFd)) -> Option<u16> {
     let size = stream.is_terminal().then(|| rustix::termios::tcgetwinsize(stream).ok());
     size.flatten().map(|size| size.ws_col).filter(|columns| *columns > 0)
 }
 
-/// The least width to wrap the last column to.
+/// The minimum width to which the last column of a table is wrapped. With less room, that column
+/// moves below the others.
 const LAST_COLUMN_MIN: usize = 30;
 /// The indentation of a last column that is printed below the others.
 const INDENT: usize = 4;
 
-/// A table in which only the last column is wrapped, so that IDs, names and times can be copied. On
-/// a narrow terminal this column is printed below the others, or each row becomes a paragraph.
+/// Formats a table in which only the last column is wrapped, so that IDs, names and times can be
+/// copied. On a narrow terminal, that column is printed below the others, or each row becomes a
+/// paragraph.
 pub(super) fn table(header: &[&str], rows: Vec<Vec<String>>, columns: Option<u16>) -> String {
     let names = header.iter().map(|&name| name.to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(names).chain(rows).collect();
@@ -210,8 +230,8 @@ pub(super) fn table(header: &[&str], rows: Vec<Vec<String>>, columns: Option<u16
     lines.iter().map(|line| line.trim_end()).collect::<Vec<_>>().join("\n")
 }
 
-/// A line for each cell that is not empty, and an empty line between rows. The first row has the
-/// names of the columns.
+/// Formats a table as one paragraph per row, with a labeled line for each nonempty cell. The first
+/// of `rows` holds the column names.
 fn paragraphs(rows: &[Vec<String>], columns: usize) -> String {
     let Some((header, rows)) = rows.split_first() else { return String::new() };
     let indent = header.iter().map(|name| name.chars().count()).max().unwrap_or(0) + 2;
@@ -223,7 +243,8 @@ fn paragraphs(rows: &[Vec<String>], columns: usize) -> String {
     rows.iter().map(paragraph).collect::<Vec<_>>().join("\n\n")
 }
 
-/// A text behind a label of this width, wrapped to the terminal.
+/// Formats `text` after a label that is padded to `indent` columns, and wraps it to the width of
+/// the terminal.
 pub(super) fn labeled(label: &str, indent: usize, text: &str) -> String {
     hanging(
         label,
@@ -238,7 +259,7 @@ fn hanging(label: &str, indent: usize, text: &str, columns: usize) -> String {
     format!("{label:indent$}{}", wrapped(text, columns.saturating_sub(indent)).join(&next))
 }
 
-/// Lines of at most this many characters. Longer words are not split.
+/// Wraps `text` into lines of at most `columns` characters. Longer words are not split.
 fn wrapped(text: &str, columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for paragraph in text.lines() {

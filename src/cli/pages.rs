@@ -5,10 +5,12 @@ use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::page::Page;
 use serde::de::DeserializeOwned;
 
-/// Rows in one call. The node answers it in a few milliseconds.
+/// The number of rows that are requested in one call. The node answers such a call in a few
+/// milliseconds.
 const PAGE_ROWS: usize = 1000;
 
-/// The rows that `wanted` describes; all of them if it has no limit.
+/// Fetches the page of rows that `wanted` describes. If `wanted` has no limit, fetches all
+/// remaining rows page by page.
 pub(super) fn read<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     wanted: &Page,

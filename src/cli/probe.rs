@@ -1,4 +1,4 @@
-//! `mxfleet probe`.
+//! The `mxfleet probe` command, which tests mail servers from the hosts of the fleet.
 
 use std::collections::HashMap;
 
@@ -42,7 +42,7 @@ fn heading(tool: Tool) -> &'static str {
     }
 }
 
-/// An error if mail does not reach a server, or that is not known.
+/// Fails if the findings show that mail does not reach a server, or leave that unknown.
 fn check(tool: Tool, rows: &[ProbeRow], nodes: Vec<String>) -> anyhow::Result<()> {
     let mut seen = SideBySide::of(nodes);
     for row in rows {
@@ -76,7 +76,7 @@ fn check(tool: Tool, rows: &[ProbeRow], nodes: Vec<String>) -> anyhow::Result<()
     }
 }
 
-/// One row for each finding, one column for each node.
+/// Returns the cells of a table with one row for each finding and one column for each node.
 fn cells(rows: &[ProbeRow], nodes: &[String]) -> Vec<Vec<String>> {
     let mut table: Vec<Vec<String>> = Vec::new();
     let mut places = HashMap::new();
@@ -100,7 +100,7 @@ fn cells(rows: &[ProbeRow], nodes: &[String]) -> Vec<Vec<String>> {
     table
 }
 
-/// The same labels as in JSON.
+/// Returns the label of a finding in the table, which is the same as in the JSON output.
 fn label(details: &Details) -> String {
     match details {
         Details::Step { step } => word(step),

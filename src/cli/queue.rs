@@ -1,4 +1,4 @@
-//! `mxfleet queue`.
+//! The `mxfleet queue` command, which shows and changes queued mail.
 
 use std::io::{IsTerminal as _, Write as _};
 
@@ -87,7 +87,8 @@ pub(super) fn run(call: QueuesCall, client: &AdminClient, output: Output) -> any
     Ok(())
 }
 
-/// Print a message as its server would receive it. A terminal gets no control characters.
+/// Prints a queued message as its server would receive it. Control characters are removed if the
+/// output is a terminal.
 fn text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Result<()> {
     let (mut host, mut next, mut stuffed) = (host.map(str::to_owned), Some(0), Vec::new());
     while let Some(position) = next {
@@ -108,7 +109,7 @@ fn text(client: &AdminClient, host: Option<&str>, id: &str) -> anyhow::Result<()
     }
 }
 
-/// Point to the kept mail of a recipient that can receive mail again.
+/// Prints how to requeue any kept mail for `address`, a recipient that can receive mail again.
 pub(super) fn offer_kept(client: &AdminClient, address: String) -> anyhow::Result<()> {
     let conditions = Conditions { to: Some(address), ..Conditions::kept() };
     let (options, call) = (clean(&conditions.options()), QueueCall::Kept(conditions));
@@ -120,7 +121,7 @@ pub(super) fn offer_kept(client: &AdminClient, address: String) -> anyhow::Resul
     Ok(())
 }
 
-/// An answer in JSON, with what is missing from it.
+/// A result for JSON output, with the problems that make it incomplete.
 #[derive(Serialize)]
 struct WithProblems<'a, T> {
     #[serde(flatten)]
@@ -128,7 +129,8 @@ struct WithProblems<'a, T> {
     problems: &'a [String],
 }
 
-/// Send a call that changes nothing. What is missing from the answer is printed.
+/// Sends a read-only queue call, and prints a warning for each part that is missing from the
+/// answer.
 fn read<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     call: QueuesCall,
@@ -140,8 +142,8 @@ fn read<T: DeserializeOwned + 'static>(
     Ok(found)
 }
 
-/// Messages that are named by their IDs are selected on purpose; of others the operator may not be
-/// aware.
+/// Asks the operator to confirm a change to all messages that match conditions, since these may
+/// match more than intended. Messages that are selected by ID need no confirmation.
 fn confirm_many(
     client: &AdminClient,
     host: Option<&str>,
@@ -153,7 +155,7 @@ fn confirm_many(
         return Ok(());
     }
     let (conditions, on) = (&selection.conditions, host.unwrap_or("all hosts"));
-    // Only a domain's messages can be counted without reading all of them.
+    // Only a selection by domain can be counted without reading all messages.
     if (Conditions { domain: None, ..conditions.clone() }) != Conditions::default() {
         let list = format!("`mxfleet queue list{}`", conditions.options());
         return confirm(false, &format!("this {verb} all mail that {list} selects on {on} {how}"));
@@ -232,7 +234,8 @@ fn summary(found: &FromHosts<QueuesSummary>, totals: &str, output: Output) -> an
     })
 }
 
-/// The JSON is a list, so a notice about it is printed in any case.
+/// Prints a list of queued messages. The notice that the list was cut at `limit` is printed even
+/// with JSON output, which is a bare array.
 fn list(entries: &Vec<OnHost<EntryView>>, limit: usize, output: Output) -> anyhow::Result<()> {
     if let Some(last) = entries.last().filter(|_| entries.len() >= limit) {
         let last = last.row.id;

@@ -1,4 +1,4 @@
-//! `mxfleet run`, `mxfleet check-config` and `mxfleet dev`.
+//! The commands `mxfleet run`, `mxfleet check-config` and `mxfleet dev`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -48,7 +48,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
         Ok(config) => config,
         Err(code) => return code,
     };
-    // This changes the environment, so there must not be other threads yet.
+    // Taking the inherited sockets changes the environment, so no other thread may exist yet.
     let inherited = match Inherited::take() {
         Ok(inherited) => inherited,
         Err(error) => {
@@ -65,7 +65,8 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     };
     let ended = mxfleet_node::run(config, &args.config, inherited);
     if let Err(error) = &ended {
-        // Not directly to standard error, which may block or fail.
+        // The error goes through the log, because a direct write to standard error may block or
+        // fail.
         log.line(&format!("mxfleet: {}", super::output::error_text(error)));
     }
     log.flush();
@@ -99,7 +100,7 @@ pub(super) fn dev(args: &DevArgs) -> ExitCode {
     in_runtime(dev::run(&args.dir, args.nodes, args.traffic))
 }
 
-/// Read and check a configuration file, and print all problems.
+/// Reads and checks a configuration file, and prints all its problems.
 pub(super) fn load(path: &Path) -> Result<Config, ExitCode> {
     let text = text_file::read(path).map_err(|error| {
         eprintln!("mxfleet: cannot read {}: {error}", path.display());
@@ -128,7 +129,7 @@ pub(super) fn in_runtime(main: impl Future<Output = anyhow::Result<()>>) -> Exit
     }
 }
 
-/// Run a task to its end.
+/// Runs `main` to completion on a new Tokio runtime.
 fn complete(main: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(main)
 }

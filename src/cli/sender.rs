@@ -1,4 +1,4 @@
-//! `mxfleet sender`.
+//! The `mxfleet sender` command, which blocks and allows senders.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;

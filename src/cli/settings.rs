@@ -1,4 +1,4 @@
-//! `mxfleet settings`.
+//! The `mxfleet settings` command, which shows and changes the settings of the fleet.
 
 use anyhow::Context as _;
 use mxfleet_admin::call::Call;
@@ -17,7 +17,8 @@ pub(super) fn run(
     client: &AdminClient,
     output: Output,
 ) -> anyhow::Result<()> {
-    // Other users of the machine can see command lines.
+    // The value `-` reads from standard input, because other users of the machine can see command
+    // lines.
     if let SettingsCall::Set { value: Some(value), .. } = &mut call
         && value == "-"
     {
@@ -50,7 +51,8 @@ pub(super) fn run(
     output.changed_if_any(&changed, &message)
 }
 
-/// Outages of customers' servers often last longer.
+/// Returns whether a queue lifetime is below four hours, which outages of customers' servers often
+/// exceed.
 fn is_short(lifetime: &str) -> bool {
     parse_duration(lifetime).is_some_and(|lifetime| lifetime < 4 * HOUR)
 }

@@ -1,4 +1,4 @@
-//! `mxfleet stats`.
+//! The `mxfleet stats` command, which shows counts of mail over time.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;

@@ -1,4 +1,5 @@
-//! `mxfleet survey`, and the progress of other commands that wait for a survey.
+//! The `mxfleet survey` command, and the progress display of other commands that wait for a survey
+//! of customers' MX records.
 
 use std::io::IsTerminal as _;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,9 +15,9 @@ use super::Output;
 use super::confirm::ask_on_a_terminal;
 use super::output::{StatusLine, clean, counted, write_json, write_out};
 
-/// How often the progress is shown on a terminal.
+/// The interval between progress updates on a terminal.
 const REFRESH: Duration = Duration::from_millis(250);
-/// The same elsewhere, where each report is a new line.
+/// The interval between progress reports to a file or pipe, where each report is a new line.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) fn run(call: SurveyCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -48,8 +49,8 @@ pub(super) fn run(call: SurveyCall, client: &AdminClient, output: Output) -> any
     write_out(&clean(&lines.join("\n")))
 }
 
-/// Warn of domains whose MX records would still lead to a host after its drain. On a terminal, the
-/// operator must confirm that.
+/// Warns of domains whose MX records would still lead to `host` after its drain. On a terminal, the
+/// operator must then confirm the drain.
 pub(super) fn warn_of_tied_domains(host: &str, client: &AdminClient) -> anyhow::Result<()> {
     let call = Call::Survey(SurveyCall { all: false, progress: false });
     let tied = match with_progress::<SurveyReport>(client, &call) {
@@ -74,7 +75,7 @@ pub(super) fn warn_of_tied_domains(host: &str, client: &AdminClient) -> anyhow::
     ask_on_a_terminal(&format!("after the drain, {host} rejects the mail that follows them"))
 }
 
-/// Make a call, and show how far its survey has come meanwhile.
+/// Makes an admin call, and shows the progress of the survey while it waits for the answer.
 pub(super) fn with_progress<T: DeserializeOwned + 'static>(
     client: &AdminClient,
     call: &Call,
@@ -100,7 +101,8 @@ pub(super) fn with_progress<T: DeserializeOwned + 'static>(
     })
 }
 
-/// `None` if no survey runs, or the node does not answer: the call itself reports that.
+/// Returns a line with the progress of the running survey, or `None` if there is none. Errors also
+/// yield `None`, because the main call reports them.
 fn progress(client: &AdminClient) -> Option<String> {
     let call = Call::Survey(SurveyCall { all: false, progress: true });
     let SurveyReport { domains, done, .. } = client.call(&call).ok()?;

@@ -1,4 +1,4 @@
-//! `mxfleet top`: the load of all hosts, several times a minute.
+//! The `mxfleet top` command, which shows the load of all hosts and refreshes it continuously.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,13 +15,13 @@ use mxfleet_delivery::queue::DestinationState;
 use super::Output;
 use super::output::{brief, clean, or_dash, screen, write_json, write_out};
 
-/// Time between two answers. Rates are counted between them.
+/// The interval between two queries of the load, over which rates are computed.
 const EVERY: Duration = Duration::from_secs(2);
-/// Rows of each list.
+/// The maximum number of rows in each list below the table of hosts.
 const ROWS_MAX: usize = 10;
-/// Characters of an error.
+/// The maximum number of characters shown of a server's error.
 const ERROR_CHARS_MAX: usize = 60;
-/// Clears a terminal and moves to its upper left corner.
+/// The escape sequence that clears a terminal and moves the cursor to the upper left corner.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -34,7 +34,7 @@ pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<()> {
         std::thread::sleep(EVERY);
         let now: FleetLoad = client.call(&Call::Top)?;
         let text = render(&before, &now, start.elapsed());
-        // A file or pipe gets one picture.
+        // A file or pipe gets a single report, without refreshes.
         if !std::io::stdout().is_terminal() {
             return write_out(text.trim_end());
         }
@@ -47,14 +47,15 @@ pub(super) fn run(client: &AdminClient, output: Output) -> anyhow::Result<()> {
     }
 }
 
-/// Events per second since the last answer. After a restart a host counts from 0.
+/// Formats the events per second between two readings of a counter. A lower second reading means
+/// that the host has restarted and counts from 0.
 fn rate(before: u64, now: u64, elapsed: Duration) -> String {
     #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
     let events = now.checked_sub(before).unwrap_or(now) as f64;
     format!("{:.1}", events / elapsed.as_secs_f64().max(0.001))
 }
 
-/// A line of the table of hosts. It fits into 80 columns.
+/// Formats a line of the table of hosts, so that it fits into 80 columns.
 fn line(cells: [&str; 9]) -> String {
     let [host, sessions, accept, reject, deliver, defer, fail, queued, oldest] = cells;
     format!(
@@ -78,7 +79,7 @@ fn render(before: &FleetLoad, now: &FleetLoad, elapsed: Duration) -> String {
     let earlier = |host: &str| before.hosts.iter().find(|found| found.host == host);
     let mut rejected: BTreeMap<&str, u64> = BTreeMap::new();
     for OnHost { host, row } in &now.hosts {
-        // Without an earlier answer there is no rate yet.
+        // A host that is missing from the previous answer has no baseline, so its rates are zero.
         let last = earlier(host).map_or(row, |found| &found.row);
         let attempts = |outcome: &str| {
             let count = |load: &HostLoad| load.attempts.get(outcome).copied().unwrap_or(0);

@@ -1,14 +1,15 @@
-//! Follows mail through content filters. Pure.
+//! Follows mail in Postfix's log through content filters. This module does no I/O.
 //!
-//! Postfix logs such mail as two messages. The first has the client and the original recipient, and
-//! the second has the next hop. Only the sender and the recipient join them in every setup, and
-//! either one can be logged first.
+//! Postfix logs filtered mail as two messages. The first has the client and the original recipient,
+//! and the second has the next hop. Only the sender and the recipient link the two in every setup,
+//! and either message can be logged first.
 
 use std::collections::{HashMap, HashSet};
 
 use mxfleet_admin::replay::Envelope;
 
-/// Deliveries that wait for their other part. Then they are taken for complete.
+/// The maximum number of deliveries that wait to be paired with their other half. At this limit,
+/// all waiting deliveries are treated as complete.
 const WAITING_MAX: usize = 200_000;
 
 /// Mail that Postfix has delivered to one recipient.
@@ -17,25 +18,26 @@ pub(super) struct Delivery {
     pub(super) envelope: Envelope,
     /// The recipient at the next hop.
     pub(super) to: String,
-    /// `name[address]:port`, or a transport that is not SMTP.
+    /// The next hop as `name[address]:port`, or the name of a transport other than SMTP.
     pub(super) relay: String,
-    /// Whether Postfix has used the transport of its relay domains.
+    /// Whether Postfix used the transport for its relay domains.
     pub(super) is_relay_domain: bool,
 }
 
-/// What a delivery has turned out to be.
+/// The classification of a logged delivery: inbound mail to compare, or mail to skip.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     Inbound(Delivery),
-    /// Mail of Postfix or its own users, or mail that a filter has kept.
+    /// The mail came from Postfix or its own users, or a content filter did not pass it on.
     Skipped,
 }
 
-/// A delivery in the log.
+/// A logged delivery that may be only one leg of a message's way: into a content filter, or onward
+/// from it.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) delivery: Delivery,
-    /// By itself, it is not from a stranger.
+    /// Whether this leg, taken alone, looks like mail from Postfix or its own users.
     pub(super) is_own: bool,
 }
 
@@ -45,25 +47,26 @@ impl Part {
     }
 }
 
-/// The parts with one host, sender and recipient.
+/// The deliveries into a filter and onward from it that have the same host, sender and recipient.
 #[derive(Debug, Default)]
 struct Parts {
     entered: Vec<Part>,
     returned: Vec<Part>,
 }
 
-/// The deliveries that may have passed a filter.
+/// Pairs the deliveries into content filters with the deliveries of the mail that the filters
+/// returned.
 #[derive(Debug, Default)]
 pub(super) struct Filters {
     waiting: HashMap<String, Parts>,
     count: usize,
-    /// The next hops that have returned mail.
+    /// The next hops that have returned mail to Postfix, and so are known to be filters.
     known: HashSet<String>,
 }
 
 impl Filters {
-    /// Add a delivery to a next hop that may be a filter, or of a message that `is_returned`
-    /// perhaps. Returns earlier deliveries if too many wait.
+    /// Adds a delivery to a possible filter or, if `is_returned`, of a message that may have come
+    /// back from one. Returns all waiting deliveries once `WAITING_MAX` is reached.
     pub(super) fn add(&mut self, host: &str, part: Part, is_returned: bool) -> Vec<Seen> {
         let Delivery { envelope, to, .. } = &part.delivery;
         let (sender, to) =
@@ -75,12 +78,13 @@ impl Filters {
         if self.count < WAITING_MAX { Vec::new() } else { self.finish() }
     }
 
-    /// Join the parts.
+    /// Pairs up and classifies all waiting deliveries, and returns them.
     pub(super) fn finish(&mut self) -> Vec<Seen> {
         let (mut waiting, mut seen) = (std::mem::take(&mut self.waiting), Vec::new());
         self.count = 0;
         for Parts { entered, returned } in waiting.values_mut() {
-            // A next hop that gets both parts is no filter: they are different messages.
+            // A next hop that receives both deliveries is not a filter, so the two are different
+            // messages.
             let last: HashSet<_> = returned.iter().map(|part| &part.delivery.relay).collect();
             let direct = entered.extract_if(.., |part| last.contains(&part.delivery.relay));
             seen.extend(direct.map(Part::seen));
@@ -91,7 +95,8 @@ impl Filters {
         for Parts { entered, returned } in waiting.into_values() {
             let followed = returned.len();
             for (at, mut part) in returned.into_iter().enumerate() {
-                // An alias behind the filter makes several deliveries of one.
+                // An alias that is expanded after the filter turns one delivery into several, so
+                // extra deliveries reuse the last envelope.
                 if let Some(first) = entered.get(at).or(entered.last()) {
                     part.delivery.envelope = first.delivery.envelope.clone();
                     part.is_own = first.is_own;

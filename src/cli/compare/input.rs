@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail};
 
-/// The first bytes of each format, and its program. A host that has such a log has the program,
-/// which also runs on another core.
+/// The magic bytes of each compression format, with the program that decompresses it. A host with
+/// such a log also has the program, and a child process can use another core.
 const FORMATS: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gzip"),
     (b"\xfd7zXZ\0", "xz"),
@@ -16,11 +16,13 @@ const FORMATS: [(&[u8], &str); 4] = [
     (b"\x28\xb5\x2f\xfd", "zstd"),
 ];
 const MAGIC_BYTES_MAX: u64 = 6;
-/// Syslog cuts lines at 8 KiB. Of a longer one, only the start is used.
+/// The number of bytes that are used of each log line; the rest is skipped. Syslog already cuts
+/// lines at 8 KiB.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Visit each line of a file; `-` is standard input.
+/// Calls `visit` for each line of the log at `path`, decompressing it if necessary. The path `-`
+/// means standard input.
 pub(super) fn each_line(
     path: &Path,
     visit: impl FnMut(&str) -> anyhow::Result<()>,
@@ -43,7 +45,7 @@ pub(super) fn each_line(
         .with_context(|| format!("cannot run {program}, which {} needs", path.display()))?;
     let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).context("no pipes")?;
     let feeder = std::thread::spawn(move || std::io::copy(&mut file, &mut stdin));
-    // After an error here, the program ends at its closed pipe.
+    // If reading fails here, the decompressor exits by itself when it finds its output pipe closed.
     lines(stdout, path, visit)?;
     if !child.wait().with_context(cannot_read)?.success() {
         bail!("{program} cannot decompress all of {}", path.display());

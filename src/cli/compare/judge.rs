@@ -1,4 +1,4 @@
-//! Compares what Postfix did with what the fleet would do. Pure.
+//! Compares what Postfix did with a message to what the fleet would do. This module does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,24 +8,27 @@ use mxfleet_base::smtp::Address;
 
 use super::filters::Delivery;
 
-/// The causes that are not the name of a check.
+/// The cause of a difference in the next hop. Unlike the causes of rejections, this cause and the
+/// next three are not names of policy checks.
 pub(super) const ROUTE: &str = "route";
 pub(super) const UNREACHABLE: &str = "unusable_route";
 pub(super) const RECIPIENT: &str = "recipient";
 pub(super) const OUTGOING: &str = "outgoing";
 
-/// The result for one delivery.
+/// The result of comparing one of Postfix's deliveries with what the fleet would do.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Judgment {
     Same,
-    /// The same, if the customer's server still accepts the recipient.
+    /// The fleet would deliver the mail as Postfix did, if the customer's server accepts the
+    /// recipient in a callout.
     SameByCallout,
-    /// A cause, and what differs.
+    /// The fleet would reject the mail. The fields are the name of the check and its SMTP reply.
     Rejected(String, String),
     Differs(&'static str, String),
 }
 
-/// `trusted`: the clients whose mail to strangers Postfix has relayed, if the operator named them.
+/// Compares a `delivery` by Postfix with the fleet's replay of it. `trusted` holds the networks
+/// from `--mynetworks`, for which Postfix relays outgoing mail.
 pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) -> Judgment {
     let client = delivery.envelope.client;
     if let Some(rejection) = &fleet.rejection {
@@ -39,7 +42,7 @@ pub(super) fn judge(delivery: &Delivery, fleet: &Replayed, trusted: &[IpNet]) ->
         }
         return Judgment::Rejected(rejection.check.clone(), rejection.reply.clone());
     }
-    // Mail to role addresses goes to the operators.
+    // An accepted recipient without a route is a role address, whose mail goes to the operators.
     let (Some(recipient), Some(route)) = (&fleet.recipient, &fleet.route) else {
         return Judgment::Same;
     };
@@ -73,14 +76,15 @@ fn is_same_address(one: &str, other: &str) -> bool {
     one.eq_ignore_ascii_case(other) || canonical(one).is_ok_and(|one| canonical(other) == Ok(one))
 }
 
-/// The parts of `name[address]:port`.
+/// Parses a relay of the form `name[address]:port`. Returns `None` for LMTP and other transports
+/// that are not SMTP.
 fn next_hop(relay: &str) -> Option<(&str, IpAddr, u16)> {
     let (name, rest) = relay.split_once('[').filter(|_| !relay.starts_with("lmtp:"))?;
     let (address, port) = rest.split_once("]:")?;
     Some((name.trim_end_matches('.'), address.parse().ok()?, port.parse().ok()?))
 }
 
-/// What a cause means, and what to do.
+/// Returns what the `cause` of a difference means, and what the operator can do about it.
 pub(super) fn explanation(cause: &str) -> (&'static str, &'static str) {
     match cause {
         "served_domain" => (

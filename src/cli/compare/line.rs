@@ -1,17 +1,17 @@
-//! Parses a line of Postfix's log. Pure.
+//! Parses a line of Postfix's log. This module does no I/O.
 //!
-//! Time stamps differ between loggers and are not needed. The first `: ` ends the name of the
+//! Timestamps differ between loggers and are ignored. The first `: ` in a line ends the name of the
 //! program, or the queue ID if the logger has left that name out.
 
 use std::net::IpAddr;
 
-/// Long queue IDs have about 16.
+/// The maximum length of a Postfix queue ID. Even long queue IDs have only about 16 characters.
 const ID_BYTES_MAX: usize = 32;
 
-/// A line about a message.
+/// A parsed line of Postfix's log about one message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line<'a> {
-    /// The host that has written it; may be empty.
+    /// The host that wrote the line, or an empty string if the log does not name it.
     pub(super) host: &'a str,
     pub(super) id: &'a str,
     pub(super) event: Event<'a>,
@@ -19,35 +19,36 @@ pub(super) struct Line<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Event<'a> {
-    /// It arrives with SMTP from a client with this name and address.
+    /// The message arrived by SMTP from a client with this name and address.
     Received(&'a str, Option<IpAddr>),
-    /// A content filter returns it, and names its first client (XFORWARD).
+    /// A content filter returned the message, and passed on the name and address of its original
+    /// client (XFORWARD).
     Forwarded(&'a str, Option<IpAddr>),
-    /// A client that has logged in submits it.
+    /// A client submitted the message after SASL authentication.
     Submitted,
-    /// A local program submits it, which may be a content filter.
+    /// A local program, which may be a content filter, submitted the message.
     PickedUp,
-    /// Its sender and size.
+    /// The line gives the envelope sender and the size of the message.
     Sender(&'a str, Option<u64>),
     Sent(Sent<'a>),
 }
 
-/// A successful delivery.
+/// A successful delivery to one recipient, from a `status=sent` log line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Sent<'a> {
     /// The recipient at the next hop.
     pub(super) to: &'a str,
-    /// The recipient that the client gave.
+    /// The recipient as the client gave it, before Postfix rewrote it.
     pub(super) original: &'a str,
-    /// `name[address]:port`, or the name of a transport.
+    /// The next hop as `name[address]:port`, or the name of a transport.
     pub(super) relay: &'a str,
-    /// Such as `postfix/relay/smtp`; may be empty.
+    /// The program that logged the delivery, such as `postfix/relay/smtp`; may be empty.
     pub(super) program: &'a str,
     /// The queue ID that the next hop has replied with.
     pub(super) next_id: Option<&'a str>,
 }
 
-/// Whether Postfix has written a line that [`parse`] has no use for.
+/// Returns whether a line looks like it is from Postfix, even if [`parse`] ignores the line.
 pub(super) fn is_of_postfix(line: &str) -> bool {
     line.contains("postfix") || line.contains("NOQUEUE: ")
 }
@@ -81,7 +82,8 @@ fn is_id(text: &str) -> bool {
         && !text.bytes().all(|byte| byte.is_ascii_lowercase())
 }
 
-/// After a content filter, `orig_client` is the stranger.
+/// Parses the rest of a `client=` line. For mail from a content filter, `orig_client` names the
+/// real external client.
 fn received(text: &str) -> Option<Event<'_>> {
     if text.contains(", sasl_username=") {
         return Some(Event::Submitted);
@@ -98,7 +100,7 @@ fn sent<'a>(text: &'a str, program: &'a str) -> Option<Sent<'a>> {
     let reply = rest.split_once("status=")?.1.strip_prefix("sent")?;
     let (to, original) = recipients.split_once(">, orig_to=<").unwrap_or((recipients, recipients));
     let next_id = reply.rsplit_once("queued as ").map(|(_, id)| id.trim_end_matches(')'));
-    // The discard service has no relay.
+    // Postfix's discard service logs `status=sent` with `relay=none`, which is not a delivery.
     (relay != "none").then_some(Sent { to, original, relay, program, next_id })
 }
 

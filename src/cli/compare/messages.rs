@@ -1,4 +1,4 @@
-//! Joins the lines about each message into deliveries. Pure.
+//! Joins the log lines about each message into deliveries. This module does no I/O.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -8,33 +8,35 @@ use mxfleet_admin::replay::Envelope;
 use super::filters::{Delivery, Filters, Part, Seen};
 use super::line::{Event, Line, Sent};
 
-/// Messages in one generation. Older ones are forgotten; their later deliveries are compared
-/// without sender and client.
+/// The number of messages in each of the two generations that are remembered. Later deliveries of a
+/// forgotten message are compared without sender and client.
 const MESSAGES_MAX: usize = 200_000;
 
 #[derive(Debug, Clone, Default)]
 struct Message {
-    /// Without a recipient.
+    /// The sender, client and size of the message. The recipient is left empty, because each
+    /// delivery has its own.
     envelope: Envelope,
-    /// Postfix has written it, or one of its own users or programs.
+    /// Whether the message comes from Postfix itself, or from one of its own users or programs.
     is_own: bool,
-    /// It may come from a content filter.
+    /// Whether the message may have been returned by a content filter.
     is_returned: bool,
-    /// The line about its arrival was read.
+    /// Whether the log line about the message's arrival has been read.
     has_arrived: bool,
 }
 
-/// The recent messages of the log.
+/// Tracks the recent messages of the log, to connect each delivery with its sender and client.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
-    /// By host and queue ID.
+    /// The current generation of messages, keyed by host and queue ID.
     recent: HashMap<String, Message>,
     older: HashMap<String, Message>,
     pub(super) filters: Filters,
 }
 
 impl Message {
-    /// A filter hides the client behind the address of the host itself, so that is no fact.
+    /// Creates a message that was received from a client. A loopback client is treated as unknown,
+    /// because it may be a content filter that hides the real client.
     fn from_client(name: &str, client: Option<IpAddr>) -> Self {
         let is_local =
             client.is_some_and(|ip| ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST);
@@ -46,7 +48,7 @@ impl Message {
 }
 
 impl Messages {
-    /// Returns the deliveries that are complete with this line.
+    /// Processes one log line, and returns the deliveries that it completes.
     pub(super) fn see(&mut self, Line { host, id, event }: Line<'_>) -> Vec<Seen> {
         let key = [host, " ", id].concat();
         let known = self.recent.remove(&key).or_else(|| self.older.remove(&key));
@@ -61,7 +63,8 @@ impl Messages {
             }
             Event::Sender(sender, bytes) => {
                 let is_notice = sender.is_empty() || sender.starts_with("double-bounce@");
-                // Short queue IDs are used again.
+                // Postfix reuses short queue IDs, so a different sender means that this is a new
+                // message.
                 if message.envelope.sender.as_ref().is_some_and(|known| known != sender) {
                     message = Message::default();
                 }
@@ -87,7 +90,8 @@ impl Messages {
             is_relay_domain: sent.program.ends_with("/relay/smtp"),
         };
         let part = Part { delivery, is_own: message.is_own };
-        // A filter on another host shows only in the queue ID of its reply.
+        // A filter on another host can be recognized only by its reply, which contains the queue ID
+        // of the returned message.
         let next = sent.next_id.and_then(|id| self.recent.get_mut(&[host, " ", id].concat()));
         let has_returned = next.map(|next| next.is_returned = true).is_some();
         let is_here =

@@ -1,7 +1,7 @@
 //! `mxfleet compare`: replays the deliveries in Postfix's log against the fleet's tables.
 //!
-//! **Invariant:** it causes no callout, count or entry in the blacklist. Only routes are looked up
-//! in DNS.
+//! **Invariant:** a comparison causes no callout, changes no counter, and adds nothing to the
+//! blacklist. Only routes are looked up in DNS.
 
 mod filters;
 mod input;
@@ -57,7 +57,7 @@ fn network(text: &str) -> Result<IpNet, &'static str> {
     text.parse().ok().or_else(address).ok_or("expected an address or a network")
 }
 
-/// A line of `journalctl -o json`.
+/// One line of the output of `journalctl -o json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 struct JournalEntry {
@@ -72,7 +72,8 @@ struct Comparison<'a> {
     client: &'a AdminClient,
     status: StatusLine,
     messages: Messages,
-    /// The distinct deliveries that the node was not asked about yet, and how often each occurred.
+    /// The distinct deliveries that have not been replayed on the node yet, each with the number of
+    /// times it occurred.
     waiting: HashMap<Delivery, u64>,
     tally: Tally,
 }
@@ -118,7 +119,7 @@ impl Comparison<'_> {
             let seen = line.map(|line| self.messages.see(line)).unwrap_or_default();
             self.add(seen)
         })?;
-        // Just after its rotation, the newest of several logs is empty.
+        // An empty file is not an error, because the newest log is empty just after a rotation.
         let is_empty = self.tally.report.lines == lines_before;
         ensure!(is_usable || is_empty, "{} has no line of Postfix's log", path.display());
         Ok(())

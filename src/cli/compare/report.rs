@@ -1,4 +1,4 @@
-//! Counts the results of a comparison, by cause and in bounded memory. Pure.
+//! Counts the results of a comparison by cause, in bounded memory. This module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -9,21 +9,25 @@ use serde::Serialize;
 use super::judge::{Judgment, OUTGOING, explanation};
 use crate::output::counted;
 
-/// Recipients, and domains, that are remembered for each cause. Others are only counted.
+/// The maximum number of distinct recipients, and of domains, that are remembered for each cause.
+/// Further deliveries count only toward the total.
 const DISTINCT_MAX: usize = 20_000;
 
-/// The result. All numbers but the first count deliveries to one recipient.
+/// The result of `mxfleet compare`. Every number except `lines` counts deliveries, one per
+/// recipient.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     pub(super) lines: u64,
-    /// Mail from strangers that Postfix has delivered.
+    /// The number of deliveries of inbound mail that were compared.
     pub(super) compared: u64,
     pub(super) rejected: u64,
-    /// Accepted, but delivered to another server or recipient, or not at all.
+    /// The number of deliveries that the fleet would accept, but make to another server or
+    /// recipient, or not at all.
     pub(super) different: u64,
-    /// Outgoing mail, local mail and bounces.
+    /// The number of deliveries that were not compared: outgoing mail, local mail and bounces.
     pub(super) skipped: u64,
-    /// Accepted if the customer's server agrees, which is not asked.
+    /// The number of deliveries that the fleet would accept if a callout succeeds. The comparison
+    /// makes no callouts.
     by_callout: u64,
     causes: Vec<Cause>,
 }
@@ -35,7 +39,7 @@ struct Cause {
     deliveries: u64,
     meaning: &'static str,
     advice: &'static str,
-    /// The number of domains, of which the most frequent follow.
+    /// The number of affected domains. `domains` lists only the most frequent.
     domain_count: usize,
     domains: Vec<Count>,
     recipient_count: usize,
@@ -57,11 +61,11 @@ struct Group {
     recipients: HashMap<String, Count>,
 }
 
-/// A report in the making.
+/// Accumulates the results of a comparison into a `Report`.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) report: Report,
-    /// By whether the mail would be rejected, and by cause.
+    /// The differences, grouped by cause, with the causes of rejections first.
     groups: BTreeMap<(Reverse<bool>, String), Group>,
 }
 
@@ -86,7 +90,7 @@ impl Tally {
         count(&mut group.recipients, &recipient, detail, deliveries);
     }
 
-    /// `shown`: the most domains and examples for each cause.
+    /// Completes the report, with at most `shown` domains and examples for each cause.
     pub(super) fn finish(self, shown: usize) -> Report {
         let causes = self.groups.into_iter().map(|((Reverse(rejected), cause), group)| {
             let (meaning, advice) = explanation(&cause);
@@ -114,7 +118,8 @@ fn count(counts: &mut HashMap<String, Count>, name: &str, detail: String, delive
     }
 }
 
-/// One of each domain comes first, so that a large domain does not hide the others.
+/// Returns the `shown` most frequent entries. The top entry of each domain comes first, so that a
+/// large domain does not hide the others.
 fn most_frequent(counts: HashMap<String, Count>, shown: usize) -> Vec<Count> {
     let mut counts: Vec<Count> = counts.into_values().collect();
     counts.sort_by(|a, b| (b.deliveries, &a.name).cmp(&(a.deliveries, &b.name)));

@@ -1,4 +1,5 @@
-//! `mxfleet apply`: checks all rows of a file, shows how they differ, and lets them take effect.
+//! `mxfleet apply`: checks all rows of a file, shows how they differ from the fleet's state, and
+//! applies them.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -19,12 +20,14 @@ use super::file::{self, Read, Refusal};
 use super::report::{Action, Item, counts};
 use super::{call, guard};
 
-/// The last line of a restricted file. A connection that breaks looks like the end of the file.
+/// The line with which a file for `--restricted` must end. Without this marker, a broken connection
+/// would look like the end of the file.
 const END: &str = "# end";
-/// The size of a restricted file: about 25,000 domains with ten addresses each. Parsing a hostile
-/// file takes a hundred times its size in memory.
+/// The maximum size of a file for `--restricted`: about 25,000 domains with ten addresses each.
+/// Parsing a hostile file takes a hundred times its size in memory.
 const RESTRICTED_BYTES_MAX: u64 = 8 << 20;
-/// Up to this many changes are printed one by one.
+/// The maximum number of changes that a real run prints one by one. A larger run lists only its
+/// deletions.
 const ITEMIZED_MAX: usize = 100;
 
 /// The options of `apply`.
@@ -57,13 +60,13 @@ pub(crate) struct ApplyArgs {
     yes: bool,
 }
 
-/// The result for programs.
+/// The JSON output of `mxfleet apply`.
 #[derive(Serialize)]
 struct Applied<'a> {
-    /// Rows that were changed, or would be in a dry run.
+    /// The number of rows that were changed, or that a dry run would change.
     changed: usize,
     differences: &'a [Item],
-    /// Rows that the file lacks, and that stay.
+    /// The number of rows that the fleet keeps although the file does not mention them.
     unmentioned: usize,
     skipped: &'a [Refusal],
 }

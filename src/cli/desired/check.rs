@@ -12,43 +12,48 @@ use super::call;
 use super::file::{Placed, Read, Refusal};
 use super::report::Item;
 
-/// A call has this many rows at most, and ends after this many recipients and senders.
+/// The maximum number of rows that are sent in one admin call.
 const PART_ROWS: usize = 1000;
+/// The number of recipients and senders after which no more rows are added to one admin call.
 const PART_ENTRIES: usize = 50_000;
 
-/// How a file is checked.
+/// Checks the rows of an `apply` file against the fleet's state, without changing that state.
 pub(super) struct Check<'a> {
     pub(super) client: &'a AdminClient,
     pub(super) status: &'a StatusLine,
     pub(super) mode: Mode,
-    /// The domains whose mail may be rejected.
+    /// The values of `--force`: domains whose mail the run may reject, or the code of a refused
+    /// run.
     pub(super) forced: Vec<String>,
-    /// The rows that stay as they are.
+    /// The refused rows that `--keep-going` leaves unchanged.
     pub(super) skipped: HashSet<Key>,
 }
 
-/// The result of a check.
+/// The changes that applying a file would make, and the problems that were found.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// The rows that differ, in the order of `items`.
+    /// The rows that differ from the fleet's state, in the same order as `items`.
     pub(super) rows: Vec<Row>,
     pub(super) items: Vec<Item>,
     pub(super) problems: Vec<Refusal>,
-    /// Measured only if there are no problems.
+    /// The mail that the changes would cause to be rejected. This is measured only if `problems` is
+    /// empty.
     pub(super) harm: Harm,
     /// The number of rows that only `--prune` would remove.
     pub(super) unmentioned: usize,
 }
 
 impl Check<'_> {
-    /// Check all rows. The problems of form move from the file to the result.
+    /// Checks all rows of `file` on a draft of the state. The file's syntax problems are moved into
+    /// the returned plan.
     pub(super) fn run(&self, file: &mut Read) -> anyhow::Result<Plan> {
         let Begun { draft, is_current, .. } = call(self.client, DesiredCall::Begin)?;
         ensure!(
             is_current,
             "no quorum of the fleet can be reached, or this host is behind it; nothing was changed"
         );
-        // A target may be in a later part than its alias.
+        // Check alias domains last, because the target of an alias could otherwise be in a later
+        // batch.
         file.rows.sort_by_key(|placed| is_alias(&placed.row));
         let mut plan = Plan { problems: std::mem::take(&mut file.problems), ..Plan::default() };
         self.rows(draft, &file.rows, &mut plan)?;
@@ -57,7 +62,8 @@ impl Check<'_> {
         let mode = self.mode.clone();
         let mut absent: Vec<Row> = call(self.client, DesiredCall::Unmentioned { draft, mode })?;
         absent.retain(|row| file.has_senders || row.key().table != Table::Sender);
-        // After a problem, rows of the file may be missing.
+        // Prune only if there are no problems, because rows that could not be read would look
+        // absent from the file.
         if self.mode.prune && plan.problems.is_empty() {
             self.rows(draft, &unplaced(absent.drain(..)), &mut plan)?;
         }
@@ -116,7 +122,7 @@ fn unplaced(rows: impl Iterator<Item = Row>) -> Vec<Placed> {
     rows.map(|row| Placed { row, line: 0, fields: Vec::new() }).collect()
 }
 
-/// The rows in parts for one call each.
+/// Splits the rows into batches that each fit into one admin call.
 pub(super) fn parts<T>(mut all: &[T], row: impl Fn(&T) -> &Row) -> impl Iterator<Item = &[T]> {
     std::iter::from_fn(move || {
         let mut sum = 0;

@@ -12,11 +12,11 @@ use super::super::output::write_out;
 use super::{SENDER_LISTS, TEMPLATE, call, fields, section};
 
 const HEADER: &str = "# The desired state of a fleet. `mxfleet apply FILE` lets it take effect.";
-/// A longer list has a line for each entry.
+/// The maximum length of a list on one line. A longer list is written with one entry per line.
 const LINE_BYTES_MAX: usize = 80;
 
-/// Nothing is printed unless all of it could be read: `apply --prune` of a part would remove the
-/// rest.
+/// Prints the fleet's desired state as TOML. Nothing is printed unless the whole state could be
+/// read, because `apply --prune` with a partial export would remove the rest.
 pub(crate) fn export(client: &AdminClient) -> anyhow::Result<()> {
     let Begun { draft, is_current, secret_settings } = call(client, DesiredCall::Begin)?;
     let mut rows: Vec<Row> = Vec::new();
@@ -89,21 +89,22 @@ fn write_row(
     Ok(())
 }
 
-/// A text of several lines, as it is if TOML allows that.
+/// Formats `text` as a TOML multiline literal string, or as an escaped string if a literal cannot
+/// hold it.
 fn lines(text: &str) -> String {
     let is_literal = !text.contains("'''") && text.chars().all(|c| c == '\n' || !c.is_control());
-    // JSON leaves this one control character as it is.
+    // JSON leaves the control character DEL unescaped, but TOML requires an escape for it.
     let escaped = || toml(&text.into()).replace('\u{7f}', "\\u007f");
     if is_literal { format!("'''\n{text}'''") } else { escaped() }
 }
 
-/// A key of TOML, with quotes if it needs them.
+/// Formats `name` as a TOML key, with quotes if necessary.
 pub(crate) fn key(name: &str) -> String {
     let is_bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_bare { name.to_owned() } else { toml(&name.into()) }
 }
 
-/// Strings, numbers and booleans are written in TOML as in JSON.
+/// Formats a JSON value as TOML. Strings, numbers and booleans have the same syntax in both.
 pub(crate) fn toml(value: &Value) -> String {
     let Value::Array(entries) = value else { return value.to_string() };
     let entries: Vec<String> = entries.iter().map(toml).collect();

@@ -1,5 +1,5 @@
-//! Reads the file of `apply` into rows. It finds all problems of form, each with its line; the node
-//! finds those of content.
+//! Parses the TOML file of `apply` into rows. This module reports all errors of syntax and type
+//! with their line numbers; the node validates the values.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -22,22 +22,23 @@ const TABLES: [Table; 5] =
 const RECIPIENTS: &str = "recipients";
 const RECIPIENTS_FILE: &str = "recipients_file";
 
-/// A row, and where it is in the file.
+/// A row of the desired state, with its location in the file.
 pub(super) struct Placed {
     pub(super) row: Row,
-    /// The line of its name, from 1; 0 for a row that the file lacks.
+    /// The line number of the row's name, starting at 1; 0 for a row that is not in the file.
     pub(super) line: usize,
-    /// The line of each field.
+    /// The name and line number of each field of the row.
     pub(super) fields: Vec<(String, usize)>,
 }
 
 /// Why a file, or a row of it, is refused.
 #[derive(Debug, Serialize)]
 pub(super) struct Refusal {
-    /// From 1; 0 if no line is at fault.
+    /// The line number of the error, starting at 1; 0 if no particular line is at fault.
     pub(super) line: usize,
     pub(super) text: String,
-    /// The row that can be skipped; `None` if it is unknown which rows the file means.
+    /// The row that `--keep-going` can skip to avoid this error; `None` if the error cannot be tied
+    /// to a row.
     #[serde(flatten)]
     pub(super) row: Option<Key>,
 }
@@ -51,23 +52,26 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// The rows, in an order in which they can take effect, and the problems with their lines. A field
-/// with a problem is left out of its row.
+/// A parsed `apply` file: its rows, in an order in which they can be applied, and its errors. A
+/// field with an error is left out of its row.
 #[derive(Default)]
 pub(super) struct Read {
     pub(super) rows: Vec<Placed>,
     pub(super) problems: Vec<Refusal>,
-    /// Without this section, the file has no opinion on the fleet's sender rules.
+    /// Whether the file has a `[senders]` section. Without one, the fleet's sender rules are left
+    /// unchanged.
     pub(super) has_senders: bool,
 }
 
 struct Reader<'a> {
-    /// Files of recipients are relative to it. Without one, no file may be read.
+    /// The folder against which `recipients_file` paths are resolved. If `None`, no other file may
+    /// be read.
     folder: Option<&'a Path>,
     line_ends: Vec<usize>,
-    /// Where the piece that is being read begins in the file.
+    /// The byte offset in the file of the piece that is being parsed.
     offset: usize,
-    /// The sections so far. The parser finds only those that are repeated in one piece.
+    /// The sections that have been seen so far. The TOML parser detects a repeated section only
+    /// within one piece of the file.
     sections: HashSet<(Table, String)>,
     read: Read,
 }
@@ -81,7 +85,8 @@ pub(super) fn read(text: &str, folder: Option<&Path>) -> Read {
         match piece {
             Ok(document) => reader.document(document.as_table()),
             Err(error) => {
-                // Rows of earlier pieces may need those that cannot be read.
+                // Discard the rows of earlier pieces, because they may depend on rows that cannot
+                // be parsed.
                 reader.read = Read::default();
                 let line = reader.line(error.span());
                 reader.problem(line, format!("not valid TOML: {}", error.message()));
@@ -103,7 +108,7 @@ impl Reader<'_> {
         self.read.problems.push(Refusal { line, text, row: None });
     }
 
-    /// The keys of a table with their lines and values.
+    /// Returns the keys of a TOML table, each with its line number and value.
     fn entries<'t>(&self, table: &'t dyn TableLike) -> Vec<(&'t str, usize, &'t Item)> {
         let line = |name: &str| self.line(table.key(name).and_then(toml_edit::Key::span));
         table.iter().map(|(name, item)| (name, line(name), item)).collect()
@@ -128,7 +133,8 @@ impl Reader<'_> {
         }
     }
 
-    /// TOML takes a name with dots, but without quotes, for a table in a table.
+    /// Reads the `[settings]` section. TOML parses an unquoted name with dots as nested tables, so
+    /// these are joined again with `prefix`.
     fn settings(&mut self, prefix: &str, table: &dyn TableLike) {
         for (name, line, item) in self.entries(table) {
             let name = format!("{prefix}{name}");
@@ -196,7 +202,8 @@ impl Reader<'_> {
                     places.push((RECIPIENTS.to_owned(), line));
                     continue;
                 }
-                // TOML has no `null`.
+                // TOML has no `null`, so `recipients = false` means that the domain has no
+                // recipient list.
                 (Table::Domain, RECIPIENTS, Some(Value::Bool(false))) => Ok(Value::Null),
                 (_, _, _) if !fields(kind).contains(&field) => {
                     Err(format!("there is no option {field}; {}", hint(field, fields(kind))))
@@ -230,7 +237,8 @@ impl Reader<'_> {
         self.read.rows.push(Placed { row, line, fields: places });
     }
 
-    /// The fields that have the right types.
+    /// Deserializes the fields of a row. A field of the wrong type is reported as a problem and
+    /// left out.
     fn typed<T: DeserializeOwned + Default>(
         &mut self,
         name: &str,
@@ -251,7 +259,7 @@ impl Reader<'_> {
                 values.remove(field);
             }
         }
-        // Each of the others was read by itself.
+        // This should succeed, because each remaining field has been deserialized on its own.
         T::deserialize(&values).unwrap_or_default()
     }
 

@@ -1,4 +1,4 @@
-//! Decides whether a run of `apply` takes place, and without which rows.
+//! Decides whether a run of `apply` may proceed, and which rows it must skip.
 
 use std::fmt::Write as _;
 
@@ -9,11 +9,11 @@ use super::super::output::counted;
 use super::check::{Check, Plan};
 use super::file::{Read, Refusal};
 
-/// Domains that a refusal names.
+/// The maximum number of harmed domains that a refusal lists by name.
 const NAMED_MAX: usize = 20;
 
-/// Check a file until a plan remains that may take effect. Returns it with the rows that were
-/// skipped. `name` is that of the file.
+/// Checks the file `name` repeatedly, skipping refused rows if `keep_going` is set, until the
+/// remaining plan may be applied. Returns that plan and the reasons for the skipped rows.
 pub(super) fn settle(
     check: &mut Check<'_>,
     file: &mut Read,
@@ -21,7 +21,8 @@ pub(super) fn settle(
     keep_going: bool,
 ) -> anyhow::Result<(Plan, Vec<Refusal>)> {
     let mut refusals = Vec::new();
-    // Other rows may need a skipped one, so the rest is checked again. Each round skips more.
+    // Other rows may depend on a skipped row, so the rest is checked again. The loop ends because
+    // each round must skip more rows.
     loop {
         let (plan, skipped) = (check.run(file)?, check.skipped.len());
         if !plan.problems.is_empty() {
@@ -38,27 +39,31 @@ pub(super) fn settle(
             return Ok((plan, refusals));
         } else {
             let Harm { whole, outlier, domains } = &plan.harm;
-            // One customer must not stop the others, but much harm to several shows a broken source.
+            // Harm to one customer must not block the others, so only its rows are skipped. Much
+            // harm to several customers indicates a broken source, and stops the run.
             let refused = domains
                 .iter()
                 .filter(|it| whole.is_none() || outlier.as_ref() == Some(&it.customer));
             check.skipped.extend(refused.clone().flat_map(rows_of));
             ensure!(keep_going && check.skipped.len() > skipped, explain(&plan));
             refusals.extend(refused.map(skip));
-            // That customer may only be the one with mail among many that the file has lost.
+            // Do not prune if the run exceeds the fleet-wide limit: the skipped customer may be
+            // merely the one with mail among many that are missing from the file.
             check.mode.prune &= whole.is_none();
         }
     }
 }
 
-/// Identifies the changes of a plan, so that consent to them is no consent to any others.
+/// Returns the `--force` code that identifies the changes of `plan`, so that consent to these
+/// changes allows no others.
 fn code(plan: &Plan) -> String {
     let mut hash = crc32fast::Hasher::new();
     plan.items.iter().for_each(|item| hash.update(item.json.as_bytes()));
     format!("run-{:08x}", hash.finalize())
 }
 
-/// The rows that may have caused the harm to a domain.
+/// Returns the keys of the rows that may have caused the harm to `domain`: the domain, its aliases
+/// and its customer.
 fn rows_of(domain: &HarmedDomain) -> impl Iterator<Item = Key> {
     let names = domain.aliases.iter().chain([&domain.name]);
     let domains = names.map(|name| Key { table: Table::Domain, name: name.clone() });

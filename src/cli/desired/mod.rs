@@ -18,10 +18,10 @@ use mxfleet_admin::customers::CustomerValues;
 use mxfleet_admin::desired::{DesiredCall, Table};
 use mxfleet_admin::domains::DomainValues;
 
-/// The lists in the section of senders, and whether their senders are allowed.
+/// The keys of the `[senders]` section, each with whether its list allows the senders.
 const SENDER_LISTS: [(&str, bool); 2] = [("allowed", true), ("blocked", false)];
 
-/// The field of a notification.
+/// The TOML key that holds the template of a notification.
 const TEMPLATE: &str = "template";
 
 fn call<T: DeserializeOwned + 'static>(
@@ -31,7 +31,7 @@ fn call<T: DeserializeOwned + 'static>(
     client.call(&Call::Desired(call))
 }
 
-/// The name of a table in the file.
+/// Returns the name of the TOML section for `table`.
 fn section(table: Table) -> &'static str {
     match table {
         Table::Setting => "settings",
@@ -42,7 +42,7 @@ fn section(table: Table) -> &'static str {
     }
 }
 
-/// The fields of a table's rows, in order.
+/// Returns the field names of the rows of `table`, in the order in which they are printed.
 fn fields(table: Table) -> &'static [&'static str] {
     match table {
         Table::Setting | Table::Sender => &["value"],

@@ -1,12 +1,13 @@
-//! Parses a large TOML file in pieces, because its tree takes twenty times the memory of its text.
+//! Parses a large TOML file in pieces, because the syntax tree takes twenty times as much memory as
+//! the text.
 
 use toml_edit::{Document, TomlError};
 
-/// The size from which on a file is cut.
+/// The minimum size of a piece. The file is split at the next section header after this many bytes.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The pieces of a file, each with its offset. All but the first begin with a section. An error
-/// concerns the rest of the file, and is the last item.
+/// Parses `text` piece by piece, and yields each piece with its byte offset. Every piece but the
+/// first begins with a section header. An error covers the rest of the file, and is the last item.
 pub(super) fn pieces(
     text: &str,
 ) -> impl Iterator<Item = (usize, Result<Document<&str>, TomlError>)> {
@@ -23,7 +24,8 @@ pub(super) fn pieces(
                     next = Some(offset + end);
                     return Some((offset, Ok(document)));
                 }
-                // The line may be part of a string or a list.
+                // The `[` at the split may be inside a string or a list, so try again with a larger
+                // piece.
                 Err(_) => bytes = 2 * end,
             }
         }

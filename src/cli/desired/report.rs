@@ -1,4 +1,4 @@
-//! The differences that `apply` finds, for people and for programs.
+//! Formats the differences that `apply` finds, as text and as JSON.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use super::{TEMPLATE, fields};
 
-/// Entries of a list that are shown by name.
+/// The maximum number of entries of a list that are printed. The remaining entries are counted.
 const ENTRIES_SHOWN: usize = 10;
 
-/// What happens to a row.
+/// The change that `apply` makes to a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Action {
@@ -22,14 +22,15 @@ pub(super) enum Action {
     Remove,
 }
 
-/// A row that differs. It is kept as text, in which a list takes a fourth of the memory.
+/// A row that differs from the fleet's state. The difference is stored as rendered text, in which a
+/// list takes a quarter of the memory.
 #[derive(Debug)]
 pub(super) struct Item {
     pub(super) action: Action,
     pub(super) table: Table,
-    /// Whether sender rules or the row itself are deleted.
+    /// Whether the change deletes the row or any of its sender rules.
     pub(super) deletes: bool,
-    /// A line for the row, and one for each field.
+    /// The difference as text: one line for the row, and one for each changed field.
     pub(super) text: String,
     pub(super) json: Box<str>,
 }
@@ -50,7 +51,7 @@ impl Serialize for Item {
     }
 }
 
-/// How a row differs.
+/// The field-by-field difference between a row in the file and in the fleet's state.
 #[derive(Debug, Serialize)]
 struct Details {
     action: Action,
@@ -59,7 +60,7 @@ struct Details {
     fields: BTreeMap<&'static str, Change>,
 }
 
-/// A field that differs.
+/// The change of one field: its old and new value, or the entries that a list gains and loses.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 enum Change {
@@ -162,7 +163,8 @@ fn listed(entries: &[Value]) -> String {
     }
 }
 
-/// `2 to add, 1 to change, 0 to remove`, with these words.
+/// Formats a summary such as `2 to add, 1 to change, 0 to remove`, with `words` as the three
+/// labels.
 pub(super) fn counts(items: &[Item], words: [&str; 3]) -> String {
     let actions = [Action::Add, Action::Change, Action::Remove].into_iter().zip(words);
     let count = |action| items.iter().filter(|item| item.action == action).count();

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::fleet_file::kept_address;
 
-/// The preferred port.
+/// The port on which the simulated server listens, unless the port is taken at the first start.
 const FIRST_PORT: u16 = 2600;
 
 struct Mailbox {
@@ -22,16 +22,17 @@ struct Mailbox {
     next: AtomicU64,
 }
 
-/// Stored next to each message, in a file that ends with `.env`.
+/// The envelope of a received message, which is stored next to the message in a `.env` file.
 #[derive(Debug, Default, Serialize)]
 struct Delivery {
     mail_from: String,
     rcpt_to: Vec<String>,
-    /// The first label of the node's name in EHLO.
+    /// The node that delivered the message: the first label of its EHLO name.
     received_by: String,
 }
 
-/// Start the server; messages are stored in `mailbox`.
+/// Starts the simulated server, which stores messages in the folder `mailbox`, and returns its
+/// address.
 pub(super) async fn start(mailbox: &Path) -> anyhow::Result<SocketAddr> {
     std::fs::create_dir_all(mailbox)?;
     let address = kept_address(&mailbox.with_file_name("customer-server.port"), FIRST_PORT)?;
@@ -152,7 +153,8 @@ async fn read_message(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<
 }
 
 impl Mailbox {
-    /// Written under a temporary name first, so that readers see only complete messages.
+    /// Stores a message and its envelope. The message is written under a temporary name first, so
+    /// that readers see only complete messages.
     fn keep(&self, message: &[u8], delivery: &Delivery) -> std::io::Result<()> {
         let name = self.next.fetch_add(1, Ordering::Relaxed).to_string();
         let place = |ending: &str| self.dir.join(format!("{name}{ending}"));

@@ -1,4 +1,4 @@
-//! What a trial fleet has from the start.
+//! The initial settings, MX names, customer and operator of a trial fleet.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -26,11 +26,12 @@ const DEMO_CUSTOMER: &str = "demo";
 pub(super) const DEMO_DOMAIN: &str = "example.test";
 
 pub(super) const ZONE: &str = "relay.test";
-/// The MX names of the first hosts. The demo customer uses the first two.
+/// The MX names of the first three hosts. The demo customer uses the first two names.
 pub(super) const NAMES: [&str; 3] = ["mx-a.relay.test", "mx-b.relay.test", "mx-c.relay.test"];
-/// The networks for documentation (RFC 5737).
+/// The `/24` prefixes of the IPv4 networks that are reserved for documentation (RFC 5737).
 const NETWORKS: [[u8; 3]; 3] = [[192, 0, 2], [198, 51, 100], [203, 0, 113]];
-/// What takes hours or days in a real fleet takes seconds here.
+/// The initial settings of a trial fleet. They shorten to seconds what takes hours or days in a
+/// real fleet.
 const SETTINGS: [(&str, &str); 9] = [
     ("mx.zone", ZONE),
     ("mx.ttl_during_move", "1s"),
@@ -43,25 +44,26 @@ const SETTINGS: [(&str, &str); 9] = [
     ("service.address", "support@example.net"),
 ];
 
-/// The MX names of customers that a fleet of this size has from the start.
+/// Returns the MX names that customers are initially assigned in a fleet of this size.
 pub(super) fn first_names(nodes: usize) -> &'static [&'static str] {
     &NAMES[..nodes.min(2)]
 }
 
-/// The MX records of a domain, as lines of a zone file.
+/// Formats the MX records that point `domain` to `names`, as lines of a zone file.
 pub(super) fn mx_records(domain: &str, names: &[&str]) -> String {
     let line = |(preference, name)| format!("{domain}. MX {preference} {name}.\n");
     preferences().zip(names).map(line).collect()
 }
 
-/// The MX records of the domains of the tour in a fleet of this size.
+/// Returns the initial MX records of the demo domain and of `acme.test`, for a fleet of this size.
 pub(super) fn records(nodes: usize) -> String {
     let names = &NAMES[..nodes.min(NAMES.len())];
     let last = &names[names.len().saturating_sub(2)..];
     [mx_records(DEMO_DOMAIN, first_names(nodes)), mx_records("acme.test", last)].concat()
 }
 
-/// Add MX names and a customer through the node `entry`. What the user has changed is kept.
+/// Adds the settings, MX names and demo customer through the node `entry`. A later start keeps the
+/// user's changes, except to the URLs and the demo route.
 pub(super) async fn set_up(
     entry: &NodeEntry,
     nodes: &[NodeEntry],
@@ -96,11 +98,13 @@ async fn names(admin: &AdminClient) -> Result<Vec<NameRow>, ClientError> {
     admin.call_async(&Call::Name(NameCall::List { all: true })).await
 }
 
-/// Give each host an address for documentation (RFC 5737). With a loopback address, a mail server
-/// on this machine would greet in place of a killed host, which then would not count as lost.
+/// Gives each host an address from a documentation network (RFC 5737). With a loopback address, a
+/// mail server on this machine would answer in place of a killed host, which then would not count
+/// as lost.
 async fn add_addresses(admin: &AdminClient) -> anyhow::Result<()> {
     let hosts: Vec<HostRow> = admin.call_async(&Call::Host(HostCall::List)).await?;
-    // Some virtual machines have such an address. The host with it would probe port 25, and fail.
+    // Avoid a documentation network that this machine uses, as some virtual machines do. A host
+    // with a local address would probe port 25, and fail.
     let own = interface_addresses();
     let is_unused =
         |&[a, b, c]: &[u8; 3]| (0..=u8::MAX).all(|d| !own.contains(&[a, b, c, d].into()));
@@ -113,7 +117,7 @@ async fn add_addresses(admin: &AdminClient) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Add the names, and wait until they are in DNS.
+/// Adds an MX name for each of the first hosts, and waits until the names are in DNS.
 async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<()> {
     for (name, node) in NAMES.iter().zip(nodes) {
         let (name, host) = ((*name).to_owned(), node.name.clone());
@@ -130,7 +134,7 @@ async fn add_names(admin: &AdminClient, nodes: &[NodeEntry]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Add a customer, unless it exists. Its notifications go to the simulated server.
+/// Adds a customer, unless it exists. The customer's notifications go to the simulated server.
 pub(super) async fn add_customer(
     admin: &AdminClient,
     id: &str,
@@ -148,7 +152,7 @@ pub(super) async fn add_customer(
     unless_there(change(admin, Call::Customer(CustomerCall::Add(customer))).await)
 }
 
-/// Add a domain, unless it exists.
+/// Adds a domain for `customer`, unless the domain exists.
 pub(super) async fn add_domain(
     admin: &AdminClient,
     name: &str,
@@ -160,18 +164,19 @@ pub(super) async fn add_domain(
     unless_there(change(admin, Call::Domain(DomainCall::Add(new.into()))).await)
 }
 
-/// Create customer `demo` with `example.test`, whose mail goes to the simulated server.
+/// Creates the customer `demo` with the domain `example.test`, whose mail goes to the simulated
+/// server.
 async fn add_demo(admin: &AdminClient, smtp: SocketAddr, nodes: usize) -> anyhow::Result<()> {
     add_customer(admin, DEMO_CUSTOMER, "Demo", nodes).await?;
     let values = DomainValues { route: Own::given(smtp.to_string()), ..DomainValues::default() };
     add_domain(admin, DEMO_DOMAIN, DEMO_CUSTOMER, values.clone()).await?;
-    // The simulated server may have a new port.
+    // Set the route again, because the simulated server may have a new port since the last start.
     let routed = DomainArgs { name: DEMO_DOMAIN.to_owned(), values, ..DomainArgs::default() };
     change(admin, Call::Domain(DomainCall::Set(routed.into()))).await?;
     Ok(())
 }
 
-/// A new login link to the console, for an admin that is added at the first start.
+/// Returns a new login link to the console for the admin `dev`, who is added at the first start.
 pub(super) async fn login_link(admin: &AdminClient) -> Result<String, ClientError> {
     let (name, role) = (OPERATOR.to_owned(), "admin".to_owned());
     let add = Call::Operator(OperatorCall::Add { name: name.clone(), role, expires_at: None });

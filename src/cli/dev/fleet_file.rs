@@ -11,14 +11,15 @@ use mxfleet_base::system::private;
 use mxfleet_cluster::replace_file;
 use serde::Serialize;
 
-/// The preferred ports, so that the printed examples are the same every time.
+/// The preferred SMTP port of the first node. Ports are fixed where possible, so that the printed
+/// examples are the same every time.
 const FIRST_SMTP_PORT: u16 = 2525;
 const FIRST_HTTP_PORT: u16 = 8025;
 const FIRST_CONSOLE_PORT: u16 = 8125;
 const FIRST_METRICS_PORT: u16 = 9025;
 const FIRST_CLUSTER_PORT: u16 = 4191;
 
-/// The content of the file.
+/// The content of `fleet.json`, which describes a running trial fleet.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(super) struct FleetFile {
     #[serde(skip)]
@@ -36,24 +37,24 @@ pub(super) struct NodeEntry {
     pub(super) pid: Option<u32>,
     pub(super) smtp: String,
     pub(super) http: String,
-    /// The web console.
+    /// The address of the node's web console.
     pub(super) console: String,
     pub(super) metrics: String,
     pub(super) admin: PathBuf,
-    /// The address for other nodes.
+    /// The address at which other nodes connect to this node.
     pub(super) cluster: String,
     pub(super) config: PathBuf,
     pub(super) data: PathBuf,
 }
 
-/// The simulated customer server.
+/// The address and the mailbox folder of the simulated customer server.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(super) struct CustomerServer {
     pub(super) smtp: String,
     pub(super) mailbox: PathBuf,
 }
 
-/// The simulated DNS.
+/// The address and the zone file of the simulated DNS server.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(super) struct NameServer {
     pub(super) address: SocketAddr,
@@ -71,14 +72,14 @@ impl FleetFile {
         Self { path: dir.join("fleet.json"), nodes, customer_server, dns }
     }
 
-    /// Replace the file atomically.
+    /// Replaces `fleet.json` atomically with the current content.
     pub(super) fn write(&self) -> anyhow::Result<()> {
         let json = serde_json::to_string_pretty(self)? + "\n";
         replace_file(&self.path, private::MODE, |file| file.write_all(json.as_bytes()))
             .with_context(|| format!("cannot write {}", self.path.display()))
     }
 
-    /// Update the process IDs; whether one has changed.
+    /// Updates the process IDs of the nodes, and returns whether any has changed.
     pub(super) fn refresh(&mut self) -> bool {
         let mut changed = false;
         for node in &mut self.nodes {
@@ -91,7 +92,8 @@ impl FleetFile {
 }
 
 impl NodeEntry {
-    /// Write the configuration of node `id` in `dir`, unless it exists.
+    /// Returns the entry of node `id` in `dir`, after writing the node's configuration file if it
+    /// does not exist.
     pub(super) fn prepare(dir: &Path, id: u16, dns: SocketAddr) -> anyhow::Result<Self> {
         let name = format!("mx{id}");
         let home = dir.join(&name);
@@ -122,12 +124,12 @@ impl NodeEntry {
         })
     }
 
-    /// Its validated configuration file.
+    /// Reads and validates the node's configuration file.
     pub(super) fn read_config(&self) -> anyhow::Result<Config> {
         read_config(&self.config)
     }
 
-    /// The process that uses this node's data directory.
+    /// Returns the ID of the process that uses this node's data directory, if one is running.
     pub(super) fn running_pid(&self) -> Option<u32> {
         pid_file::running(&self.data)
     }
@@ -164,8 +166,8 @@ fn render(
     )
 }
 
-/// The loopback address of a simulated server. Routes and configuration files contain it, so its
-/// port is kept in `file`.
+/// Returns the loopback address of a simulated server. Routes and configuration files contain the
+/// address, so its port is saved in `file` and reused.
 pub(super) fn kept_address(file: &Path, preferred_port: u16) -> anyhow::Result<SocketAddr> {
     if !file.exists() {
         std::fs::write(file, free_address(preferred_port)?.port().to_string())?;
@@ -173,14 +175,14 @@ pub(super) fn kept_address(file: &Path, preferred_port: u16) -> anyhow::Result<S
     Ok((Ipv4Addr::LOCALHOST, std::fs::read_to_string(file)?.trim().parse()?).into())
 }
 
-/// A free loopback address, preferably with `port`.
+/// Returns a loopback address with a free TCP port, preferably `port`.
 fn free_address(port: u16) -> anyhow::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
         .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
     Ok(listener.local_addr()?)
 }
 
-/// Like [`free_address`], for UDP.
+/// Returns a loopback address with a free UDP port, preferably `port`.
 fn free_udp_address(port: u16) -> anyhow::Result<SocketAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))
         .or_else(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)))?;

@@ -29,9 +29,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use fleet_file::{CustomerServer, FleetFile, NodeEntry};
 
-/// Maximum time until a node answers on its admin socket.
+/// How long to wait for a step of the startup, such as a node answering on its admin socket.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause between two checks of a node.
+/// The interval at which the state of a node is polled.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// Time that nodes have to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
@@ -42,7 +42,13 @@ const TOKEN_LIFE: Duration = Duration::from_mins(1);
 /// The default of `cluster.voters_max`. Additional nodes do not vote.
 const VOTERS_MAX: usize = 5;
 
-/// Run the fleet until Ctrl-C or SIGTERM.
+/// Runs a trial fleet of `nodes` nodes in `dir` until Ctrl-C or SIGTERM.
+///
+/// # Errors
+///
+/// Fails if `dir` cannot be written, a node of this fleet is already running, a port is in use, a
+/// node does not start or join in time, or the demo data cannot be added. Nodes that were started
+/// are stopped first.
 pub async fn run(dir: &Path, nodes: u16, has_traffic: bool) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let dir = dir.canonicalize()?;
@@ -52,7 +58,8 @@ pub async fn run(dir: &Path, nodes: u16, has_traffic: bool) -> anyhow::Result<()
         outcome = serve(&dir, nodes, has_traffic, &mut children) => outcome,
         () = signals.wait() => Ok(()),
     };
-    // The reader of the output may be gone (`| head`), but the nodes must still be stopped.
+    // Ignore a write error: the reader of the output may be gone (`| head`), but the nodes must
+    // still be stopped.
     let _ = writeln!(std::io::stderr(), "stopping the fleet");
     for child in children {
         stop(child).await;
@@ -60,7 +67,8 @@ pub async fn run(dir: &Path, nodes: u16, has_traffic: bool) -> anyhow::Result<()
     outcome
 }
 
-/// Start everything, then update `fleet.json`. Returns only after an error.
+/// Starts the simulated servers and the nodes, and then keeps `fleet.json` up to date. Returns only
+/// after an error.
 async fn serve(
     dir: &Path,
     nodes: u16,
@@ -100,7 +108,8 @@ async fn serve(
     loop {
         ticks.tick().await;
         for child in children.iter_mut() {
-            // Only removes the zombie process; `refresh` reports which nodes run.
+            // `try_wait` only reaps a node that has exited; `refresh` finds out which nodes are
+            // running.
             child.try_wait()?;
         }
         if file.refresh() {
@@ -109,7 +118,7 @@ async fn serve(
     }
 }
 
-/// Start all nodes. Returns the one that was started first.
+/// Starts all nodes, and returns the node that was started first.
 async fn start_all<'a>(
     entries: &'a [NodeEntry],
     children: &mut Vec<Child>,
@@ -139,7 +148,8 @@ async fn start_all<'a>(
     through.context("a fleet needs a node")
 }
 
-/// Create the fleet with this node, or join it through a running one.
+/// Makes the node `entry` join the fleet through a running node, or creates the fleet if `through`
+/// is `None`.
 async fn enter_fleet(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::Result<()> {
     let config = entry.read_config()?;
     let (place, name) = (mxfleet_fleet::config(&config), &entry.name);
@@ -159,7 +169,8 @@ async fn enter_fleet(entry: &NodeEntry, through: Option<&NodeEntry>) -> anyhow::
         .with_context(|| format!("{name} cannot join the fleet"))
 }
 
-/// A new fleet, or one with a new host, may need a moment for an election.
+/// Repeats an admin call while the fleet is unavailable, for up to `START_TIMEOUT`. A new fleet, or
+/// a fleet with a new host, may need a moment for an election.
 async fn retry<T, F>(mut ask: impl FnMut() -> F) -> Result<T, ClientError>
 where
     F: Future<Output = Result<T, ClientError>>,
@@ -187,7 +198,8 @@ fn start(entry: &NodeEntry) -> anyhow::Result<Child> {
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
-        // Ctrl-C in the terminal is for `dev`, which then stops its nodes in order.
+        // A separate process group keeps Ctrl-C in the terminal from reaching the node, so that
+        // `dev` can stop the nodes in order.
         .process_group(0)
         .spawn()
         .with_context(|| format!("cannot start node {}", entry.name))
@@ -200,7 +212,8 @@ async fn wait_until_it_answers(entry: &NodeEntry, child: &mut Child) -> anyhow::
     loop {
         match admin.call_async::<Vec<SettingRow>>(&Call::Settings(SettingsCall::List)).await {
             Ok(_) => return Ok(()),
-            // The pipe is broken: if the node is exiting, its own error has the reason.
+            // Ignore connection errors: the node is still starting, or it is exiting and its own
+            // log has the reason.
             Err(ClientError::Connect { .. } | ClientError::Response(_)) => {}
             Err(error) => return Err(error.into()),
         }
@@ -215,7 +228,7 @@ async fn wait_until_it_answers(entry: &NodeEntry, child: &mut Child) -> anyhow::
     }
 }
 
-/// The number of voters in a fleet of this size: an odd number, except with two nodes.
+/// Returns the number of voters in a fleet of this size, which is odd except with two nodes.
 fn voters(nodes: usize) -> usize {
     match nodes.min(VOTERS_MAX) {
         nodes @ 0..=2 => nodes,
@@ -223,7 +236,8 @@ fn voters(nodes: usize) -> usize {
     }
 }
 
-/// Wait until any one of three nodes can be killed.
+/// Waits until the fleet has its full number of voters, so that any one of three nodes can be
+/// killed.
 async fn wait_until_all_vote(entry: &NodeEntry, nodes: usize) -> anyhow::Result<()> {
     let deadline = Instant::now() + START_TIMEOUT;
     let admin = AdminClient::new(Some(entry.admin.clone()), CallOptions::default())?;
@@ -241,11 +255,11 @@ async fn wait_until_all_vote(entry: &NodeEntry, nodes: usize) -> anyhow::Result<
     }
 }
 
-/// Stop the nodes with SIGTERM, and with SIGKILL after a timeout.
+/// Stops a node with SIGTERM, and with SIGKILL after `STOP_TIMEOUT`.
 async fn stop(mut child: Child) {
     let pid = child.id().and_then(|id| i32::try_from(id).ok());
     if let Some(pid) = pid.and_then(rustix::process::Pid::from_raw) {
-        // The child may have exited in the meantime.
+        // Ignore the error, because the child may have exited in the meantime.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
     }
     if timeout(STOP_TIMEOUT, child.wait()).await.is_err()
@@ -255,7 +269,7 @@ async fn stop(mut child: Child) {
     }
 }
 
-/// Wait for Ctrl-C or SIGTERM.
+/// The listeners for Ctrl-C and SIGTERM, either of which stops the trial fleet.
 struct Stop {
     interrupt: Signal,
     terminate: Signal,
@@ -277,7 +291,8 @@ impl Stop {
     }
 }
 
-/// Print a text. The fleet keeps running if the reader is gone (`| head`).
+/// Prints `text` and ignores write errors, so that the fleet keeps running if the reader is gone
+/// (`| head`).
 fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }

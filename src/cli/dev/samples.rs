@@ -1,13 +1,14 @@
-//! The customers of `mxfleet dev --traffic`, and the mail that they get. Pure.
+//! The sample customers of `mxfleet dev --traffic`, and the mail that they receive. This module
+//! does no I/O.
 
-/// How the server of a domain behaves.
+/// How the mail server of a sample domain behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Server {
-    /// It works, and the fleet has a list of its recipients.
+    /// The server works, and the fleet has a list of its recipients.
     Listed,
-    /// It works. The fleet learns from its replies which recipients do not exist.
+    /// The server works, and the fleet learns from its replies which recipients do not exist.
     Unlisted,
-    /// It refuses connections. The fleet has a list of its recipients.
+    /// The server refuses connections, and the fleet has a list of its recipients.
     Down,
 }
 
@@ -31,9 +32,10 @@ pub(super) const CUSTOMERS: [Customer; 3] = [
     Customer { id: "harbor", name: "Harbor Logistics", domains: &[("harbor.test", Server::Down)] },
 ];
 
-/// The recipients that exist in each domain.
+/// The local parts of the recipients that exist in each sample domain.
 pub(super) const PEOPLE: [&str; 5] = ["info", "billing", "jane", "omar", "mei"];
-/// The simulated server rejects them. They are few, so that they are blacklisted soon.
+/// The local parts that the simulated server rejects. There are only a few, so that they are
+/// blacklisted soon.
 const STRANGERS: [&str; 3] = ["unknown-sales", "unknown-john", "unknown-office"];
 const PARTNERS: [&str; 3] = ["orders@supplier.test", "alex@partner.test", "invoices@bank.test"];
 const SPAMMERS: [&str; 2] = ["deals@bulk.test", "winner@lottery.test"];
@@ -46,17 +48,17 @@ pub(super) struct Envelope {
     pub(super) to: String,
 }
 
-/// The names of all domains.
+/// Returns the domains of all sample customers.
 pub(super) fn domains() -> impl Iterator<Item = &'static str> {
     CUSTOMERS.into_iter().flat_map(|customer| customer.domains).map(|(name, _)| *name)
 }
 
-/// The domains of all senders.
+/// Returns the domains of all sample senders.
 pub(super) fn senders() -> impl Iterator<Item = &'static str> {
     PARTNERS.into_iter().chain(SPAMMERS).filter_map(|address| address.rsplit('@').next())
 }
 
-/// The message that a random number stands for.
+/// Picks the sender and recipient of a sample message from the random number `chance`.
 pub(super) fn envelope(chance: u64) -> Envelope {
     let is_wanted = chance.is_multiple_of(WANTED_ONE_IN);
     let mut rest = chance / WANTED_ONE_IN;

@@ -5,12 +5,13 @@ use std::path::Path;
 use super::demo::{DEMO_DOMAIN, NAMES, OPERATOR};
 use super::fleet_file::{FleetFile, NodeEntry};
 
-/// A path as one word of a shell command.
+/// Quotes `path` as one word of a shell command.
 fn word(path: &Path) -> String {
     crate::quoted(&path.to_string_lossy())
 }
 
-/// The command that makes `mxfleet` run this program in another terminal; empty if it does already.
+/// Returns the `export PATH` command that makes `mxfleet` run this executable in another terminal,
+/// or `None` if `PATH` already finds it.
 fn path_line() -> Option<String> {
     let program = std::env::current_exe().ok()?;
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -20,10 +21,11 @@ fn path_line() -> Option<String> {
     (found.as_ref() != Some(&program)).then(|| format!("export PATH={folder}:$PATH"))
 }
 
-/// A title and its commands.
+/// A step of the tour: its title and its shell commands.
 type Step = (&'static str, Vec<String>);
 
-/// What `mxfleet dev` prints when the fleet is ready. `link` leads to the console.
+/// Returns the text that `mxfleet dev` prints when the fleet is ready. `link` is a login link to
+/// the console.
 pub(super) fn cheat_sheet(file: &FleetFile, link: &str, has_traffic: bool) -> String {
     let Some(node) = file.nodes.first() else { return String::new() };
     let admin = format!("export MXFLEET_ADMIN={}", word(&node.admin));
@@ -105,7 +107,8 @@ fn customers(file: &FleetFile) -> [Step; 2] {
     ]
 }
 
-/// These need three hosts.
+/// Returns the steps of the tour that drain a host and retire an MX name. These steps need three
+/// hosts.
 fn moves(file: &FleetFile) -> [Step; 3] {
     let [old, _, new] = NAMES;
     let zone = word(&file.dns.customers_file);

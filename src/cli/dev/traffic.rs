@@ -19,14 +19,17 @@ use super::samples::{self, CUSTOMERS, Envelope, PEOPLE, Server};
 
 /// A route on which nothing listens: the port of the obsolete discard service.
 const DOWN: &str = "127.0.0.1:9";
-/// Messages that are sent without a pause, so that the pages have something to show.
+/// The number of messages that are first sent without a pause, so that the web pages have something
+/// to show.
 const FIRST_MESSAGES: u64 = 300;
-/// Between later messages. The mailbox then grows by about 50 MB a day.
+/// The pause between messages after the initial burst. At this rate, the mailbox grows by about 50
+/// MB a day.
 const PAUSE: Duration = Duration::from_secs(1);
-/// For one message. The user may have suspended a node.
+/// The time limit for sending one message, in case the user has suspended a node's process.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Add the records of the sample customers and their senders to the simulated DNS, once.
+/// Adds the records of the sample customers and their senders to the simulated DNS, unless they are
+/// already there.
 pub(super) fn add_records(zone_file: &Path, nodes: usize) -> io::Result<()> {
     const TITLE: &str = "\n; Customers and senders of --traffic\n";
     let mut zone = std::fs::read_to_string(zone_file)?;
@@ -37,12 +40,14 @@ pub(super) fn add_records(zone_file: &Path, nodes: usize) -> io::Result<()> {
     zone.extend(
         samples::domains().map(|domain| demo::mx_records(domain, demo::first_names(nodes))),
     );
-    // Without records here, the nodes would ask the Internet about each sender.
+    // Give the senders SPF records, because the nodes would otherwise query the Internet for each
+    // sender.
     zone.extend(samples::senders().map(|domain| format!("{domain}. TXT \"v=spf1 ?all\"\n")));
     std::fs::write(zone_file, zone)
 }
 
-/// Add the sample customers. `smtp` is the simulated server.
+/// Adds the sample customers and their domains. `smtp` is the address of the simulated customer
+/// server.
 pub(super) async fn add_customers(
     admin: &AdminClient,
     smtp: SocketAddr,
@@ -65,12 +70,12 @@ pub(super) async fn add_customers(
     Ok(())
 }
 
-/// Send mail to the nodes in rotation, until the program ends.
+/// Sends sample mail to the nodes in rotation, until the program ends.
 pub(super) async fn run(nodes: Vec<String>) {
     for (number, node) in (0..).zip(nodes.iter().cycle()) {
         let envelope = samples::envelope(random_u64());
         let sent = timeout(SEND_TIMEOUT, send(node, &envelope)).await;
-        // Stopping nodes is part of the trial.
+        // A failure is only logged, because users are expected to stop nodes in a trial fleet.
         if let Err(error) = sent.unwrap_or_else(|late| Err(late.into())) {
             tracing::debug!("sample message to {node}: {error}");
         }
@@ -80,7 +85,7 @@ pub(super) async fn run(nodes: Vec<String>) {
     }
 }
 
-/// One session, which ends at the first rejection.
+/// Sends one sample message to `node` in an SMTP session, which ends at the first rejection.
 async fn send(node: &str, Envelope { from, to }: &Envelope) -> io::Result<()> {
     let stream = TcpStream::connect(node).await?;
     stream.set_nodelay(true)?;
@@ -110,7 +115,7 @@ async fn send(node: &str, Envelope { from, to }: &Envelope) -> io::Result<()> {
     is_positive(&mut stream).await.map(drop)
 }
 
-/// Read a reply of one of our own nodes.
+/// Reads an SMTP reply from one of our own nodes, and returns whether its code is 2xx or 3xx.
 async fn is_positive(stream: &mut BufReader<TcpStream>) -> io::Result<bool> {
     loop {
         let mut line = String::new();

@@ -1,15 +1,17 @@
-//! The keys that Postfix derives from an address. Pure.
+//! The table lookup keys that Postfix derives from a mail address. This module does no I/O.
 
 use super::config::{Config, is_yes};
 
-/// A local part and a label that no table has. They stand for all others that none has.
+/// A made-up local part or domain label, which stands for every name that is in none of Postfix's
+/// tables.
 pub(super) const UNKNOWN: &str = "anyothername";
 
-/// How addresses are split.
+/// Postfix's rules for splitting the extension off an address, as in `user+extension`.
 #[derive(Debug)]
 pub(super) struct Addresses {
     delimiters: String,
-    /// Whether `owner-list` and `list-request` have no extension.
+    /// Whether names such as `owner-list` and `list-request` are never split
+    /// (`owner_request_special`).
     keeps_list_names: bool,
 }
 
@@ -20,7 +22,7 @@ impl Addresses {
         Self { keeps_list_names: is_special && delimiters.contains('-'), delimiters }
     }
 
-    /// A local part without its extension; `None` if it has none.
+    /// Returns the local part without its extension, or `None` if it has no extension.
     pub(super) fn user<'a>(&self, local: &'a str) -> Option<&'a str> {
         let is_list_name = local.starts_with("owner-") || local.ends_with("-request");
         let is_whole = ["mailer-daemon", "double-bounce"].contains(&local)
@@ -29,15 +31,15 @@ impl Addresses {
         (!is_whole && !user.is_empty()).then_some(user)
     }
 
-    /// The address, and the same without its extension if it has one.
+    /// Returns `address`, followed by the address without its extension if it has one.
     pub(super) fn forms(&self, address: &str) -> Vec<String> {
         let (local, domain) = parts(address);
         let plain = self.user(local).map(|user| format!("{user}@{domain}"));
         std::iter::once(address.to_owned()).chain(plain).collect()
     }
 
-    /// The keys of virtual(5), canonical(5) and tables of recipients. `is_local`: the domain is
-    /// `$myorigin` or in `$mydestination`.
+    /// Returns the lookup keys of `address` for virtual(5), canonical(5) and recipient tables.
+    /// `is_local` means that the domain is `$myorigin` or in `$mydestination`.
     pub(super) fn map_keys(&self, address: &str, is_local: bool) -> Vec<String> {
         let (local, domain) = parts(address);
         let mut keys = self.forms(address);
@@ -48,14 +50,14 @@ impl Addresses {
         keys
     }
 
-    /// The keys of transport(5), without `*`.
+    /// Returns the lookup keys of `address` for transport(5), without the catch-all `*`.
     pub(super) fn transport_keys(&self, address: &str, parent_matches: bool) -> Vec<String> {
         let mut keys = self.forms(address);
         keys.extend(domain_keys(parts(address).1, parent_matches).into_iter().map(str::to_owned));
         keys
     }
 
-    /// The keys of access(5).
+    /// Returns the lookup keys of `address` for access(5).
     pub(super) fn access_keys(&self, address: &str, parent_matches: bool) -> Vec<String> {
         let (local, _) = parts(address);
         let mut keys = self.transport_keys(address, parent_matches);
@@ -64,12 +66,14 @@ impl Addresses {
     }
 }
 
-/// The local part and the domain. Either may be empty; a key without `@` is a domain.
+/// Splits an address into local part and domain, either of which may be empty. A key without `@` is
+/// a domain.
 pub(super) fn parts(address: &str) -> (&str, &str) {
     address.rsplit_once('@').unwrap_or(("", address))
 }
 
-/// A domain and its parents: as `example.com` if `parent_matches`, or else as `.example.com`.
+/// Returns the lookup keys for a domain and its parents. A parent has the form `example.com` if
+/// `parent_matches`, and otherwise `.example.com`.
 pub(super) fn domain_keys(domain: &str, parent_matches: bool) -> Vec<&str> {
     let parents = domain.match_indices('.').map(|(at, _)| at + usize::from(parent_matches));
     let starts = std::iter::once(0).chain(parents);

@@ -4,30 +4,32 @@ use std::collections::BTreeMap;
 
 use super::programs::Programs;
 
-/// Names and values.
+/// The values of Postfix parameters, by name.
 pub(super) type Parameters = BTreeMap<String, String>;
 
-/// A configuration of Postfix.
+/// The configuration of a Postfix installation, from `main.cf` and `master.cf`.
 #[derive(Debug)]
 pub(super) struct Config {
-    /// All parameters. Defaults are those of the site's `compatibility_level`.
+    /// The effective values of all parameters, with the defaults of the site's
+    /// `compatibility_level`.
     values: Parameters,
-    /// Postfix's own parameters, with their defaults. Other names are macros of the site.
+    /// Postfix's built-in parameters with their defaults. Any other name is a macro that the site
+    /// has defined.
     pub(super) defaults: Parameters,
-    /// What `main.cf` sets.
+    /// The parameters that `main.cf` sets explicitly.
     pub(super) written: Parameters,
-    /// `None` if there is no `master.cf`.
+    /// The services in `master.cf`, or `None` if that file does not exist.
     pub(super) services: Option<Vec<Service>>,
 }
 
-/// A line of `master.cf`.
+/// A service that is defined in `master.cf`.
 #[derive(Debug)]
 pub(super) struct Service {
     pub(super) name: String,
-    /// `inet`, `unix` or `pass`.
+    /// The type of the service: `inet`, `unix` or `pass`.
     pub(super) kind: String,
     pub(super) program: String,
-    /// Its `-o` options.
+    /// The parameters that the service overrides with `-o` options.
     pub(super) overrides: Parameters,
 }
 
@@ -48,28 +50,30 @@ impl Config {
         Ok(config)
     }
 
-    /// The value of a parameter; empty if this version of Postfix does not have it.
+    /// Returns the value of a parameter, or an empty string if this version of Postfix does not
+    /// have the parameter.
     pub(super) fn get(&self, name: &str) -> &str {
         self.values.get(name).map_or("", String::as_str)
     }
 
-    /// The value of a parameter for a service.
+    /// Returns the value of a parameter for `service`: its `-o` override, or else the global value.
     pub(super) fn of<'a>(&'a self, service: Option<&'a Service>, name: &str) -> &'a str {
         let own = service.and_then(|service| service.overrides.get(name));
         own.map_or_else(|| self.get(name), String::as_str)
     }
 
-    /// The value of a parameter for the server that receives mail from the Internet.
+    /// Returns the value of a parameter for the `smtpd` that receives mail from the Internet.
     pub(super) fn of_server(&self, name: &str) -> &str {
         self.of(self.server(), name)
     }
 
-    /// Whether a parameter that is a list has this word.
+    /// Returns whether the list parameter `name` contains `word`, ignoring case.
     pub(super) fn lists(&self, name: &str, word: &str) -> bool {
         words(self.get(name)).iter().any(|listed| listed.eq_ignore_ascii_case(word))
     }
 
-    /// Whether `example.com` in this feature also matches subdomains. If not, `.example.com` does.
+    /// Returns whether the key `example.com` also matches subdomains in the tables of `feature`. If
+    /// not, `.example.com` matches them.
     pub(super) fn matches_subdomains(&self, feature: &str) -> bool {
         self.lists("parent_domain_matches_subdomains", feature)
     }
@@ -78,26 +82,28 @@ impl Config {
         self.services.iter().flatten()
     }
 
-    /// The delivery agent of a transport.
+    /// Returns the `master.cf` service that delivers for the transport `name`.
     pub(super) fn transport(&self, name: &str) -> Option<&Service> {
         self.all_services().filter(|service| service.kind == "unix" && service.name == name).last()
     }
 
-    /// The service on port 25, or else the first one that speaks SMTP.
+    /// Returns the SMTP service on port 25, or else the first service that accepts SMTP
+    /// connections.
     pub(super) fn listener(&self) -> Option<&Service> {
         let is_port_25 =
             |service: &&Service| matches!(service.name.rsplit(':').next(), Some("25" | "smtp"));
         self.listeners().find(is_port_25).or_else(|| self.listeners().next())
     }
 
-    /// The services that accept SMTP connections.
+    /// Returns the services that accept SMTP connections.
     pub(super) fn listeners(&self) -> impl Iterator<Item = &Service> {
         self.all_services().filter(|service| {
             service.kind == "inet" && ["smtpd", "postscreen"].contains(&service.program.as_str())
         })
     }
 
-    /// The `smtpd` that answers at [`Config::listener`].
+    /// Returns the `smtpd` service that handles the connections to [`Config::listener`], possibly
+    /// behind `postscreen`.
     pub(super) fn server(&self) -> Option<&Service> {
         let listener = self.listener()?;
         if listener.program == "smtpd" {
@@ -129,7 +135,8 @@ fn service(line: &str) -> Option<Service> {
     })
 }
 
-/// The items of a list. Commas and white space separate them, except within braces.
+/// Splits a Postfix list into its items. Commas and whitespace separate the items, except within
+/// braces.
 pub(super) fn words(text: &str) -> Vec<&str> {
     split(text, |c| c == ',' || c.is_whitespace())
 }
@@ -147,17 +154,18 @@ fn split(text: &str, is_separator: impl Fn(char) -> bool) -> Vec<&str> {
     items.filter(|item| !item.is_empty()).collect()
 }
 
-/// An item without the braces around it.
+/// Returns a list item without its enclosing braces, if it has any.
 pub(super) fn unbraced(item: &str) -> &str {
     item.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).map_or(item, str::trim)
 }
 
-/// Whether the value of a switch is `yes`.
+/// Returns whether the value of a boolean parameter is `yes`, ignoring case.
 pub(super) fn is_yes(value: &str) -> bool {
     value.eq_ignore_ascii_case("yes")
 }
 
-/// The lines of a table's source, without comments, and with continuation lines joined.
+/// Returns the logical lines of a lookup table's source file: comments are removed and continuation
+/// lines are joined.
 pub(super) fn logical_lines(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for line in text.lines().filter(|line| !matches!(line.trim().chars().next(), None | Some('#')))

@@ -1,4 +1,5 @@
-//! Gives each domain a customer, from a CSV file or of its own. Pure.
+//! Assigns each imported domain to a customer from a CSV file, or makes the domain its own
+//! customer. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +11,19 @@ use mxfleet_cluster::wildcard_parent;
 use super::domains::Rows;
 use super::notes::{Notes, Place, Risk};
 
-/// An ID has 64 bytes, of which some are left for a number that makes it unique.
+/// The maximum length of a customer ID. If two IDs collide, the last `NUMBER_BYTES` are used for a
+/// numeric suffix.
 const ID_BYTES_MAX: usize = 64;
 const NUMBER_BYTES: usize = 7;
 const NAME_BYTES_MAX: usize = 200;
 const CONTACTS_MAX: usize = 20;
 
-/// The content of the CSV file.
+/// The content of the `--customers` CSV file, which maps domains to customers and their contacts.
 #[derive(Debug, Default)]
 pub(super) struct Billing {
-    /// The name of the file; empty without one.
+    /// The name of the CSV file, or an empty string if none was given.
     file: String,
-    /// The customer of each domain, as it is written.
+    /// The customer's name for each domain, as the file spells it.
     domains: BTreeMap<String, String>,
     contacts: BTreeMap<String, Vec<String>>,
 }
@@ -32,7 +34,7 @@ pub(super) struct Customer {
     pub(super) contacts: Vec<String>,
 }
 
-/// The customers by ID, and the ID for each row.
+/// The imported customers by ID, and the customer ID of each domain.
 #[derive(Debug, Default)]
 pub(super) struct Customers {
     pub(super) all: BTreeMap<String, Customer>,
@@ -40,7 +42,8 @@ pub(super) struct Customers {
 }
 
 impl Billing {
-    /// Each line has a domain, a customer and any contacts. The first may be a heading.
+    /// Parses the CSV file. Each line has a domain, a customer and any number of contacts. The
+    /// first line may be a header.
     pub(super) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
         let first = text.lines().find(|line| !line.starts_with('#')).unwrap_or_default();
         let mut reader = csv::ReaderBuilder::new();
@@ -94,7 +97,8 @@ impl Billing {
         }
     }
 
-    /// The customer of a row, or else of the nearest domain above it.
+    /// Returns the customer that the file gives for the domain `row`, or else for its nearest
+    /// parent domain.
     fn owner(&self, row: &str) -> Option<&String> {
         let parents = row.match_indices('.').filter_map(|(at, _)| row.get(at + 1..));
         std::iter::once(row).chain(parents).find_map(|name| self.domains.get(name))
@@ -102,7 +106,8 @@ impl Billing {
 
     pub(super) fn customers(&self, rows: &Rows, notes: &mut Notes) -> Customers {
         let mut owners: BTreeMap<&String, &str> = BTreeMap::new();
-        // The target of an alias may be an internal name that nobody is billed for.
+        // The target of an alias may be an internal name that is not in the CSV file. Such a target
+        // gets the customer of its alias.
         let mut by_alias = BTreeMap::new();
         for (name, row) in rows {
             by_alias.extend(row.way.alias_of.as_deref().zip(self.owner(name)));
@@ -125,7 +130,8 @@ impl Billing {
             }
             owners.insert(name, owner.map_or(main, String::as_str));
         }
-        // Names that are valid IDs keep them.
+        // Assign IDs first to the names that are already valid IDs, so that those names get no
+        // suffix.
         let mut names = Vec::from_iter(owners.values().copied().collect::<BTreeSet<_>>());
         names.sort_by_key(|name| id_of(name) != *name);
         let (mut customers, mut ids) = (Customers::default(), BTreeMap::new());

@@ -1,6 +1,7 @@
-//! What Postfix does with a stranger's mail to an address. Pure.
+//! Models what Postfix does with mail from an untrusted client to a given address. This module does
+//! no I/O.
 //!
-//! The steps are those of its daemons: `smtpd` accepts the recipient, `cleanup` rewrites it, and
+//! The steps follow Postfix's daemons: `smtpd` accepts the recipient, `cleanup` rewrites it, and
 //! `trivial-rewrite` selects the transport.
 
 use std::collections::BTreeSet;
@@ -13,61 +14,67 @@ use super::site::{Class, Rewriting, Site};
 use super::step::Step;
 use super::table::{Maps, TableEntry};
 
-/// Lookups for one address. Aliases that need more are mailing lists or loops.
+/// The maximum number of alias lookups for one address. Aliases that need more are mailing lists or
+/// loops.
 const REWRITES_MAX: usize = 100;
 
-/// The disposition of mail to an address.
+/// Whether Postfix rejects or accepts mail to an address.
 #[derive(Debug)]
 pub(super) enum Disposition {
-    /// It is rejected, because no table has the recipient or its domain.
+    /// The mail is rejected, because no table has the recipient or its domain.
     Unknown,
-    /// It is rejected because of this entry.
+    /// The mail is rejected because of the table entry or parameter at this place.
     Rejected(Place),
     Accepted(Rewritten),
 }
 
-/// The recipients that an address becomes.
+/// The recipients that an address expands to after Postfix's address rewriting.
 #[derive(Debug)]
 pub(super) struct Rewritten {
     pub(super) recipients: Vec<String>,
-    /// The first entry that has changed it.
+    /// The first table entry that rewrote the address, or `None` if the address is unchanged.
     pub(super) by: Option<Place>,
-    /// The domains whose entries were consulted after that.
+    /// The domains of all intermediate and final addresses that the rewriting produced.
     pub(super) through: BTreeSet<String>,
 }
 
-/// The result of transport(5).
+/// The transport and next hop that Postfix selects for an address; see transport(5).
 #[derive(Debug, Clone)]
 pub(super) struct Transport {
-    /// A service of `master.cf`.
+    /// The name of the `master.cf` service that delivers the mail.
     pub(super) service: String,
     pub(super) next_hop: String,
-    /// The entry or parameter that decides.
+    /// The table entry or parameter that selected this transport.
     pub(super) place: Place,
-    /// Whether that is an entry for this address or domain, and not a default.
+    /// Whether the transport comes from an entry for this address or domain, rather than from a
+    /// default.
     pub(super) is_own: bool,
 }
 
 impl Site {
-    /// The class of a domain, and the entry that puts it there.
+    /// Returns Postfix's address class for `domain`, and the entry that puts the domain in that
+    /// class.
     pub(super) fn class(&self, domain: &str) -> Option<(&Class, Place)> {
         self.classes.iter().find_map(|class| Some((class, class.domains.find(domain)?)))
     }
 
-    /// Whether keys without a domain apply to this domain.
+    /// Returns whether `domain` is local to Postfix, so that lookup keys without a domain apply to
+    /// its addresses.
     pub(super) fn is_local(&self, domain: &str) -> bool {
         let local = self.classes.first();
         domain == self.origin || local.is_some_and(|class| class.domains.find(domain).is_some())
     }
 
-    /// `address` is in lower case.
+    /// Returns what Postfix does with mail from an untrusted client to `address`, which must be in
+    /// lowercase.
     pub(super) fn disposition(&self, address: &str) -> Disposition {
         let class = self.class(parts(address).1).map(|(class, _)| class);
         let probe =
             if class.is_some() { Probe::Recipient(address) } else { Probe::Foreign(address) };
         let walk = self.restrictions.walk(probe);
         match (class, walk.rejected_by) {
-            // An access table can make Postfix relay for a domain.
+            // A domain outside all address classes is rejected, unless an access table permits
+            // relaying to it.
             (None, rejected_by) if rejected_by.is_some() || !walk.is_permitted => {
                 return Disposition::Unknown;
             }
@@ -123,7 +130,7 @@ impl Site {
         match found.as_ref().map(|found| halves(&found.value)) {
             None | Some(("", "")) => {}
             Some(("", other)) => next_hop = Some(other),
-            // An entry with a transport also overrides `relayhost`.
+            // A `transport_maps` entry that names a transport also overrides `relayhost`.
             Some((other, hop)) => {
                 (service, next_hop) = (other, Some(hop).filter(|hop| !hop.is_empty()));
             }
@@ -147,7 +154,7 @@ impl Site {
             let mut waiting = std::mem::take(&mut rewritten.recipients);
             let mut seen = BTreeSet::new();
             while let Some(address) = waiting.pop() {
-                // An address that is among its own results is final.
+                // An address that expands to itself is final, and is not looked up again.
                 let is_new = seen.len() < REWRITES_MAX && seen.insert(address.clone());
                 match self.find(&table.maps, &address).filter(|_| is_new) {
                     Some(found) => {
@@ -164,7 +171,7 @@ impl Site {
         rewritten
     }
 
-    /// The addresses that an entry makes of an address.
+    /// Returns the addresses that the table entry `found` rewrites `address` to.
     fn results(&self, table: &Rewriting, address: &str, found: &TableEntry) -> Vec<String> {
         let (local, _) = parts(address);
         let key = &found.place.key;
@@ -182,7 +189,7 @@ impl Site {
     }
 }
 
-/// The parts of `transport:nexthop`.
+/// Splits a value of the form `transport:nexthop` into its two parts.
 fn halves(value: &str) -> (&str, &str) {
     let (service, next_hop) = value.split_once(':').unwrap_or((value, ""));
     (service.trim(), next_hop.trim())

@@ -1,4 +1,5 @@
-//! Makes the rows of all domains, so that wildcards and aliases fit together. Pure.
+//! Converts all domains of a Postfix site to rows of the fleet's domain table, so that wildcards
+//! and aliases fit together. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,14 +12,14 @@ use super::notes::{Notes, Place, Risk};
 use super::site::{Names, Site};
 use super::survey::{Row, Survey, Way};
 
-/// Rows by their names in the fleet.
+/// The converted domains, by the domain name or wildcard that each has in the fleet.
 pub(super) type Rows = BTreeMap<String, Row>;
 
 pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
     let mut domains: Vec<&String> = names.domains.keys().collect();
-    // Every host has these names for itself.
+    // The `localhost` domains are skipped, because every host has these names for itself.
     domains.retain(|domain| domain.split('.').next() != Some("localhost"));
-    // Wildcards are known before the names below them.
+    // Parent domains come first, so that each wildcard is converted before the names below it.
     domains.sort_by_key(|domain| domain.matches('.').count());
     let (mut rows, mut refused) = (Rows::new(), Vec::new());
     for name in domains.into_iter().flat_map(|domain| [domain.clone(), format!("*.{domain}")]) {
@@ -36,7 +37,8 @@ pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
             (Some(row), Some(cover)) if row == *cover && wildcard_parent(&key).is_some() => {}
             (Some(row), _) => add(site, &mut rows, (&name, key), row, notes),
             (None, None) => {}
-            // The wildcard above it would accept its mail.
+            // Without a row that rejects all recipients, the wildcard above this name would accept
+            // its mail.
             (None, Some(cover)) => {
                 let row = closed(cover.way.clone());
                 if row != *cover && !rows.contains_key(&key) {
@@ -51,29 +53,31 @@ pub(super) fn rows(site: &Site, names: &Names, notes: &mut Notes) -> Rows {
     rows
 }
 
-/// The name of a domain or wildcard in the fleet, which has no wildcards for top-level domains.
+/// Returns the name that a domain or wildcard has in the fleet, or `None` if the name is invalid or
+/// is the wildcard of a top-level domain.
 fn row_name(name: &str) -> Option<String> {
     domain_name(name).ok().filter(|name| wildcard_parent(name).is_none_or(|p| p.contains('.')))
 }
 
-/// A row that accepts nobody.
+/// Returns a row with an empty recipient list, which rejects all recipients.
 fn closed(way: Way) -> Row {
     Row { way, recipients: Some(BTreeSet::new()), has_callouts: false }
 }
 
-/// The longest wildcard above a row.
+/// Returns the row of the most specific wildcard above `name`.
 fn cover<'a>(rows: &'a Rows, name: &str) -> Option<&'a Row> {
     let domain = wildcard_parent(name).unwrap_or(name);
     domain.match_indices('.').find_map(|(at, _)| rows.get(&format!("*{}", domain.get(at..)?)))
 }
 
-/// The entry that makes Postfix accept mail for a domain or wildcard.
+/// Returns the configuration entry that makes Postfix accept mail for a domain or wildcard.
 fn origin(site: &Site, name: &str) -> Place {
     let class = site.class(&name.replacen('*', UNKNOWN, 1));
     class.map_or_else(|| Place::parameter("smtpd_recipient_restrictions"), |(_, place)| place)
 }
 
-/// For Postfix, the two spellings of an international domain are different domains.
+/// Adds a row under `key`. Postfix treats the Unicode and ASCII spellings of an international
+/// domain as different domains, so their recipient lists are merged here.
 fn add(site: &Site, rows: &mut Rows, (name, key): (&str, String), row: Row, notes: &mut Notes) {
     if key.contains("xn--") {
         let cause = "the fleet treats both spellings of an international domain as one";
@@ -93,7 +97,9 @@ fn add(site: &Site, rows: &mut Rows, (name, key): (&str, String), row: Row, note
     rows.insert(key, row);
 }
 
-/// Give each alias a target with the hop that Postfix uses for its mail.
+/// Points each alias domain to a target row, and notes where the result differs from Postfix. A
+/// missing target is created, with the values of the wildcard above it or else the hop of the
+/// alias.
 fn link_aliases(site: &Site, rows: &mut Rows, refused: &[String], notes: &mut Notes) {
     let aliases = rows.iter().filter_map(|(name, row)| {
         Some((name.clone(), row.way.alias_of.clone()?, row.way.hop.clone(), row.has_callouts))

@@ -1,4 +1,5 @@
-//! Whom a restriction may permit, and whether the fleet exempts them from a later one. Pure.
+//! Finds the mail that a Postfix restriction may permit, and whether the fleet also exempts that
+//! mail from later restrictions. This module does no I/O.
 //!
 //! In Postfix, `OK` skips the rest of its list. The fleet's rules have no order, so a check that
 //! follows an exemption of another kind would reject mail that Postfix accepts.
@@ -9,7 +10,7 @@ use super::networks;
 use super::step::{Action, Step, Subject};
 use super::table::{Content, Maps};
 
-/// What decides about an exemption or a rejection.
+/// The property of an SMTP transaction on which an exemption or a rejection depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Criterion {
     Network,
@@ -17,7 +18,8 @@ pub(super) enum Criterion {
     Sender,
     Recipient,
     DnsList,
-    /// A table that cannot be listed, a policy service, or another check that the fleet lacks.
+    /// The result depends on a table that cannot be listed, a policy service, or another check that
+    /// the fleet lacks.
     Unknown,
 }
 
@@ -36,13 +38,15 @@ impl Criterion {
     }
 }
 
-/// The exemptions in an access table. `permits`: whether a result may end the list with success.
+/// Returns the criteria by which an access table exempts mail from later restrictions. `permits`
+/// returns whether a value in the table may end the restriction list with success.
 pub(super) fn of_table(subject: Subject, maps: &Maps, permits: impl Fn(&str) -> bool) -> Criteria {
     let mut found = Criteria::new();
     for table in maps.members() {
         match &table.content {
             Content::Entries(entries) => {
-                // The fleet exempts the postmaster by itself.
+                // Entries for `postmaster@` do not count, because the fleet exempts the postmaster
+                // anyway.
                 let is_exempt =
                     |key: &str| subject == Subject::Recipient && key.starts_with("postmaster@");
                 let keys = entries.iter().filter(|(key, value)| permits(value) && !is_exempt(key));
@@ -63,20 +67,22 @@ pub(super) fn of_table(subject: Subject, maps: &Maps, permits: impl Fn(&str) -> 
     found
 }
 
-/// Whether a restriction that the fleet lacks, or a result with restrictions, may permit mail.
+/// Returns whether `text` may permit mail. It is either a restriction that the fleet lacks, or an
+/// access table result that consists of restrictions.
 pub(super) fn may_permit(text: &str) -> bool {
     let word = |word: &str| word.starts_with("permit") || word.starts_with("check_");
     Action::of(text) == Action::Permit || text.to_lowercase().split([' ', ',', '\t']).any(word)
 }
 
-/// The exemptions that the fleet keeps for a restriction without a table.
+/// Returns the kinds of exemption that the fleet honors for a restriction without a table, or
+/// `None` if exemptions do not matter for that restriction.
 pub(super) fn kept_for(step: &Step) -> Option<&'static [Criterion]> {
     use Criterion::{ClientName, DnsList, Network, Sender};
     match step {
         // An allowed sender skips DNS lists only if SPF confirms it.
         Step::Blocklist(_) => Some(&[Network, ClientName, DnsList]),
         Step::RejectUnknownSenderDomain => Some(&[Network, ClientName, Sender]),
-        // The others reject only mail that could not be delivered anyway, or nothing.
+        // All other restrictions reject nothing, or only mail that could not be delivered anyway.
         _ => None,
     }
 }

@@ -1,4 +1,5 @@
-//! Writes the result of a conversion as a file for `apply`. Pure.
+//! Formats the result of a Postfix import as a TOML file for `mxfleet apply`. This module does no
+//! I/O.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
@@ -15,7 +16,7 @@ use super::settings::Values;
 use super::survey::Row;
 use crate::desired::{key, toml};
 
-/// The desired state, and what it lacks.
+/// The result of a Postfix import: the desired state, and notes on what was not converted exactly.
 #[derive(Debug)]
 pub(super) struct Converted {
     pub(super) settings: Values,
@@ -53,7 +54,8 @@ impl Converted {
         Ok(text)
     }
 
-    /// The names below a wildcard of another customer, and those wildcards.
+    /// Returns the names that need `allow_overlap`: each name below a wildcard of another customer,
+    /// and that wildcard.
     fn overlapping(&self) -> BTreeSet<&String> {
         let (customers, mut names) = (&self.customers.of_row, BTreeSet::new());
         for (name, customer) in customers {
@@ -80,11 +82,13 @@ impl Converted {
             values.extend(way.hop.options.clone());
             values.push(("verify", json!(has_callouts.then_some("callout"))));
         }
-        // `false` removes the list of an earlier import. An alias then has that of its target.
+        // `recipients = false` removes the list of an earlier import. An alias without a list uses
+        // the list of its target.
         let list = match recipients {
             Some(list) => json!(list),
             None if target.is_some_and(|target| target.recipients.is_some()) => json!(["*"]),
-            // Its table could not be listed, so the operator may have uploaded a list.
+            // Postfix's recipient table could not be listed, so the option is omitted to keep any
+            // list that the operator has uploaded.
             None if *has_callouts => Value::Null,
             None => json!(false),
         };
@@ -93,7 +97,7 @@ impl Converted {
     }
 }
 
-/// A table with those values that are not null.
+/// Appends the TOML table `name` to `text`, omitting null values.
 fn section<'a>(
     text: &mut String,
     name: &str,

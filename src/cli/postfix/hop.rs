@@ -1,4 +1,5 @@
-//! Converts a transport and its next hops to a route and the options of a domain. Pure.
+//! Converts a Postfix transport and its next hops to the route and the options of a domain. This
+//! module does no I/O.
 
 use std::net::IpAddr;
 
@@ -16,11 +17,11 @@ const SMTP_PORT: u16 = 25;
 /// The transports of a standard `master.cf` that have a program of the same name.
 const STANDARD: [&str; 7] = ["smtp", "lmtp", "local", "virtual", "error", "retry", "discard"];
 
-/// Where the fleet sends mail.
+/// The route and the delivery options with which the fleet sends a domain's mail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hop {
     pub(super) route: Route,
-    /// The options that differ from their defaults, by name.
+    /// The domain options that differ from their defaults, as pairs of name and value.
     pub(super) options: Vec<(&'static str, Value)>,
 }
 
@@ -34,7 +35,8 @@ struct Destination<'a> {
 }
 
 impl Site {
-    /// The hop for recipients in `domain`, or why there is none. `notes` gets what is not exact.
+    /// Converts `transport` to the hop for recipients in `domain`, or returns the reason why that
+    /// is impossible. Adds a note to `notes` for each inexact part.
     pub(super) fn hop(
         &self,
         transport: &Transport,
@@ -86,7 +88,8 @@ impl Site {
         Ok(Hop { route, options: self.options(name, service, &tls) })
     }
 
-    /// The options for the SMTP client of the transport `name`.
+    /// Returns the domain options that correspond to the SMTP client parameters of the transport
+    /// `name`.
     fn options(
         &self,
         name: &str,
@@ -120,7 +123,8 @@ impl Site {
         options.into_iter().filter(|(_, value)| !value.is_null()).collect()
     }
 
-    /// Reads `domain:port` or `[host]:port`. The port may be a name, or absent.
+    /// Parses a next hop of the form `domain:port` or `[host]:port`. The port may be a service
+    /// name, or absent.
     fn destination<'a>(
         &self,
         service: Option<&Service>,
@@ -146,7 +150,8 @@ impl Site {
         Ok(Destination { text, host, port, is_domain: uses_dns && !text.starts_with('[') })
     }
 
-    /// The policy table has next hops as keys, exactly as they are written.
+    /// Returns the fleet's TLS policy that is closest to Postfix's for the next hop `to`. The keys
+    /// of `smtp_tls_policy_maps` are next hops, exactly as they are written.
     fn tls(
         &self,
         service: Option<&Service>,
@@ -199,7 +204,8 @@ impl Site {
     }
 }
 
-/// The policy that demands one of these names; `None` if the fleet cannot express it.
+/// Returns the TLS policy that requires one of `names` in the server's certificate, or `None` if
+/// the fleet cannot express that.
 fn certificate_names(names: &[&str], to: &Destination<'_>) -> Option<TlsPolicy> {
     let is_server = |name: &&str| {
         *name == "hostname" || !to.is_domain && ["nexthop", "dot-nexthop"].contains(name)
@@ -227,6 +233,7 @@ fn route(destinations: &[Destination<'_>], domain: &str) -> Option<Route> {
             servers.collect::<Vec<_>>().join(",")
         }
     };
-    // Then each subdomain of a wildcard has another next hop.
+    // If the route contains the placeholder `UNKNOWN`, each subdomain of a wildcard has a different
+    // next hop, which one route cannot express.
     text.parse().ok().filter(|_| !text.contains(UNKNOWN))
 }

@@ -12,12 +12,13 @@ use super::programs::Programs;
 use super::reach::Reach;
 use super::table::{Content, DomainList, Maps, Queried, Table};
 
-/// Files of a list that name further files, so that one that names itself ends.
+/// The maximum depth to which the files of a domain list include other files. It stops a file that
+/// includes itself.
 const NESTING_MAX: usize = 10;
-/// The index at the start of a `cdb` file.
+/// The size of the index at the start of a `cdb` file.
 const CDB_HEADER_BYTES: usize = 2048;
 
-/// Reads each table once.
+/// A reader of Postfix lookup tables, which caches them so that each is read once.
 #[derive(Debug)]
 pub(super) struct Loader<'a> {
     programs: &'a Programs,
@@ -29,17 +30,18 @@ impl<'a> Loader<'a> {
         Self { programs, tables: BTreeMap::new() }
     }
 
-    /// All tables that were read so far.
+    /// Returns all tables that have been read so far.
     pub(super) fn tables(&self) -> Vec<Rc<Table>> {
         self.tables.values().cloned().collect()
     }
 
-    /// The tables in the value of a parameter.
+    /// Loads the lookup tables that the value of a Postfix parameter names.
     pub(super) fn maps(&mut self, value: &str) -> Maps {
         Maps(words(value).into_iter().map(|word| self.table(word)).collect())
     }
 
-    /// The list in the value of the parameter `name`.
+    /// Loads the domain list in `value`, the value of the parameter `name`, with the files and
+    /// tables that it names.
     pub(super) fn list(
         &mut self,
         name: &str,
@@ -50,7 +52,7 @@ impl<'a> Loader<'a> {
         expand(value, false, NESTING_MAX, &mut all).with_context(|| name.to_owned())?;
         let is_table = |item: &str| item.contains(':') && !item.starts_with('[');
         let mut items = Vec::new();
-        // Names in a row are one table, because a file may have thousands.
+        // Consecutive names are combined into one table, because a file may have thousands.
         for run in all.chunk_by(|a, b| a.0 == b.0 && !is_table(&a.1) && !is_table(&b.1)) {
             let Some((is_negated, first)) = run.first() else { continue };
             let table = if is_table(first) {
@@ -65,7 +67,8 @@ impl<'a> Loader<'a> {
         Ok(DomainList { items, parent_matches })
     }
 
-    /// Ask the tables that cannot be listed for the keys that were missed. Whether there were any.
+    /// Queries the tables that cannot be listed for the keys that lookups have missed so far.
+    /// Returns whether there were any such keys.
     pub(super) fn answer_queries(&self) -> bool {
         let mut has_asked = false;
         for table in self.tables.values().filter_map(|table| table.queried()) {
@@ -132,7 +135,8 @@ impl<'a> Loader<'a> {
         Ok(self.programs.list(specification)?.into_iter().collect())
     }
 
-    /// The entries of the indexed file, which Postfix uses, or else those of its source.
+    /// Returns the entries of a table's indexed file, which Postfix uses, or of its source file if
+    /// the indexed file cannot be read.
     fn indexed(
         &self,
         kind: &str,
@@ -174,7 +178,7 @@ fn read(path: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The lines of a file, or of a table that is written as `{ {line}, {line} }`.
+/// Returns the logical lines of a file, or of an inline table of the form `{ {line}, {line} }`.
 fn lines(argument: &str) -> anyhow::Result<Vec<String>> {
     Ok(match argument.starts_with('{') {
         true => words(unbraced(argument)).into_iter().map(|l| unbraced(l).to_owned()).collect(),
@@ -182,7 +186,8 @@ fn lines(argument: &str) -> anyhow::Result<Vec<String>> {
     })
 }
 
-/// Add the items of a list, with the content of files in place of their names.
+/// Appends the items of the domain list `text` to `items`, replacing each file name with the items
+/// in that file.
 fn expand(
     text: &str,
     is_negated: bool,
@@ -203,8 +208,9 @@ fn expand(
     Ok(())
 }
 
-/// The option `domain` limits a database to these domains. Its file is often not readable, because
-/// it has a password; then any domain may be affected.
+/// Returns the keys that an LDAP or SQL table may have, from the `domain` option in its
+/// configuration file. That file is often unreadable because it contains a password; the table may
+/// then have any key.
 fn reach_of_database(path: &str) -> Reach {
     let lines = lines(path).unwrap_or_default();
     let options = lines.iter().filter_map(|line| line.split_once('='));
@@ -215,8 +221,9 @@ fn reach_of_database(path: &str) -> Reach {
     }
 }
 
-/// `postmap` cannot list this format. After the header, each record has the lengths of its key and
-/// value, and then these. The first number of the header is where the records end.
+/// Reads all entries of a `cdb` file, which `postmap` cannot list. After the header, each record
+/// has the length of its key, the length of its value, the key and the value. The first number in
+/// the header is the offset at which the records end.
 fn cdb_entries(path: &str) -> anyhow::Result<HashMap<String, String>> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {path}"))?;
     let number = |bytes: &mut &[u8]| {

@@ -1,11 +1,12 @@
 //! `mxfleet import postfix`: converts the configuration of Postfix to a file for `apply`.
 //!
-//! `programs`, `config`, `load` and `site` read it. `restrictions` and `disposition` are a model of
-//! Postfix. `survey`, `domains`, `senders` and `settings` ask that model, and find rows, rules and
-//! settings that give the same answers.
+//! The modules `programs`, `config`, `load` and `site` read the configuration. `restrictions` and
+//! `disposition` model Postfix's behavior. `survey`, `domains`, `senders` and `settings` query that
+//! model, and find rows, rules and settings that behave alike.
 //!
-//! **Invariant:** whatever affects acceptance, next hop or recipient is converted or listed.
-//! A check that rejects mail is converted only together with all its exemptions.
+//! **Invariant:** everything that affects acceptance, next hop or recipient is either converted or
+//! reported as a difference. A check that rejects mail is converted only together with all its
+//! exemptions.
 
 mod address;
 mod config;
@@ -46,7 +47,8 @@ use self::site::Site;
 use super::output::{counted, write_out};
 use super::{EXIT_DIFFERS, input};
 
-/// Each round follows aliases one step further through tables that cannot be listed.
+/// The maximum number of conversion rounds. Each round follows aliases one step further through
+/// lookup tables whose keys cannot be listed.
 const ROUNDS_MAX: usize = 120;
 
 /// What can be imported.

@@ -1,4 +1,5 @@
-//! Networks in `cidr` tables and in the keys of access tables. Pure.
+//! Parses the IP networks in Postfix's `cidr` tables and in the keys of its access tables. This
+//! module does no I/O.
 
 use std::net::IpAddr;
 
@@ -7,15 +8,17 @@ use ipnet::IpNet;
 /// A line of a `cidr` table.
 #[derive(Debug)]
 pub(super) struct NetworkRule {
-    /// The pattern as it is written.
+    /// The network pattern as it is written in the table.
     pub(super) key: String,
-    /// The enclosing `if` lines and its own pattern: a network, and whether it is negated.
+    /// The patterns of the enclosing `if` lines and of the rule itself, each as a network and
+    /// whether it is negated.
     pub(super) conditions: Vec<(IpNet, bool)>,
     pub(super) value: String,
 }
 
 impl NetworkRule {
-    /// Whether it matches the addresses of a network that no smaller pattern contains.
+    /// Returns whether the rule matches the addresses of `network`, ignoring patterns that cover
+    /// only a part of that network.
     pub(super) fn matches(&self, network: IpNet) -> bool {
         self.conditions.iter().all(|(pattern, is_negated)| {
             let is_same_family = pattern.addr().is_ipv4() == network.addr().is_ipv4();
@@ -24,7 +27,7 @@ impl NetworkRule {
     }
 }
 
-/// The rules of a `cidr` table, in order. Like Postfix, this skips invalid lines.
+/// Parses the rules of a `cidr` table, in order. Invalid lines are skipped, as in Postfix.
 pub(super) fn rules(lines: &[String]) -> Vec<NetworkRule> {
     let (mut rules, mut enclosing) = (Vec::new(), Vec::new());
     for line in lines {
@@ -47,14 +50,15 @@ fn condition(text: &str) -> Option<(IpNet, bool)> {
     Some((parse(pattern)?, (text.len() - pattern.len()) % 2 == 1))
 }
 
-/// An address, or a network without host bits. Brackets around the address are optional.
+/// Parses an IP address, or a network without host bits. Brackets around the address are optional.
 pub(super) fn parse(text: &str) -> Option<IpNet> {
     let text = text.replace(['[', ']'], "");
     let network = text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
     network.filter(|network: &IpNet| network.trunc() == *network)
 }
 
-/// The network of a key such as `192.0.2` or `2001:db8`: the first groups of an address.
+/// Returns the network that an access table key such as `192.0.2` or `2001:db8` stands for. Such a
+/// key is the first groups of an address.
 pub(super) fn of_key(key: &str) -> Option<IpNet> {
     if let Ok(address) = key.parse::<IpAddr>() {
         return Some(address.into());
@@ -69,7 +73,7 @@ pub(super) fn of_key(key: &str) -> Option<IpNet> {
     text.parse().ok()
 }
 
-/// The keys that match all addresses of a network, the longest first.
+/// Returns the access table keys that match all addresses of `network`, longest first.
 pub(super) fn keys(network: IpNet) -> Vec<String> {
     let (groups, separator, bits): (Vec<String>, _, _) = match network.addr() {
         IpAddr::V4(v4) => (v4.octets().map(|group| group.to_string()).into(), ".", 8),

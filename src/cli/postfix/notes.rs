@@ -1,44 +1,44 @@
-//! What is not converted exactly.
+//! Notes for the operator on the parts of a Postfix configuration that are not converted exactly.
 
 use std::collections::BTreeSet;
 
-/// The source of parameters.
+/// The Postfix file that sets parameters.
 pub(super) const MAIN_CF: &str = "main.cf";
-/// The source of services.
+/// The Postfix file that defines services.
 pub(super) const MASTER_CF: &str = "master.cf";
 
-/// An entry of Postfix's configuration.
+/// The location of an entry in Postfix's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
-    /// A table, a parameter that is a list, or a file.
+    /// The name of the table, list parameter or file that contains the entry.
     pub(super) source: String,
     pub(super) key: String,
 }
 
-/// What a difference means, the worst first.
+/// The severity of a difference between Postfix and the fleet, from worst to mildest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Risk {
     /// Mail that Postfix delivers may be rejected, wait, or go elsewhere.
     Mail,
-    /// The file cannot express it, so the operator must set it on the hosts.
+    /// The generated file cannot express the entry, so the operator must configure it on the hosts.
     Setup,
     Other,
 }
 
-/// An entry that is not converted exactly.
+/// A note on an entry of Postfix's configuration that is not converted exactly.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Note {
     pub(super) risk: Risk,
-    /// What differs. The report has each cause once.
+    /// How the fleet differs from Postfix. The report groups notes by this text.
     pub(super) cause: &'static str,
     pub(super) place: Place,
-    /// What is particular about this entry; may be empty.
+    /// Details that apply only to this entry. The text may be empty.
     pub(super) detail: String,
-    /// The domain or address that it concerns, unless it concerns the whole site.
+    /// The domain or address that the note concerns, or `None` if it concerns the whole site.
     pub(super) affected: Option<String>,
 }
 
-/// Each note once, in the order of the report.
+/// The notes of an import, without duplicates and in the order of the report.
 pub(super) type Notes = BTreeSet<Note>;
 
 impl Place {
@@ -46,7 +46,7 @@ impl Place {
         Self { source: source.to_owned(), key: key.to_owned() }
     }
 
-    /// A parameter of `main.cf`.
+    /// Returns the location of the parameter `name` in `main.cf`.
     pub(super) fn parameter(name: &str) -> Self {
         Self::new(MAIN_CF, name)
     }

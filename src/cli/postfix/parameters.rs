@@ -1,4 +1,4 @@
-//! Lists the parameters and services that are not converted. Pure.
+//! Lists the Postfix parameters and services that are not converted. This module does no I/O.
 //!
 //! A parameter is listed unless it is known to be converted or to have no effect that a sender or a
 //! customer's server could observe. Names are exact, each checked against postconf(5). Values are
@@ -10,7 +10,7 @@ use super::config::{Config, Service, words};
 use super::networks;
 use super::notes::{MASTER_CF, Notes, Place, Risk};
 
-/// Converted if `main.cf` has them.
+/// The parameters that are converted only if they are set in `main.cf`.
 const CONVERTED: &str = "\
     mydestination myorigin relay_domains relayhost virtual_maps virtual_alias_domains \
     virtual_alias_maps virtual_mailbox_domains transport_maps relocated_maps canonical_maps \
@@ -21,7 +21,8 @@ const CONVERTED: &str = "\
     relay_destination_recipient_limit default_destination_concurrency_limit \
     smtp_destination_concurrency_limit relay_destination_concurrency_limit";
 
-/// Also converted as options of the SMTP server.
+/// The parameters that are converted both from `main.cf` and from the SMTP server's options in
+/// `master.cf`.
 const OF_SERVER: &str = "\
     smtpd_client_restrictions smtpd_helo_restrictions smtpd_sender_restrictions \
     smtpd_recipient_restrictions smtpd_relay_restrictions smtpd_data_restrictions \
@@ -32,14 +33,16 @@ const OF_SERVER: &str = "\
     postscreen_denylist_action postscreen_blacklist_action postscreen_dnsbl_sites \
     postscreen_dnsbl_action postscreen_dnsbl_threshold";
 
-/// Also converted as options of an SMTP client.
+/// The parameters that are converted both from `main.cf` and from an SMTP client's options in
+/// `master.cf`.
 const OF_CLIENT: &str = "\
     smtp_fallback_relay smtp_tcp_port smtp_dns_support_level disable_dns_lookups \
     smtp_tls_policy_maps smtp_tls_security_level smtp_enforce_tls smtp_tls_enforce_peername \
     smtp_tls_secure_cert_match smtp_tls_verify_cert_match smtp_tls_wrappermode \
     smtp_never_send_ehlo smtp_discard_ehlo_keywords";
 
-/// Files, logs, caches, local mail, and details of features that are listed as a whole.
+/// The parameters that need no note. They concern files, logs, caches, local mail, or details of
+/// features that get a note as a whole.
 const WITHOUT_EFFECT: &str = "\
     command_directory config_directory daemon_directory data_directory html_directory \
     manpage_directory meta_directory queue_directory readme_directory sample_directory \
@@ -60,7 +63,7 @@ const WITHOUT_EFFECT: &str = "\
     smtpd_sasl_local_domain smtpd_sasl_security_options broken_sasl_auth_clients \
     master_service_disable";
 
-/// Not converted, and able to change where mail arrives.
+/// The parameters that are not converted although they can change where mail arrives.
 const DIVERTING: &str = "\
     always_bcc recipient_bcc_maps sender_bcc_maps smtp_generic_maps smtpd_command_filter \
     sender_dependent_relayhost_maps sender_dependent_default_transport_maps masquerade_classes \
@@ -111,8 +114,9 @@ pub(super) fn list(config: &Config, notes: &mut Notes) {
     }
 }
 
-/// The addresses from which Postfix delivers because each is the only one of its family in
-/// `inet_interfaces` (postconf(5)). A name may stand for such an address.
+/// Returns the addresses from which Postfix delivers because each is the only one of its family in
+/// `inet_interfaces` (postconf(5)). Hostnames are included, since they may stand for such an
+/// address.
 fn source_addresses(interfaces: &str) -> Vec<&str> {
     let words = words(interfaces);
     let address = |word: &str| word.trim_matches(['[', ']']).parse::<IpAddr>().ok();
@@ -130,7 +134,8 @@ fn is_same(one: &str, other: &str) -> bool {
     words(&one.to_lowercase()) == words(&other.to_lowercase())
 }
 
-/// Why a parameter that is not converted matters; `None` if it does not.
+/// Returns the risk and the cause to report for an unconverted parameter, or `None` if the
+/// parameter does not matter.
 fn reason(name: &str, value: &str) -> Option<(Risk, &'static str)> {
     let is_loopback = |word: &&str| {
         networks::parse(word).is_some_and(|network| network.addr().to_canonical().is_loopback())

@@ -6,10 +6,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail};
 
-/// Where packages install the programs. It is not in the `PATH` of most users.
+/// The folder in which packages install `postconf` and `postmap`. It is not in the `PATH` of most
+/// users.
 const PROGRAM_FOLDER: &str = "/usr/sbin";
 
-/// The programs, for one configuration.
+/// A runner of `postconf` and `postmap` for one Postfix configuration.
 #[derive(Debug)]
 pub(super) struct Programs {
     /// The folder with `main.cf`.
@@ -17,37 +18,40 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    /// The output of `postconf`.
+    /// Runs `postconf` with `arguments` and returns its output.
     pub(super) fn postconf(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        // Otherwise it fails on a machine that lacks the addresses of the mail server.
+        // Without this override, `postconf` fails on a machine that lacks the addresses of the mail
+        // server.
         let arguments = [&["-o", "inet_interfaces=all"], arguments].concat();
         run("postconf", Some(&self.folder), &arguments, "")
     }
 
-    /// The value of `inet_interfaces`, which [`Programs::postconf`] hides.
+    /// Returns the configured value of `inet_interfaces`, which [`Programs::postconf`] overrides.
     pub(super) fn interfaces(&self) -> anyhow::Result<String> {
-        // Only the default of `mynetworks` needs these addresses on this machine.
+        // `mynetworks` is overridden, because only its default requires this machine to have the
+        // addresses in `inet_interfaces`.
         run("postconf", Some(&self.folder), &["-o", "mynetworks=", "-hx", "inet_interfaces"], "")
     }
 
-    /// The parameters that Postfix has, with their defaults.
+    /// Returns all parameters of Postfix with their default values, as `postconf` prints them.
     pub(super) fn defaults(&self) -> anyhow::Result<String> {
         run("postconf", Some(&self.folder), &["-dx"], "")
     }
 
-    /// All entries of a table.
+    /// Returns all entries of a lookup table, as pairs of key and value.
     pub(super) fn list(&self, table: &str) -> anyhow::Result<Vec<(String, String)>> {
         self.postmap(&["-s", table], "")
     }
 
-    /// The entries of a table for those keys that have one.
+    /// Looks up `keys`, one per line, in a table, and returns the entries that exist.
     pub(super) fn query(&self, table: &str, keys: &str) -> anyhow::Result<Vec<(String, String)>> {
         self.postmap(&["-q", "-", table], keys)
     }
 
     fn postmap(&self, arguments: &[&str], input: &str) -> anyhow::Result<Vec<(String, String)>> {
         let output = match run("postmap", Some(&self.folder), arguments, input) {
-            // It has no option to override a parameter, but tables are the same without them.
+            // `postmap` has no option to override `inet_interfaces`, so it runs again without the
+            // configuration folder. The tables do not depend on parameters.
             Err(error) if error.to_string().contains("inet_interfaces") => {
                 run("postmap", None, arguments, input)
             }

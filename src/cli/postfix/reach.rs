@@ -1,4 +1,5 @@
-//! What can be known about the keys of a table that cannot be listed. Pure.
+//! Estimates which keys a Postfix table may have if it cannot be listed, such as a `regexp` or LDAP
+//! table. This module does no I/O.
 //!
 //! The entry `/@acme\.test$/` makes the recipients of one domain unknown, not those of all.
 
@@ -12,44 +13,44 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 use super::address::parts;
 use super::step::Action;
 
-/// The keys that a table may have.
+/// The keys that may exist in a lookup table that cannot be listed.
 #[derive(Debug, Default)]
 pub(super) struct Reach {
     /// Keys that are worth a query: `user@domain`, `user@` in any domain, `@domain` and `domain`.
     pub(super) keys: BTreeSet<String>,
-    /// Where it may have addresses that are not among `keys`.
+    /// The scopes in which the table may have addresses that are not among `keys`.
     open: Vec<Open>,
-    /// Where a pattern may match some of those addresses, and not others.
+    /// The scopes of `open` in which a pattern may match some unknown addresses and not others.
     partial: Vec<Open>,
-    /// Whether all its entries are known to reject, so that it exempts nobody.
+    /// Whether all entries of the table are known to reject mail, so that the table exempts nobody.
     pub(super) only_rejects: bool,
 }
 
 #[derive(Debug, Clone)]
 enum Open {
-    /// In addresses that end with this text.
+    /// The scope covers the addresses that end with this text.
     Ending(String),
-    /// In domains that begin with this text.
+    /// The scope covers the domains that begin with this text.
     Beginning(String),
 }
 
 impl Reach {
-    /// Any key.
+    /// Returns the estimate for a table that may have any key.
     pub(super) fn everything() -> Self {
         Self { open: vec![Open::Ending(String::new())], ..Self::default() }
     }
 
-    /// Any address in these domains.
+    /// Returns the estimate for a table that may have any address in `domains`.
     pub(super) fn of_domains(domains: &[&str]) -> Self {
         let keys: BTreeSet<String> =
             domains.iter().map(|domain| format!("@{}", domain.to_lowercase())).collect();
         Self { open: keys.iter().cloned().map(Open::Ending).collect(), keys, ..Self::default() }
     }
 
-    /// The reach of the lines of a `regexp` or `pcre` table.
+    /// Estimates the keys that the lines of a `regexp` or `pcre` table may match.
     pub(super) fn of_patterns(lines: &[String]) -> Self {
         let mut reach = Self { only_rejects: true, ..Self::default() };
-        // A condition only narrows the lines that it encloses.
+        // An `if` line adds no keys, because it only narrows the lines that it encloses.
         let (conditions, rules): (Vec<_>, Vec<_>) =
             lines.iter().partition(|line| line.starts_with("if") || line.starts_with("endif"));
         for line in rules {
@@ -67,12 +68,13 @@ impl Reach {
         reach
     }
 
-    /// Whether it may have unknown addresses in this domain.
+    /// Returns whether the table may have addresses in `domain` that are not among its known keys.
     pub(super) fn is_open(&self, domain: &str) -> bool {
         self.open.iter().any(|open| open.covers(domain))
     }
 
-    /// Whether it may treat unknown names differently in the domain of this key.
+    /// Returns whether the table may match some unknown addresses in the domain of `key`, and not
+    /// others.
     pub(super) fn is_partial(&self, key: &str) -> bool {
         self.partial.iter().any(|open| open.covers(parts(key).1))
     }
@@ -113,8 +115,8 @@ impl Open {
     }
 }
 
-/// The expression and the result of a line such as `/^jane@/ OK`. The expression is `None` if it is
-/// negated, has flags, or has a syntax that differs between the libraries.
+/// Parses a line such as `/^jane@/ OK` into its expression and its result. The expression is `None`
+/// if it is negated, has flags other than `i`, or has a syntax that our regex library rejects.
 fn parse(line: &str) -> Option<(Option<Hir>, &str)> {
     let mut chars = line.trim_start_matches('!').chars();
     let (delimiter, mut is_escaped) = (chars.next()?, false);
@@ -129,8 +131,9 @@ fn parse(line: &str) -> Option<(Option<Hir>, &str)> {
     Some((parser.parse(pattern).ok().filter(|_| is_plain), result.trim()))
 }
 
-/// Whether an expression matches all unknown names of a domain, or none. That is certain if it has
-/// only wildcards such as `.+`, and texts that belong to the domain: `^(.+)@.*\.acme\.test$`.
+/// Returns whether an expression matches either all unknown local parts of a domain or none. That
+/// is certain if it has only wildcards such as `.+`, and literals that belong to the domain:
+/// `^(.+)@.*\.acme\.test$`.
 fn ignores_names(expression: &Hir) -> bool {
     let is_domain = |(text, is_whole): &(String, bool)| {
         let is_in_domain = text.contains('.') && !text.contains('@');
@@ -154,14 +157,16 @@ fn is_wildcard(part: &Hir) -> bool {
     }
 }
 
-/// Whether it matches each character of a name.
+/// Returns whether `part` is a character class that matches every printable character of a local
+/// part.
 fn is_any(part: &Hir) -> bool {
     let HirKind::Class(Class::Bytes(class)) = part.kind() else { return false };
     let has = |byte| class.iter().any(|range| (range.start()..=range.end()).contains(&byte));
     (b'!'..=b'~').all(|byte| byte == b'@' || has(byte))
 }
 
-/// The texts with one of which each match begins or ends, and whether each is the whole match.
+/// Returns the literal prefixes or suffixes of an expression, one of which every match has. Each
+/// comes with whether it is the whole match.
 fn literals(expression: &Hir, kind: ExtractKind) -> Option<Vec<(String, bool)>> {
     let found = Extractor::new().kind(kind).extract(expression);
     let texts = found.literals()?.iter().map(|literal| {

@@ -1,4 +1,5 @@
-//! Shows the notes by cause: all of them in the file, and a summary on the terminal. Pure.
+//! Formats the notes of a Postfix import by cause: in full for the generated file, and as a summary
+//! for the terminal. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -6,16 +7,16 @@ use super::address::parts;
 use super::notes::{Note, Notes, Risk};
 use crate::output::{brief, clean, counted};
 
-/// Lines of the summary: two screens.
+/// The maximum number of lines in the summary, which fill about two screens.
 const LINES_MAX: usize = 44;
-/// Characters of a line of examples.
+/// The maximum number of characters of an example in the summary.
 const WIDTH: usize = 160;
-/// Entries that the summary shows for a cause that puts mail at risk.
+/// The maximum number of entries that the summary shows for a cause that puts mail at risk.
 const EXAMPLES_MAX: usize = 2;
-/// Domains and addresses that are named for one entry.
+/// The maximum number of domains and addresses that the report names for one entry.
 const AFFECTED_MAX: usize = 20;
 
-/// The notes of one cause.
+/// The notes that have the same risk and cause.
 struct Group<'a>(&'a [&'a Note]);
 
 fn groups<'a>(notes: &'a [&'a Note]) -> impl Iterator<Item = Group<'a>> {
@@ -33,7 +34,8 @@ impl Group<'_> {
         format!("not exact, {risk}: {cause}")
     }
 
-    /// A line for each entry of Postfix, however many addresses it concerns.
+    /// Returns one line for each Postfix entry in the group, however many addresses the entry
+    /// concerns.
     fn entries(&self) -> impl Iterator<Item = String> {
         self.0.chunk_by(|a, b| (&a.place, &a.detail) == (&b.place, &b.detail)).map(|same| {
             let Note { place, detail, .. } = same[0];
@@ -67,17 +69,17 @@ fn some(names: &[&str], most: usize) -> String {
     }
 }
 
-/// Keys and errors may have any characters.
+/// Returns `line` without control characters, which table keys and error messages may contain.
 fn printable(line: &str) -> String {
     clean(&line.replace(['\n', '\t'], " "))
 }
 
-/// The domains that the fleet treats differently, or lacks.
+/// Returns the domains that the fleet lacks, or treats differently than Postfix does.
 pub(super) fn inexact_domains(notes: &Notes) -> BTreeSet<&str> {
     notes.iter().filter_map(|note| Some(parts(note.affected.as_deref()?).1)).collect()
 }
 
-/// The lines for the terminal.
+/// Returns the lines of the short report that is printed on the terminal.
 pub(super) fn summary(notes: &Notes) -> Vec<String> {
     let (notes, mut lines) = (Vec::from_iter(notes), Vec::new());
     for (shown, summary) in groups(&notes).map(|group| group.summary()).enumerate() {
@@ -91,7 +93,7 @@ pub(super) fn summary(notes: &Notes) -> Vec<String> {
     lines
 }
 
-/// The lines for the file.
+/// Returns the lines of the complete report, which become comments in the generated file.
 pub(super) fn full(notes: &Notes) -> Vec<String> {
     let (domains, notes) = (Vec::from_iter(inexact_domains(notes)), Vec::from_iter(notes));
     let mut lines = Vec::new();

@@ -1,4 +1,5 @@
-//! The restrictions of Postfix's SMTP server, and their result for a stranger's mail. Pure.
+//! Evaluates the restrictions of Postfix's SMTP server for mail from an untrusted client. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +13,19 @@ use super::notes::Place;
 use super::step::{Action, MYNETWORKS, Step, Subject, parse};
 use super::table::{Content, Maps, TableEntry};
 
-/// Classes that name further classes, so that one that names itself ends.
+/// The maximum depth of nested restriction classes. It stops a class that names itself.
 const NESTING_MAX: usize = 20;
-/// postscreen is modeled as a list before those of `smtpd`: its exemptions, and its DNS lists.
+/// The name of the restriction list that models postscreen's exemptions and DNS lists. It is
+/// evaluated before the lists of `smtpd`.
 pub(super) const POSTSCREEN: &str = "postscreen_access_list";
 
-/// All lists of restrictions.
+/// All restriction lists of Postfix's SMTP server, with their classes and access tables.
 #[derive(Debug)]
 pub(super) struct Restrictions {
     /// The names of parameters and their restrictions, in the order of their evaluation.
     lists: Vec<(String, Vec<Step>)>,
     classes: BTreeMap<String, Vec<Step>>,
-    /// The access tables.
+    /// The access tables, by what they look up and by name.
     pub(super) tables: BTreeMap<(Subject, String), Maps>,
     exemptions: BTreeMap<(Subject, String), Criteria>,
     /// Whether `reject` in the access list of postscreen has an effect.
@@ -32,27 +34,28 @@ pub(super) struct Restrictions {
     addresses: Addresses,
 }
 
-/// The part of a transaction that is known. No access table has an entry for the other parts.
+/// The one part of an SMTP transaction for which the restrictions are evaluated. Access tables are
+/// assumed to have no entry for the other parts.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Probe<'a> {
     Nobody,
-    /// A recipient in a domain that Postfix has no class for.
+    /// The recipient is in a domain that belongs to none of Postfix's address classes.
     Foreign(&'a str),
     Recipient(&'a str),
     Sender(&'a str),
     ClientName(&'a str),
-    /// The addresses of a network that no smaller entry contains.
+    /// The client is in this network, but in no smaller network that has its own entry.
     Network(IpNet),
 }
 
-/// The result of all lists.
+/// The result of evaluating all restriction lists for one transaction.
 #[derive(Debug, Default)]
 pub(super) struct Walk<'a> {
-    /// What rejects the mail permanently.
+    /// The restriction or table entry that rejects the mail, if any.
     pub(super) rejected_by: Option<Place>,
     /// The first entry of an access table that applies.
     pub(super) entry: Option<Place>,
-    /// Whether such an entry ends a list with success.
+    /// Whether an entry of an access table has ended a restriction list by permitting the mail.
     pub(super) is_permitted: bool,
     /// The restrictions that were evaluated, each with the name of its list.
     pub(super) reached: BTreeMap<Step, &'a str>,
@@ -60,20 +63,21 @@ pub(super) struct Walk<'a> {
     pub(super) unconverted: BTreeSet<Place>,
     /// The entries that send the mail, or a copy, to another recipient or server.
     pub(super) diverted: BTreeSet<Place>,
-    /// The exemptions so far in the current list.
+    /// The criteria by which earlier restrictions in the current list may have permitted mail.
     exemptions: Criteria,
 }
 
-/// What ends a list.
+/// The decision that ends the evaluation of a restriction list.
 enum End {
     Permit,
-    /// Only certain clients or senders may write. That is listed, and not converted.
+    /// Only certain clients or senders may send mail. The import reports this, and does not convert
+    /// it.
     Exclusive,
     Reject(Place),
 }
 
 impl Restrictions {
-    /// `load` reads a table.
+    /// Parses the restriction lists in `config`, calling `load` to read each access table.
     pub(super) fn new(config: &Config, mut load: impl FnMut(&str) -> Maps) -> Self {
         let mut names = ["client", "helo", "sender", "recipient", "relay", "data", "end_of_data"];
         if is_yes(config.of_server("smtpd_relay_before_recipient_restrictions")) {
@@ -196,7 +200,8 @@ impl Restrictions {
         None
     }
 
-    /// Look up the probe in an access table, and act on the result.
+    /// Looks up `probe` in an access table and applies the action found. Returns the decision if
+    /// the action ends the list.
     fn access<'a>(
         &'a self,
         list: &'a str,
@@ -273,13 +278,13 @@ impl Restrictions {
 }
 
 impl Walk<'_> {
-    /// Whether the list has had no other exemptions so far than these.
+    /// Returns whether all exemptions so far in the current list are of the kinds in `kept`.
     fn keeps(&self, kept: &[Criterion]) -> bool {
         self.exemptions.iter().all(|criterion| kept.contains(criterion))
     }
 }
 
-/// Whether postscreen runs, and this test of it has an effect.
+/// Returns whether postscreen runs and its parameter `action` is `enforce` or `drop`.
 pub(super) fn is_enforced(config: &Config, action: &str) -> bool {
     let screen = config.listener().filter(|service| service.program == "postscreen");
     screen.is_some() && ["enforce", "drop"].contains(&config.of(screen, action))
@@ -295,8 +300,8 @@ fn postscreen(config: &Config) -> (String, Vec<Step>) {
     (POSTSCREEN.to_owned(), steps)
 }
 
-/// The parameter as a `cidr` table. The host itself sends no mail through the fleet.
-/// `None` if it names files, tables or hosts.
+/// Returns `mynetworks` as an inline `cidr` table, or `None` if it names files, tables or hosts.
+/// Loopback networks are not permitted, because the host itself sends no mail through the fleet.
 fn mynetworks(config: &Config) -> Option<String> {
     let written = config.written.get(MYNETWORKS).map_or("", String::as_str);
     let line = |word: &str| {

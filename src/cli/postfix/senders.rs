@@ -1,7 +1,9 @@
-//! Converts access tables to the fleet's rules about senders and clients. Pure.
+//! Converts Postfix's access tables to the fleet's rules about senders and clients. This module
+//! does no I/O.
 //!
 //! Postfix takes the first entry that matches, and the fleet the most specific rule. So each key is
-//! followed through all restrictions, and gets a rule if the result differs from that above it.
+//! followed through all restrictions, and gets a rule if its result differs from that of the next
+//! broader pattern.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +18,17 @@ use super::site::Site;
 use super::step::{Step, Subject};
 use super::table::Content;
 
-/// Precedes the name of a client in a pattern.
+/// The prefix of a pattern that matches the hostname of a client.
 const CLIENT: &str = "client:";
 
-/// Rules by pattern.
+/// The converted sender rules, by the pattern that each matches.
 pub(super) type Rules = BTreeMap<String, SenderRule>;
 
 /// The keys of all access tables.
 #[derive(Default)]
 struct Keys {
     networks: BTreeSet<IpNet>,
-    /// Addresses, domains and `*.DOMAIN`.
+    /// The keys that are not networks: addresses, domains and `*.DOMAIN`.
     names: BTreeSet<(Subject, String)>,
 }
 
@@ -38,7 +40,8 @@ pub(super) fn rules(site: &Site, notes: &mut Notes) -> Rules {
         rules: Rules::new(),
         notes,
     };
-    // In order of address and length, so a network follows those that contain it.
+    // The networks are sorted by address and prefix length, so each follows the networks that
+    // contain it.
     for network in networks {
         let above = std::iter::successors(network.supernet(), IpNet::supernet);
         let above = above.map(|network| network.to_string());
@@ -106,14 +109,15 @@ const DIVERTED: &str = "the fleet has no actions FILTER, REDIRECT and BCC";
 
 struct Converter<'a> {
     site: &'a Site,
-    /// The result for mail that no table has an entry for.
+    /// The result of the restrictions for mail that matches no entry of any access table.
     usual: Walk<'a>,
     rules: Rules,
     notes: &'a mut Notes,
 }
 
 impl Converter<'_> {
-    /// `above`: the patterns that apply if this one has no rule, in order.
+    /// Adds a rule for `pattern` if Postfix's result for `probe` differs from the inherited rule.
+    /// `above` has the broader patterns that `pattern` inherits from, most specific first.
     fn add(
         &mut self,
         subject: Subject,
@@ -126,7 +130,8 @@ impl Converter<'_> {
         self.notes.extend(unconverted(&walk));
         let mut above = above.filter_map(|pattern| sender_pattern(&pattern).ok());
         let inherited = above.find_map(|pattern| self.rules.get(&pattern)).copied();
-        // What is allowed skips these checks, so `OK` gets a rule only if it skips one, too.
+        // An allow rule skips DNS blocklists and the check of the sender domain, so `OK` gets such
+        // a rule only if it also skips one of these checks.
         let is_skipped = |step: &Step| {
             matches!(step, Step::Blocklist(_) | Step::RejectUnknownSenderDomain)
                 && !walk.reached.contains_key(step)
@@ -153,15 +158,16 @@ impl Converter<'_> {
         }
     }
 
-    /// The restrictions that Postfix applies after an entry, and the fleet does not. `is_domain`:
-    /// it is for all recipients of a domain, which has its own option for callouts.
+    /// Returns the restrictions that Postfix applies after an entry, and the fleet does not.
+    /// `is_domain` is true if the entry covers all recipients of a domain, which has its own option
+    /// for callouts.
     fn skipped(&self, walk: &Walk<'_>, is_allowed: bool, is_domain: bool) -> Vec<String> {
         let is_skipped = |step: &&Step| {
             let is_usual = self.usual.reached.contains_key(step);
             match step {
                 Step::RejectUnverified => !is_usual && !is_domain,
                 Step::Blocklist(_) | Step::RejectUnknownSenderDomain => !is_usual || is_allowed,
-                // If it applies to everybody, it is listed as such.
+                // A restriction that applies to all mail is reported once, and not for each entry.
                 Step::Access(..) | Step::Other(_) | Step::Allowlist(_) | Step::Reject => !is_usual,
                 Step::Permit
                 | Step::PermitOwnDomains

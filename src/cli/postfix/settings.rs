@@ -1,4 +1,5 @@
-//! Converts parameters and restrictions to settings of the fleet. Pure.
+//! Converts Postfix's parameters and restrictions to settings of the fleet. This module does no
+//! I/O.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,10 @@ use super::restrictions::{POSTSCREEN, Probe, Walk, is_enforced};
 use super::site::Site;
 use super::step::{Step, without_keys};
 
-/// An allowlist outweighs all blocklists.
+/// The weight of a DNS allowlist, chosen to outweigh all blocklists.
 const ALLOWLIST_WEIGHT: i32 = -100;
 
-/// Values by the name of their setting.
+/// The converted values of the fleet's settings, by setting name.
 pub(super) type Values = BTreeMap<&'static str, String>;
 
 struct Converter<'a> {
@@ -62,7 +63,8 @@ impl Converter<'_> {
         self.notes.insert(Place::parameter(parameter).note(risk, cause));
     }
 
-    /// In Postfix, 0 means that there is no limit.
+    /// Converts `message_size_limit` to the nearest size that the fleet allows. In Postfix, 0 means
+    /// no limit.
     fn message_size(&mut self) {
         let (setting, parameter) = (settings::smtp::MESSAGE_SIZE_MAX.setting, "message_size_limit");
         let text = self.config.of_server(parameter);
@@ -149,7 +151,8 @@ impl Converter<'_> {
         }
     }
 
-    /// The lists of postscreen keep their weights. Each list of `smtpd` suffices alone.
+    /// Converts the DNS lists. The lists of postscreen keep their weights, and each blocklist of
+    /// `smtpd` gets enough weight to reject mail alone.
     fn dns_lists(&mut self, usual: &Walk<'_>) {
         let config = self.config;
         let threshold = match is_enforced(config, "postscreen_dnsbl_action") {
@@ -182,7 +185,8 @@ impl Converter<'_> {
     }
 }
 
-/// A time of Postfix whose default unit is the day, as the fleet writes it.
+/// Converts a Postfix time value, whose default unit is the day, to the fleet's syntax for
+/// durations.
 fn duration(text: &str) -> String {
     match text.strip_suffix('w').map(str::parse::<u32>) {
         Some(Ok(weeks)) => format!("{}d", u64::from(weeks) * 7),

@@ -13,38 +13,43 @@ use super::restrictions::Restrictions;
 use super::step::Subject;
 use super::table::{Content, DomainList, Maps, Table};
 
-/// An address class (ADDRESS_CLASS_README).
+/// An address class of Postfix, such as the relay domains (see its `ADDRESS_CLASS_README`).
 #[derive(Debug)]
 pub(super) struct Class {
     pub(super) domains: DomainList,
-    /// The parameter with its transport. `None` for virtual alias domains, which have none.
+    /// The parameter that names the transport of the class, or `None` for virtual alias domains,
+    /// which have no transport.
     pub(super) transport: Option<&'static str>,
-    /// The valid recipients; all are valid if it has no table.
+    /// The tables of valid recipients. If there is no table, all recipients are valid.
     pub(super) recipients: Maps,
-    /// The same without directories and databases, which need not be asked about each name.
+    /// The tables of `recipients` except for directories and databases, which need not be queried
+    /// for each name.
     pub(super) recipients_in_files: Maps,
 }
 
-/// Tables that replace recipients.
+/// The tables of one stage of recipient rewriting, such as `virtual_alias_maps`.
 #[derive(Debug)]
 pub(super) struct Rewriting {
     pub(super) maps: Maps,
-    /// Whether the result gets the extension that the key lacks.
+    /// Whether an address extension that the key did not match is added to the result
+    /// (`propagate_unmatched_extensions`).
     pub(super) keeps_extension: bool,
-    /// Whether it applies to the envelope. In any case, its keys are valid recipients.
+    /// Whether the rewriting applies to envelope recipients. The keys of its tables are valid
+    /// recipients either way.
     pub(super) changes_envelope: bool,
 }
 
-/// All that decides about a recipient.
+/// A Postfix configuration with all the tables that decide what happens to a recipient.
 #[derive(Debug)]
 pub(super) struct Site {
     pub(super) config: Config,
     pub(super) addresses: Addresses,
-    /// `$myorigin`.
+    /// The domain in Postfix's parameter `myorigin`.
     pub(super) origin: String,
-    /// In the order in which a domain is looked for; the local one is the first.
+    /// The address classes, in the order in which Postfix searches them for a domain. The local
+    /// class is first.
     pub(super) classes: Vec<Class>,
-    /// In the order of their use.
+    /// The stages of recipient rewriting, in the order in which Postfix applies them.
     pub(super) rewritings: Vec<Rewriting>,
     pub(super) transports: Maps,
     pub(super) relocated: Maps,
@@ -53,14 +58,14 @@ pub(super) struct Site {
     pub(super) tls_policies: BTreeMap<String, Maps>,
     /// The port of each name in `/etc/services`.
     pub(super) ports: BTreeMap<String, u16>,
-    /// The tables that matter to a relay.
+    /// The lookup tables that matter to a relay, which excludes the tables of local users.
     tables: Vec<Rc<Table>>,
 }
 
-/// The names in all tables.
+/// The domains and local parts that occur as keys in the tables of a site.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    /// The domains with their local parts.
+    /// The local parts that occur in the tables, by domain.
     pub(super) domains: BTreeMap<String, BTreeSet<String>>,
     /// Local parts with an entry for all domains.
     pub(super) everywhere: BTreeSet<String>,
@@ -136,10 +141,10 @@ impl Site {
         names
     }
 
-    /// Note the tables whose entries may be incomplete or out of date.
+    /// Adds a note for each table whose entries may be incomplete or out of date.
     ///
     /// # Errors
-    /// If one cannot be read: any of its entries could change any answer.
+    /// Fails if a table cannot be read, because any of its entries could change any answer.
     pub(super) fn list_tables(&self, notes: &mut Notes) -> anyhow::Result<()> {
         let access: Vec<_> = self.restrictions.tables.values().flat_map(Maps::members).collect();
         for table in &self.tables {
@@ -180,7 +185,8 @@ impl Names {
     }
 }
 
-/// Debian allows the name of a file as `myorigin`.
+/// Returns the domain that a value of `myorigin` stands for. On Debian, the value may be the path
+/// of a file that contains the domain.
 fn origin(value: &str) -> anyhow::Result<String> {
     let text = match value.starts_with('/') {
         true => std::fs::read_to_string(value)
@@ -190,7 +196,8 @@ fn origin(value: &str) -> anyhow::Result<String> {
     Ok(words(&text).first().map(|name| name.to_lowercase()).unwrap_or_default())
 }
 
-/// Small containers have no `/etc/services`. Next hops with other names are then listed.
+/// Returns the TCP port of each name in `/etc/services`. Small containers lack that file, so the
+/// usual mail ports are built in; next hops with other port names are then reported as invalid.
 fn ports() -> BTreeMap<String, u16> {
     let usual = "smtp 25/tcp\nsmtps 465/tcp submissions\nsubmission 587/tcp\n".to_owned();
     let text = usual + &std::fs::read_to_string("/etc/services").unwrap_or_default();

@@ -1,13 +1,13 @@
-//! One restriction of Postfix's SMTP server. Pure.
+//! Parses and formats single restrictions of Postfix's SMTP server. This module does no I/O.
 
 use std::fmt;
 
 use mxfleet_cluster::settings;
 
-/// The name of an access table that permits the clients in that parameter.
+/// The name of the synthetic access table that stands for `permit_mynetworks`.
 pub(super) const MYNETWORKS: &str = "mynetworks";
 
-/// What an access table has entries for.
+/// The part of an SMTP transaction that is looked up in an access table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Client,
@@ -29,7 +29,7 @@ impl Subject {
     }
 }
 
-/// The result in an access table (access(5)).
+/// The action that an entry of an access table specifies (access(5)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Permit,
@@ -37,7 +37,7 @@ pub(super) enum Action {
     Dunno,
     /// The mail, or a copy, goes to another recipient or server.
     Divert,
-    /// Another one that the fleet does not have, such as `HOLD`.
+    /// The action is any other that the fleet lacks, such as `HOLD`.
     Unsupported,
     Restrictions,
 }
@@ -62,7 +62,8 @@ impl Action {
     }
 }
 
-/// A restriction. `Display` shows it as Postfix writes it, without the keys of DNS lists.
+/// A restriction of Postfix's SMTP server. `Display` shows it as Postfix writes it, without the
+/// secret keys of DNS lists.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
     Permit,
@@ -75,10 +76,11 @@ pub(super) enum Step {
     RejectUnverified,
     RejectUnknownSenderDomain,
     Access(Subject, String),
-    /// A DNS list, as `zone` or `zone=answer`.
+    /// The client is rejected if it is on this DNS list, which is written as `zone` or
+    /// `zone=answer`.
     Blocklist(String),
     Allowlist(String),
-    /// A restriction class, or something that the fleet does not have.
+    /// The word is the name of a restriction class, or a restriction that the fleet lacks.
     Other(String),
 }
 
@@ -101,13 +103,13 @@ impl fmt::Display for Step {
     }
 }
 
-/// DNS lists without the keys of their subscriber.
+/// Returns the names of DNS lists with their secret subscriber keys hidden.
 pub(super) fn without_keys(lists: &str) -> String {
     settings::without_secrets(settings::filter::DNS_LISTS.setting.name, lists).into_owned()
 }
 
-/// The restrictions in a list, except for those that have no effect on a stranger's mail.
-/// `implied`: what a table without the name of a check is for.
+/// Parses a restriction list, omitting restrictions that have no effect on mail from untrusted
+/// clients. `implied` is the subject of a table that no `check_*_access` precedes.
 pub(super) fn parse(words: &[&str], implied: Option<Subject>) -> Vec<Step> {
     let (mut words, mut steps, mut only_warns) = (words.iter().copied(), Vec::new(), false);
     while let Some(word) = words.next() {
@@ -133,8 +135,8 @@ pub(super) fn parse(words: &[&str], implied: Option<Subject>) -> Vec<Step> {
             ("reject_rbl_client" | "reject_rbl", ..) => Some(Step::Blocklist(argument())),
             ("permit_dnswl_client", ..) => Some(Step::Allowlist(argument())),
             ("permit_mynetworks", ..) => Some(Step::Access(Subject::Client, MYNETWORKS.into())),
-            // Logins are listed with their parameters. The fleet rejects recipients without a
-            // domain, too.
+            // These two need no step: SASL logins are reported with their parameters, and the fleet
+            // also rejects recipients without a domain.
             ("permit_sasl_authenticated" | "reject_non_fqdn_recipient", ..) => None,
             ("sleep", ..) => {
                 argument();

@@ -1,5 +1,5 @@
-//! Finds the row that treats the addresses of a domain as Postfix does, and lists the exceptions.
-//! Pure.
+//! Finds the domain row that treats the addresses of a domain as Postfix does, and lists the
+//! exceptions. This module does no I/O.
 //!
 //! No table is translated. Instead, each address that occurs in any table, and one that occurs in
 //! none, is followed through all of them. So the order of lookups is implemented only once.
@@ -16,19 +16,19 @@ use super::restrictions::Probe;
 use super::site::{Names, Site};
 use super::step::Step;
 
-/// Where the mail of a row goes.
+/// The routing of a converted domain: its next hop, and its target if it is an alias.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Way {
-    /// The domain that recipients are moved to, as Postfix spells it.
+    /// The domain to which recipients are rewritten, as Postfix spells it.
     pub(super) alias_of: Option<String>,
     pub(super) hop: Hop,
 }
 
-/// A domain for the fleet.
+/// A converted domain, which becomes a row of the fleet's domain table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) way: Way,
-    /// `None` accepts all.
+    /// The valid local parts, or `None` if the domain accepts all recipients.
     pub(super) recipients: Option<BTreeSet<String>>,
     pub(super) has_callouts: bool,
 }
@@ -37,26 +37,27 @@ pub(super) struct Row {
 struct Case {
     local: String,
     disposition: Disposition,
-    /// For accepted mail: the entry that decides, and the way or why the fleet has none.
+    /// The Postfix entry that routes the mail, with the converted routing or the reason why there
+    /// is none. `None` if Postfix does not accept the mail.
     way: Option<(Place, Result<Way, String>)>,
-    /// What is not exact about that way.
+    /// Notes on where the converted routing in `way` differs from Postfix.
     notes: Vec<Note>,
 }
 
-/// One domain, or all subdomains that no table names.
+/// Postfix's handling of each recipient in one domain, or in all subdomains that no table names.
 pub(super) struct Survey<'a> {
     site: &'a Site,
-    /// The domain that is looked up.
+    /// The domain that is looked up in the tables. For a wildcard, it is a made-up subdomain.
     domain: String,
-    /// For people: the domain, or `*.PARENT`.
+    /// The name that notes show: the domain, or `*.PARENT`.
     name: String,
-    /// A local part that no table has.
+    /// The result for a local part that occurs in no table, which stands for all such local parts.
     others: Case,
     named: Vec<Case>,
 }
 
 impl<'a> Survey<'a> {
-    /// `name`: a domain, or `*.PARENT`.
+    /// Creates the survey of `name`, which is a domain or `*.PARENT`.
     pub(super) fn new(site: &'a Site, names: &Names, name: &str) -> Self {
         let domain = name.replacen('*', UNKNOWN, 1);
         let others = Case::new(site, UNKNOWN, &domain);
@@ -73,7 +74,8 @@ impl<'a> Survey<'a> {
         Self { site, domain, name: name.to_owned(), others, named }
     }
 
-    /// The row; `None` if the domain needs none, or cannot have one.
+    /// Returns the fleet's row for the domain, or `None` if the domain needs no row or cannot have
+    /// one.
     pub(super) fn row(&self, notes: &mut Notes) -> Option<Row> {
         let (site, domain) = (self.site, self.domain.as_str());
         let class = site.class(domain);
@@ -122,8 +124,9 @@ impl<'a> Survey<'a> {
         std::iter::once(&self.others).chain(&self.named)
     }
 
-    /// The way of unnamed recipients, or else the only way of the named ones if these `are_all`, or
-    /// else the domain's transport.
+    /// Chooses the routing of the domain. The first choice is the routing of recipients that no
+    /// table names, then the one that all named recipients share if there are no others
+    /// (`are_all`), then the domain's transport.
     fn way(&self, are_all: bool, notes: &mut Notes) -> Option<Way> {
         let is_possible = |way: &&Way| way.alias_of.is_none() || self.name == self.domain;
         let transport = self.site.transport(&format!("{UNKNOWN}@{}", self.domain));
@@ -132,8 +135,8 @@ impl<'a> Survey<'a> {
         let own = own.map(|hop| Way { alias_of: None, hop });
         let is_used =
             |case: &Case| case.way.as_ref().is_some_and(|(place, _)| *place == transport.place);
-        // Exceptions must attract neither the mail of a catch-all, nor that for LMTP, nor that of
-        // other addresses for the domain's own server.
+        // The routing of a few named recipients must not capture the mail of a catch-all, mail for
+        // LMTP, or mail that other addresses send to the domain's own server.
         let may_follow_names = match own {
             Ok(_) => self.cases().all(|case| case.way.is_some() == case.converted().is_some()),
             Err(_) => !self.cases().any(is_used),
@@ -198,14 +201,16 @@ impl<'a> Survey<'a> {
                 }
                 place.note(Risk::Other, "Postfix rejects this address, and the fleet accepts it")
             }
-            // Only in tables of patterns, or in tables that cannot be listed.
+            // These cases differ from the row only with tables of patterns, or tables that cannot
+            // be listed.
             (Disposition::Unknown | Disposition::Accepted(_), None) => return Vec::new(),
         };
         vec![note.on(&address)]
     }
 }
 
-/// The entry of a recipient list that matches only this local part.
+/// Returns the recipient list entry that matches only `local`, or `None` if a list cannot express
+/// it.
 fn exact_entry(local: &str) -> Option<String> {
     let entry = list::entry("any.example", &format!("{local}@any.example"))?.ok()?;
     (!entry.contains('*')).then_some(entry)

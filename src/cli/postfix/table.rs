@@ -1,4 +1,5 @@
-//! Lookup tables in memory, and the orders in which Postfix tries keys. Pure.
+//! Postfix's lookup tables in memory, and the order in which Postfix tries keys. This module does
+//! no I/O.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -9,23 +10,23 @@ use super::networks::NetworkRule;
 use super::notes::{Note, Place};
 use super::reach::Reach;
 
-/// A lookup table.
+/// A Postfix lookup table, such as `hash:/etc/postfix/transport`.
 #[derive(Debug)]
 pub(super) struct Table {
-    /// `type:name`, for people.
+    /// The name that notes show for the table, as `type:name`.
     pub(super) name: String,
     pub(super) content: Content,
-    /// What is wrong with its files.
+    /// A problem with the table's files, such as an indexed file that differs from its source.
     pub(super) warning: Option<Note>,
 }
 
 #[derive(Debug)]
 pub(super) enum Content {
     Entries(HashMap<String, String>),
-    /// One value for all keys.
+    /// The table returns this value for every key.
     Static(String),
     Networks(Vec<NetworkRule>),
-    /// The values of all these tables, joined.
+    /// A lookup returns the values from all these tables, joined with commas (`unionmap`).
     Union(Maps),
     Queried(Queried),
 }
@@ -34,14 +35,15 @@ pub(super) enum Content {
 /// `wanted`, so that the conversion can be repeated with the answer.
 #[derive(Debug, Default)]
 pub(super) struct Queried {
-    /// The argument for `postmap`.
+    /// The table's `type:name`, as it is passed to `postmap`.
     pub(super) specification: String,
-    /// Tables of patterns get only whole addresses and names.
+    /// Whether the table matches patterns. Postfix looks up only whole addresses and names in such
+    /// a table.
     pub(super) has_patterns: bool,
     pub(super) reach: Reach,
     pub(super) answers: RefCell<HashMap<String, Option<String>>>,
     pub(super) wanted: RefCell<BTreeSet<String>>,
-    /// Why it gives no answers.
+    /// The error message, if the table could not be read or queried.
     pub(super) failure: RefCell<Option<String>>,
 }
 
@@ -62,7 +64,8 @@ impl Table {
         }
     }
 
-    /// `key` is in lower case. `is_whole`: it is what Postfix looks for, and not a part of that.
+    /// Looks up `key`, which must be in lowercase. `is_whole` is true if the key is a complete
+    /// address or name, and not a part such as its domain.
     fn get(&self, key: &str, is_whole: bool) -> Option<String> {
         match &self.content {
             Content::Entries(entries) => entries.get(key).cloned(),
@@ -73,7 +76,8 @@ impl Table {
                 (!values.is_empty()).then(|| values.join(","))
             }
             Content::Queried(table) if table.has_patterns && !is_whole => None,
-            // The answer for one unknown name would show nothing about the others.
+            // The table matches only some unknown names, so its answer for the placeholder would
+            // prove nothing about the others.
             Content::Queried(table) if key.contains(UNKNOWN) && table.reach.is_partial(key) => None,
             Content::Queried(table) => {
                 table.answers.borrow().get(key).cloned().unwrap_or_else(|| {
@@ -87,12 +91,13 @@ impl Table {
     }
 }
 
-/// The tables of a parameter, in order.
+/// The lookup tables that a Postfix parameter names, in search order.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Maps(pub(super) Vec<Rc<Table>>);
 
 impl Maps {
-    /// The entry for the first of these keys that has one. Only the first key is whole.
+    /// Returns the entry for the first of `keys` that any table has. The first key is the whole
+    /// address or name, and the others are parts of it.
     pub(super) fn find(&self, keys: &[impl AsRef<str>]) -> Option<TableEntry> {
         keys.iter().enumerate().find_map(|(at, key)| {
             self.0.iter().find_map(|table| {
@@ -102,7 +107,7 @@ impl Maps {
         })
     }
 
-    /// The tables, with the members of unions in place of these.
+    /// Returns the tables, with each union replaced by its members.
     pub(super) fn members(&self) -> Vec<Rc<Table>> {
         let members = self.0.iter().flat_map(|table| match &table.content {
             Content::Union(maps) => maps.members(),
@@ -116,7 +121,8 @@ impl Maps {
         members.collect()
     }
 
-    /// Visit each key that is known, with the name of its table and its value if that is known.
+    /// Calls `visit` with the table name, the key and the value for each known key. The value is
+    /// empty if it is not known.
     pub(super) fn visit(&self, mut visit: impl FnMut(&str, &str, &str)) {
         for table in self.members() {
             match &table.content {
@@ -131,13 +137,14 @@ impl Maps {
         }
     }
 
-    /// The name of a table whose patterns match only some of the unknown addresses in this domain.
+    /// Returns the name of a table whose patterns match only some of the unknown addresses in
+    /// `domain`.
     pub(super) fn partial_table(&self, domain: &str) -> Option<String> {
         let is_partial = |t: &Rc<Table>| t.queried().is_some_and(|q| q.reach.is_partial(domain));
         self.members().into_iter().find(is_partial).map(|table| table.name.clone())
     }
 
-    /// The name of a table that may have unknown addresses in this domain.
+    /// Returns the name of a table that may have unknown addresses in `domain`.
     pub(super) fn open_table(&self, domain: &str) -> Option<String> {
         let is_open = |table: &Rc<Table>| table.queried().is_some_and(|q| q.reach.is_open(domain));
         self.members().into_iter().find(is_open).map(|table| table.name.clone())
@@ -147,14 +154,16 @@ impl Maps {
 /// A list such as `relay_domains`. The first item that matches decides.
 #[derive(Debug)]
 pub(super) struct DomainList {
-    /// Each with whether it is negated. A run of names is one table.
+    /// The items of the list, each with whether it is negated. Consecutive names form one table.
     pub(super) items: Vec<(bool, Maps)>,
-    /// As for [`domain_keys`]; `None` if only the domain itself is looked up.
+    /// Whether a parent domain matches its subdomains, as in [`domain_keys`], or `None` if only the
+    /// domain itself is looked up.
     pub(super) parent_matches: Option<bool>,
 }
 
 impl DomainList {
-    /// The entry that puts a domain on the list.
+    /// Returns the entry that puts `domain` on the list, or `None` if the domain is absent or
+    /// negated.
     pub(super) fn find(&self, domain: &str) -> Option<Place> {
         let keys = self.parent_matches.map_or_else(|| vec![domain], |p| domain_keys(domain, p));
         let mut items = self.items.iter();

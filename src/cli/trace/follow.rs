@@ -13,9 +13,9 @@ use mxfleet_reports::trace::TraceRow;
 use super::super::Output;
 use super::super::output::clean;
 
-/// Pause between two queries.
+/// The pause between two queries for new events.
 const EVERY: Duration = Duration::from_secs(1);
-/// Events of each host in one answer.
+/// The maximum number of events that each host returns for one query.
 const LIMIT: usize = 5000;
 
 pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
@@ -39,7 +39,7 @@ pub(super) fn run(call: TraceCall, client: &AdminClient, output: Output) -> anyh
                 Err(error) => return Err(error.into()),
             }
         }
-        // A host that did not answer continues where it was.
+        // A host that did not answer keeps its cursor, so the next query resumes there.
         call.after.extend(found.next);
         std::thread::sleep(EVERY);
     }

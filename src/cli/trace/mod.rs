@@ -1,4 +1,4 @@
-//! `mxfleet trace`.
+//! The `mxfleet trace` command, which shows what happened to messages.
 
 mod follow;
 
@@ -74,7 +74,7 @@ fn cells(found: &OnHost<TraceRow>) -> Vec<String> {
     ]
 }
 
-/// The conditions in words.
+/// Returns a sentence stating that no mail was found, with the conditions of the search.
 fn searched(call: &TraceCall, found: &FleetTrace) -> String {
     if let Some(id) = &call.id {
         return match &call.host {
@@ -109,7 +109,7 @@ fn searched(call: &TraceCall, found: &FleetTrace) -> String {
     text + " was found" + found.scope()
 }
 
-/// Why there is no result, and what to try.
+/// Returns the message for a search without results, with possible reasons and what to try next.
 fn nothing(call: &TraceCall, found: &FleetTrace) -> String {
     let mut text = searched(call, found);
     if let Some(records) = found.records() {

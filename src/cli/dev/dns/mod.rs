@@ -1,5 +1,5 @@
-//! A simulated DNS. It is the name server of the MX names, has the customers' records from a file
-//! that the user edits, and passes all other queries to the system's resolver.
+//! A simulated DNS server. It is authoritative for the MX names, serves the customers' records from
+//! a file that the user edits, and forwards all other queries to the system's resolver.
 
 mod zones;
 
@@ -21,11 +21,11 @@ use tokio::time::{sleep, timeout};
 use self::zones::FleetZone;
 use super::fleet_file::{NameServer, kept_address};
 
-/// The preferred port.
+/// The port on which the simulated DNS server listens, unless the port is taken at the first start.
 const FIRST_PORT: u16 = 8053;
-/// Time for an answer of one of the system's name servers.
+/// How long to wait for one of the system's name servers to answer a forwarded query.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause after an error of a socket, such as a lack of descriptors.
+/// The pause after a socket error, such as running out of file descriptors.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// The largest DNS message (RFC 1035 section 4.2.2).
 const MESSAGE_BYTES_MAX: usize = 65_535;
@@ -39,16 +39,18 @@ enum Transport {
 struct Server {
     zone: Mutex<FleetZone>,
     customers_file: PathBuf,
-    /// The last valid content of that file, and why the present one is not valid.
+    /// The records from the last valid version of `customers_file`, and the error if the current
+    /// version is invalid.
     customers: Mutex<(Vec<Record>, Option<String>)>,
 }
 
-/// The address of the server for the fleet in `dir`.
+/// Returns the address of the simulated DNS server for the fleet in `dir`.
 pub(super) fn address(dir: &Path) -> anyhow::Result<SocketAddr> {
     kept_address(&dir.join("dns.port"), FIRST_PORT)
 }
 
-/// Start the server for `zone`. A new file of customers' records gets `first_records`.
+/// Starts the DNS server for `zone`. If the customers' zone file does not exist, it is created with
+/// `first_records`.
 pub(super) async fn start(
     dir: &Path,
     zone: &str,
@@ -84,7 +86,7 @@ impl Server {
             };
             let (server, socket) = (Arc::clone(&self), Arc::clone(&socket));
             let request = buffer[..length].to_vec();
-            // After an error, the client repeats its query.
+            // Errors are ignored, because a client without an answer repeats its query.
             tokio::spawn(async move {
                 socket.send_to(&server.respond(&request, Transport::Udp).await?, client).await
             });
@@ -100,7 +102,8 @@ impl Server {
         }
     }
 
-    /// Ends with an error when the client closes the connection.
+    /// Answers DNS requests on a TCP connection. Always ends with an error, at the latest when the
+    /// client closes the connection.
     async fn converse(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         loop {
@@ -126,7 +129,8 @@ impl Server {
         failure.add_queries(request.queries).to_vec().map_err(io::Error::other)
     }
 
-    /// The customers' records. A mistake in the file is reported once, and the old ones stay.
+    /// Reads the customers' records from their zone file. An error in the file is reported once,
+    /// and the last valid records stay in use.
     fn customers(&self) -> Vec<Record> {
         let text = std::fs::read_to_string(&self.customers_file).map_err(|error| error.to_string());
         let mut known = self.customers.lock();

@@ -1,17 +1,19 @@
-//! The records of the simulated DNS, and the answers to queries and updates. Pure.
+//! The records of the simulated DNS server, and its answers to queries and updates. This module
+//! does no I/O.
 
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
 use hickory_proto::serialize::txt::{ParseError, Parser};
 
-/// The zone of the MX names. The fleet publishes them again at each start.
+/// The DNS zone of the MX names. It is kept only in memory, because the fleet publishes the names
+/// again at each start.
 #[derive(Debug)]
 pub(super) struct FleetZone {
     origin: Name,
     records: Vec<Record>,
 }
 
-/// The records of a zone file (RFC 1035 section 5).
+/// Parses the records of a zone file (RFC 1035 section 5).
 pub(super) fn parse(text: &str) -> Result<Vec<Record>, ParseError> {
     let (_, sets) = Parser::new(text, None, Some(Name::root())).parse()?;
     Ok(sets.values().flat_map(|set| set.records_without_rrsigs().cloned()).collect())
@@ -22,8 +24,8 @@ impl FleetZone {
         Self { origin, records: Vec::new() }
     }
 
-    /// The response to a query or an update; `None` if the name is neither in this zone nor among
-    /// the records of `customers`.
+    /// Returns the response to a query or an update, or `None` if the queried name is neither in
+    /// this zone nor among the records in `customers`.
     pub(super) fn respond(&mut self, request: &Message, customers: &[Record]) -> Option<Message> {
         let query = request.queries.first()?;
         let is_ours = self.origin.zone_of(query.name());
@@ -53,7 +55,8 @@ impl FleetZone {
         Some(response)
     }
 
-    /// RFC 2136 section 2.5. Prerequisites are not checked, because only the leader writes.
+    /// Applies one record of a dynamic update (RFC 2136 section 2.5). Prerequisites are not
+    /// checked, because only the leader writes.
     fn update(&mut self, change: &Record) {
         let is_replaced = |record: &Record| {
             let is_in_set =

@@ -54,7 +54,7 @@ use super::last_exit;
 use super::reload::{ConfigFile, load_certificates};
 use super::stores::{Stores, stats};
 
-/// A node whose stages are built but not started.
+/// All components of a node, connected to each other but not yet started.
 pub(super) struct Node {
     pub(super) cluster: Cluster,
     pub(super) spool: Spool,
@@ -348,7 +348,7 @@ impl Node {
     }
 }
 
-/// Receives each message that is durable in the spool.
+/// Returns the callback that counts and queues each message once it is durable in the spool.
 fn accepted(delivery: Delivery, traffic: TrafficMeter) -> Accepted<Queued> {
     Arc::new(move |queued: Queued| {
         traffic.count(&queued.envelope);
@@ -389,7 +389,7 @@ fn probes(config: &Config, cluster: &Cluster, router: Router, dns: &Dns) -> anyh
     Ok(Probes::new(cluster.clone(), &config.node.name, prober))
 }
 
-/// How routes that lead back to this host are recognized.
+/// Returns this host's names and addresses, by which the router recognizes routing loops.
 fn own(config: &Config) -> HostIdentity {
     HostIdentity {
         names: [config.node.hostname.clone()].into(),

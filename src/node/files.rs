@@ -13,8 +13,8 @@ use mxfleet_service::mx;
 use nix::unistd::{User, getgrouplist};
 use rustix::process::{Gid, Uid};
 
-/// The problems of the files, as the node would find them. Files with secrets must not be readable
-/// by others.
+/// Returns a message for each configured file that the node could not use, and for each secret file
+/// that other users can access.
 pub fn problems(config: &Config) -> Vec<String> {
     let owner = std::fs::metadata(&config.node.data_dir).map_or(0, |folder| folder.uid());
     let mut problems = unusable(config);
@@ -32,8 +32,8 @@ pub fn problems(config: &Config) -> Vec<String> {
     problems
 }
 
-/// Root can read files that the node cannot. So this checks them in a thread with the rights of the
-/// node's user; on Linux, each thread has its own.
+/// Runs `unusable` as the user `uid`, because root can read files that the node cannot. The check
+/// runs in a separate thread, since each Linux thread has its own credentials.
 fn unusable_for(uid: u32, config: &Config) -> io::Result<Vec<String>> {
     let user = User::from_uid(uid.into())?;
     let (name, groups) = match user {
@@ -55,7 +55,7 @@ fn unusable_for(uid: u32, config: &Config) -> io::Result<Vec<String>> {
     checked.unwrap_or_else(|_| Err(io::Error::other("the check has failed")))
 }
 
-/// The certificates, keys, passwords and programs that this process cannot use.
+/// Returns a message for each certificate, key, password or program that this process cannot use.
 pub(super) fn unusable(config: &Config) -> Vec<String> {
     let certificates = certificate_files(config).into_iter();
     let faults = certificates.filter_map(|pair| TlsIdentity::read(&[pair]).err());
@@ -70,14 +70,14 @@ pub(super) fn unusable(config: &Config) -> Vec<String> {
     problems
 }
 
-/// The problem of the key for DNS updates. A node can run without it, but cannot move MX names as
-/// leader.
+/// Returns why the TSIG key for DNS updates is unusable, if it is. A node can run without the key,
+/// but cannot move MX names as leader.
 pub(super) fn key_problem(config: &Config) -> Option<String> {
     let fault = mx::check_tsig_key(config.tsig_key_file.as_deref()?).err()?;
     Some(format!("dns.tsig_key_file: {fault}"))
 }
 
-/// All files of this host with a key or another secret.
+/// Returns the paths of all files on this host that contain a key or another secret.
 fn secret_files(config: &Config) -> Vec<PathBuf> {
     let named = [&config.tsig_key_file, &config.service.webhook_url_file];
     let mut files: Vec<PathBuf> = named.into_iter().flatten().cloned().collect();
@@ -88,8 +88,9 @@ fn secret_files(config: &Config) -> Vec<PathBuf> {
     files
 }
 
-/// Who else may read or change a file with this metadata. The group of a file that belongs to root
-/// may read it, which gives a service a key that it cannot change. `owner`: the node's user.
+/// Returns a message with a remedy if other users can access a secret file. `owner` is the node's
+/// user ID. A file of root may be group-readable, which gives a service a key that it cannot
+/// change.
 fn exposed(file: &Metadata, owner: u32) -> Option<String> {
     let mode = file.mode() & 0o777;
     let is_service_group = file.uid() == 0 && file.gid() != 0;
@@ -100,20 +101,20 @@ fn exposed(file: &Metadata, owner: u32) -> Option<String> {
         (false, false) => return None,
     };
     let remedy = match file.uid() == 0 && owner != 0 && !is_service_group {
-        // Otherwise the node could no longer read it.
+        // With `chmod` alone, the node could no longer read a file that belongs to root.
         true => "give it the group of the node's user, and run `chmod 640` on it".to_owned(),
         false => format!("run `chmod {:o}` on it", mode & allowed),
     };
     Some(format!("is open to {who} (mode {mode:04o}); {remedy}"))
 }
 
-/// The certificate files of a configuration.
+/// Returns the certificate and key paths listed in `smtp.certificates`.
 pub(super) fn certificate_files(config: &Config) -> Vec<CertificateFiles> {
     let files = config.smtp.certificates.iter();
     files.map(|c| CertificateFiles { chain: c.cert.clone(), key: c.key.clone() }).collect()
 }
 
-/// The account with the ACME server, which contains a private key.
+/// Returns the path of the ACME account file, which contains a private key.
 pub(super) fn acme_account_file(config: &Config) -> PathBuf {
     config.node.data_dir.join("acme-account.json")
 }

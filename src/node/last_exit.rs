@@ -12,7 +12,8 @@ use std::sync::Arc;
 use mxfleet_delivery::worker::Exit;
 use signal_hook::consts::SIGABRT;
 
-/// How the previous process has ended. From now on, the file records that for this one.
+/// Returns how the previous process ended, and resets the file at `path` to record how this process
+/// ends.
 pub(super) fn replace(path: &Path) -> Exit {
     try_replace(path).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot record crashes, so a poison message is held later");
@@ -25,7 +26,7 @@ fn try_replace(path: &Path) -> io::Result<Exit> {
         File::options().read(true).write(true).create(true).truncate(false).open(path)?;
     let (mut record, oom_kills) = (Vec::new(), oom_kills().unwrap_or(0));
     file.read_to_end(&mut record)?;
-    // In place, which also works on a full disk.
+    // The file is overwritten in place, which also works on a full disk.
     file.rewind()?;
     file.write_all(&oom_kills.to_le_bytes())?;
     file.set_len(size_of::<u64>() as u64)?;
@@ -43,7 +44,7 @@ fn judge(record: &[u8], oom_kills: u64) -> Exit {
     }
 }
 
-/// Since the machine has started, also for the limits of control groups (proc_vmstat(5)).
+/// Returns the number of OOM kills since boot, including those for cgroup limits (proc_vmstat(5)).
 fn oom_kills() -> Option<u64> {
     let counts = std::fs::read_to_string("/proc/vmstat").ok()?;
     counts.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok())

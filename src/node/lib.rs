@@ -40,26 +40,32 @@ use listen::{Listeners, listen};
 use reload::ConfigFile;
 use renewal::Renewal;
 
-/// How often the disk is looked at, and tested if Raft has stopped.
+/// How often the spool's disk is checked for a hung write, and tested if Raft has stopped.
 const DISK_TEST_EVERY: Duration = Duration::from_secs(2);
-/// The number of these tests that must fail in a row. Network storage returns errors for a few
-/// seconds when it changes its path.
+/// The number of disk tests that must fail in a row before the node exits. Network storage returns
+/// errors for a few seconds during a path failover.
 const DISK_TESTS_MAX: u32 = 5;
-/// Time for the thread of the log to write the reason of a sudden exit.
+/// The time that the log thread gets to write the reason before the process exits abruptly.
 const LAST_LINE_PAUSE: Duration = Duration::from_secs(1);
 
 type Tasks = JoinSet<anyhow::Result<()>>;
 
-/// An error that a restart does not cure, so that a supervisor should not try one.
+/// An error that would recur after a restart, so the supervisor should not restart the node.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Permanent(String);
 
-/// Run a node until SIGTERM or SIGINT, then shut it down. `file`: the configuration file.
-/// `inherited`: sockets that a supervisor has opened.
+/// Runs a node until SIGTERM or SIGINT, then shuts it down. `file` is the configuration file, and
+/// `inherited` has the sockets that a supervisor has opened.
 ///
-/// Inbound SMTP sessions have a runtime of their own. So the kernel gives Raft, deliveries and
-/// operators their share of the processors, however many sessions are ready to run.
+/// Inbound SMTP sessions run on a separate runtime, so that the kernel gives Raft, deliveries and
+/// admin calls their share of the processors however many sessions are busy.
+///
+/// # Errors
+///
+/// Fails if the node cannot start (as with an unusable data folder or listen address), if a task or
+/// the disk fails later, or if the shutdown fails. The error is a `Permanent` if a restart would
+/// not help.
 pub fn run(config: Config, file: &Path, inherited: Inherited) -> anyhow::Result<()> {
     let runtime = |name| Builder::new_multi_thread().thread_name(name).enable_all().build();
     let (main, inbound) = (runtime("main")?, runtime("inbound")?);
@@ -86,7 +92,8 @@ async fn serve(
     let joined = mxfleet_fleet::start_cluster(&config).await?;
     // Without the replicated state every recipient would be rejected.
     tokio::select! {
-        // First, so that a program which is too old for that state does not open the spool.
+        // The failure is polled first, so that a program that is too old for the replicated state
+        // does not open the spool.
         biased;
         error = joined.cluster.failed() => anyhow::bail!(Permanent(error)),
         () = catch_up(&joined.cluster, &config.limits, ) => {}
@@ -122,7 +129,7 @@ async fn serve(
     supervisor::notify_stopping();
     tracing::info!("shutting down: no new mail is accepted, running transactions finish");
     stop.cancel();
-    // Everything is stopped in order, and the first error is returned.
+    // The shutdown continues after an error, and the first error is returned.
     while let Some(ended) = tasks.join_next().await {
         outcome = outcome.and(ended.context("a task panicked").and_then(|ended| ended));
     }
@@ -136,8 +143,8 @@ async fn serve(
     outcome
 }
 
-/// Wait for the newest replicated state, so that mail for domains that were added while this node
-/// was down is accepted. Without a quorum the node continues with the last state it has.
+/// Waits for the newest replicated state, so that mail is accepted for domains that were added
+/// while this node was down. Without a quorum, the node continues with its last state.
 async fn catch_up(cluster: &Cluster, limits: &Limits) {
     let report = |progress: &str| {
         tracing::info!("joining the fleet: {progress}");
@@ -152,7 +159,7 @@ async fn catch_up(cluster: &Cluster, limits: &Limits) {
     }
 }
 
-/// Log what the operators should complete in the configuration.
+/// Logs a message if the key for DNS updates is unusable or `service.operators` is not set.
 fn warn_of_gaps(config: &Config, cluster: &Cluster) {
     if let Some(problem) = files::key_problem(config) {
         tracing::error!(
@@ -196,7 +203,7 @@ impl Signals {
 }
 
 impl Node {
-    /// Start all tasks.
+    /// Spawns the node's listeners and background tasks, which run until `stop` is canceled.
     fn start(&self, listeners: Listeners, stop: &CancellationToken, tasks: &mut Tasks) {
         let mut spawn = |task: BoxFuture<'static, ()>| {
             tasks.spawn(async move {
@@ -269,7 +276,7 @@ impl Node {
         tasks.spawn(async move { Ok(mxfleet_admin::serve(listeners.admin, admin, token).await?) });
     }
 
-    /// Start the tasks that deliver queued mail, copy it, and transfer it.
+    /// Starts the tasks that deliver queued mail, and copy or transfer it to other hosts.
     fn start_queue(
         &self,
         stop: &CancellationToken,
@@ -295,14 +302,16 @@ impl Node {
         self.copies.start(queue, Box::new(is_leaving), wanted, stop.clone());
     }
 
-    /// Write the last lines of all logs, unless their readers or disks stall.
+    /// Flushes the delivery log, the trace and the statistics. The first two time out if their
+    /// readers or disks stall.
     async fn flush_logs(&self) {
         let timeout = self.limits.log_flush_timeout;
         let (log, trace) = (self.log.clone(), self.trace.clone());
         let stats = self.admin.stats.local().stats.clone();
         let flush = move || {
             log.flush(timeout);
-            // Nobody will ask their owners any more whether they are safe.
+            // Results witnessed for other hosts go into this host's trace, because their owners can
+            // no longer be asked whether a replica has them.
             for owner in trace.witnessed().into_keys() {
                 trace.settle(owner, |_| false, Duration::ZERO);
             }
@@ -319,7 +328,7 @@ impl Node {
     }
 }
 
-/// Reset the supervisor's watchdog, if it has one, for as long as both runtimes run tasks.
+/// Resets the supervisor's watchdog, if there is one, for as long as both runtimes run tasks.
 async fn keep_alive(inbound: &Handle) -> Result<(), JoinError> {
     let Some(mut ticks) = supervisor::watchdog_interval().map(interval) else { return Ok(()) };
     loop {
@@ -329,7 +338,8 @@ async fn keep_alive(inbound: &Handle) -> Result<(), JoinError> {
     }
 }
 
-/// Wait for SIGTERM or SIGINT. SIGHUP reloads files. A task that ends by itself ends the node.
+/// Waits for SIGTERM or SIGINT, and reloads the configuration on SIGHUP. Returns an error if a task
+/// exits, or if the cluster or the disk fails.
 async fn wait_for_signal(
     node: &Node,
     signals: &mut Signals,
@@ -357,8 +367,8 @@ async fn wait_for_signal(
     }
 }
 
-/// Waits until Raft has stopped and the spool's disk keeps failing, too. Such a node can do nothing
-/// for its mail, and other hosts take that over only if it ends.
+/// Waits until Raft has stopped and the spool's disk keeps failing too. Such a node cannot deliver
+/// its mail, and other hosts take the mail over only if the node exits.
 async fn disk_failure(node: &Node) -> SpoolError {
     let mut failures = 0;
     loop {

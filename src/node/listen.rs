@@ -14,10 +14,10 @@ use tokio::runtime::Handle;
 
 use super::Permanent;
 
-/// The open listeners.
+/// All listening sockets of a node, which are bound before its tasks start.
 pub(super) struct Listeners {
     pub(super) smtp: Vec<TcpListener>,
-    /// The runtime that those for SMTP belong to.
+    /// The runtime that the SMTP listeners are registered with.
     pub(super) inbound: Handle,
     pub(super) admin: UnixListener,
     pub(super) http: Option<TcpListener>,
@@ -26,8 +26,8 @@ pub(super) struct Listeners {
     pub(super) metrics: Option<TcpListener>,
 }
 
-/// Open the listeners of the configuration, which is the only source of their addresses. A socket
-/// that a supervisor passes is used if it has one of these addresses, and is an error otherwise.
+/// Opens the configured listeners. A socket from the supervisor is used if its address is
+/// configured, and is an error otherwise.
 pub(super) fn listen(
     config: &Config,
     mut inherited: Inherited,
@@ -69,8 +69,8 @@ pub(super) fn listen(
     Ok(Listeners { smtp, inbound: inbound.clone(), admin, http, http_networks, console, metrics })
 }
 
-/// Listen on an address. On a host without IPv6, `0.0.0.0` replaces `[::]`; there is no listener if
-/// `0.0.0.0` is among all configured addresses.
+/// Listens on `address`. On a host without IPv6, `[::]` falls back to `0.0.0.0`, or to `None` if
+/// `all` already has that address.
 fn open(address: SocketAddr, all: &[SocketAddr]) -> io::Result<Option<TcpListener>> {
     let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
     match connection::listen(address) {

@@ -24,20 +24,20 @@ pub(super) struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// The file of the current configuration.
+    /// Reads the configuration file that the node was started with.
     pub(super) fn new(path: &Path) -> std::io::Result<Self> {
         record(true);
         Ok(Self { path: path.to_owned(), text: text_file::read(path)? })
     }
 
-    /// A function that returns what the file configures, but is not in effect.
+    /// Returns the health check that reports what the file configures but is not in effect.
     pub(super) fn checker(&self) -> Arc<dyn Fn() -> Vec<Problem> + Send + Sync> {
         let (path, started) = (self.path.clone(), self.text.clone());
         Arc::new(move || not_in_effect(&path, &started))
     }
 
-    /// Read and check the file, and apply what needs no restart. If anything is invalid, nothing
-    /// changes.
+    /// Reads and validates the file, and applies the changes that need no restart. If anything is
+    /// invalid, nothing changes.
     pub(super) fn reload(
         &mut self,
         tls: &Renewal,
@@ -56,8 +56,8 @@ impl ConfigFile {
         }
     }
 
-    /// Reopen the delivery log of the previous configuration: logrotate has renamed the file and
-    /// will delete it.
+    /// Reopens the delivery log after a failed reload, because logrotate may have renamed the file
+    /// and will delete it.
     fn reopen(&self, log: &DeliveryLog) {
         let old = config::check(&self.text).ok().and_then(|config| config.log.deliveries);
         old.into_iter().for_each(|path| log.replace(Target::File(path)));
@@ -77,7 +77,8 @@ impl ConfigFile {
         tracing::info!("certificates reloaded");
         dns.configure(&config.dns_servers);
         command.configure(&config);
-        // A problem with the log must not keep an expired certificate in use.
+        // A failure to reopen the log does not fail the reload, which could leave an expired
+        // certificate in use.
         if let Some(path) = &config.log.deliveries {
             log.replace(Target::File(path.clone()));
         }
@@ -94,8 +95,8 @@ impl ConfigFile {
     }
 }
 
-/// What the file at `path` configures, but is not in effect. `started`: its text at the start of the
-/// node. Blocks.
+/// Returns a problem for whatever the file at `path` configures that is invalid, unusable or
+/// waiting for a restart. `started` is the file's text at startup. Blocks on file I/O.
 fn not_in_effect(path: &Path, started: &str) -> Vec<Problem> {
     let problem = |cause, remedy| Severity::Degraded.of(Check::Configuration, cause, remedy);
     let read = text_file::read(path).map_err(|error| error.to_string()).and_then(|text| {
@@ -126,13 +127,13 @@ fn not_in_effect(path: &Path, started: &str) -> Vec<Problem> {
     unusable.chain(restart).collect()
 }
 
-/// Whether a reload applies a change.
+/// Returns whether `change` takes effect on reload, without a restart.
 fn is_applied(change: &Change) -> bool {
     change.is_reloaded() || (change.key == "log.deliveries" && change.new.is_some())
 }
 
-/// Load the certificates at startup. Without an unusable one, the node can still accept mail; the
-/// alert for failed reloads reports it.
+/// Loads the certificates at startup. An unusable certificate is skipped, so that the node can
+/// still accept mail, and triggers the alert for failed reloads.
 pub(super) fn load_certificates(config: &Config, tls: &TlsIdentity) {
     for error in tls.renew(&certificate_files(config)) {
         record(false);
@@ -140,7 +141,7 @@ pub(super) fn load_certificates(config: &Config, tls: &TlsIdentity) {
     }
 }
 
-/// Record the result in the metrics.
+/// Records in the metrics whether loading the configuration succeeded.
 fn record(success: bool) {
     METRICS.config_last_reload_successful.set(success.into());
     if success {

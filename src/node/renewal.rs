@@ -1,4 +1,4 @@
-//! Uses renewed certificate files without a signal, which Kubernetes does not send.
+//! Reloads renewed certificate files without waiting for SIGHUP, which Kubernetes does not send.
 //!
 //! The contents are compared, because links and bind mounts hide when a file was replaced.
 
@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use tokio_util::sync::CancellationToken;
 
-/// How often the files are read. A change is used when they have been the same twice, so that a
-/// certificate is not loaded before its key and its chain are written.
+/// How often the certificate files are read. A change is loaded only after two identical reads, so
+/// that a certificate is not loaded before its key and chain are written.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 
-/// The certificate files of the configuration in effect. Clones share them.
+/// Watches the configured certificate files, and reloads them on change. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Renewal {
     files: Arc<Mutex<Vec<CertificateFiles>>>,
@@ -27,7 +27,8 @@ impl Renewal {
         Self { files: Arc::new(Mutex::new(files)), tls }
     }
 
-    /// Use and watch these files from now on, unless one is invalid.
+    /// Loads `files` and watches them instead of the previous files. Nothing changes if one is
+    /// invalid.
     pub(super) fn replace(&self, files: Vec<CertificateFiles>) -> Result<(), TlsError> {
         let mut watched = self.files.lock();
         self.tls.replace(TlsIdentity::read(&files)?);
@@ -35,7 +36,7 @@ impl Renewal {
         Ok(())
     }
 
-    /// Check the files until `stop`.
+    /// Polls the certificate files for changes until `stop` is canceled.
     pub(super) async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let (mut seen, mut used) = (None, None);
         while stop.run_until_cancelled(tick(CHECK_EVERY)).await.is_some() {
@@ -51,7 +52,8 @@ impl Renewal {
         Ok(())
     }
 
-    /// The first time is no renewal, unless the files have changed since the node started.
+    /// Loads `files` if they are still the watched files. `is_renewal` is false for the first load
+    /// after startup, which is not logged as a change.
     fn load(&self, files: &[CertificateFiles], is_renewal: bool) {
         let watched = self.files.lock();
         if *watched != files {
@@ -66,11 +68,11 @@ impl Renewal {
     }
 }
 
-/// Changes with the content of any file, and when one becomes readable or unreadable.
+/// Returns a hash that changes when any of the files changes, or becomes readable or unreadable.
 fn digest(files: &[CertificateFiles]) -> Vec<u8> {
     let mut digest = Context::new(&SHA256);
     for path in files.iter().flat_map(|pair| [&pair.chain, &pair.key]) {
-        // Loading reports the error.
+        // A read error is ignored here, because it is logged when the certificate is loaded.
         digest.update(&std::fs::read(path).unwrap_or_default());
         digest.update(&[0]);
     }

@@ -1,4 +1,4 @@
-//! Opens what a node keeps in its data directory.
+//! Opens the spool, the trace and the other stores in a node's data folder.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{Trace, TraceLimits};
 use mxfleet_spool::{OsFs, Recovered, Spool, SpoolConfig};
 
-/// What a node keeps in its data directory.
+/// The open stores in a node's data folder.
 pub(super) struct Stores {
     pub(super) spool: Spool,
     pub(super) recovered: Recovered,
@@ -50,7 +50,7 @@ impl Stores {
     }
 }
 
-/// The trace may use this part of the disk, so that it does not displace mail.
+/// The trace may use the disk's size divided by this number, so that it does not displace mail.
 const TRACE_PART: u64 = 10;
 
 fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
@@ -59,13 +59,14 @@ fn trace(data_dir: &Path, limits: &Limits) -> std::io::Result<Trace> {
     let limits = TraceLimits {
         events_max: limits.trace_events_max,
         bytes_max: limits.trace_bytes_max.min(disk_bytes / TRACE_PART),
-        // The spool stops accepting mail at this reserve, so the trace has to stop before.
+        // The spool stops accepting mail at the disk reserve, so the trace must stop writing
+        // earlier.
         reserve_bytes: limits.disk_reserve_bytes.saturating_mul(2),
     };
     Trace::start(&data_dir.join("trace"), &data_dir.join("trace-log"), limits)
 }
 
-/// The statistics. Like the trace, they stop before the spool does.
+/// Creates the statistics. Like the trace, they stop writing before the disk is too full for mail.
 pub(super) fn stats(data_dir: &Path, cluster: &Cluster, limits: &Limits) -> Stats {
     let (path, trace) = (data_dir.join("stats.sqlite"), std::fs::read_dir(data_dir.join("trace")));
     let had_mail = !path.exists() && trace.is_ok_and(|mut days| days.next().is_some());

@@ -29,7 +29,7 @@ use mxfleet_service::operators::local::LocalMail;
 use mxfleet_spool::Spool;
 use tokio_util::sync::CancellationToken;
 
-/// What deliveries work with.
+/// The dependencies from which `Delivery` is built.
 pub(crate) struct Parts {
     pub(crate) spool: Spool,
     pub(crate) cluster: Cluster,
@@ -50,7 +50,7 @@ pub(crate) struct Parts {
     pub(crate) limits: Arc<Limits>,
 }
 
-/// The outbound side of a node. Clones share it.
+/// The outbound side of a node: the queue manager and its helpers. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Delivery {
     pub(crate) queue: QueueManager,
@@ -118,12 +118,12 @@ impl Delivery {
         Self { queue, inbox, verp, connections }
     }
 
-    /// Deliver nothing until `stop`.
+    /// Keeps the queue paused, delivering nothing, until `stop` is canceled.
     pub(crate) async fn pause(self, stop: CancellationToken) {
         self.queue.pause(stop).await;
     }
 
-    /// Deliver until `stop`.
+    /// Delivers queued mail until `stop` is canceled.
     pub(crate) async fn run(self, stop: CancellationToken) {
         tokio::join!(
             self.queue.run(stop.clone()),
